@@ -1,4 +1,5 @@
-//! `creds/ROLE` and `sts/ROLE`: an IAM user who is deleted with the lease, or a session of STS, which ends by itself.
+//! `creds/ROLE` and `sts/ROLE`: creates an IAM user that is deleted with its lease, or an STS session that
+//! expires by itself.
 
 use conclave_credentials::{connection, dynamic_user, memo};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
@@ -18,7 +19,7 @@ use crate::root::{self, IAM, Root, STS};
 use crate::statement::{self, Answer, Form};
 use crate::{NAME, ROLE_RECORDS, USERS, lifetime};
 
-/// The group of the leases for which nothing can be revoked.
+/// The lease group of sessions, for which nothing can be revoked.
 const SESSIONS: &str = "sessions";
 const SESSION_TTL_S: u64 = 3_600;
 const PARAMETER_BYTES_MAX: usize = 2_048;
@@ -55,17 +56,17 @@ pub struct Credentials {
     arn: Option<Option<String>>,
 }
 
-/// What a lease keeps.
+/// The data that a lease stores.
 #[derive(Serialize, Deserialize)]
 struct Made {
-    /// Of an IAM user; `None`: it is a session.
+    /// The name of the IAM user, or `None` for a session.
     username: Option<String>,
 }
 
-/// What the decision about an answer needs to know.
+/// The state that is passed to the decision about AWS's response.
 #[derive(Serialize, Deserialize)]
 enum Memo {
-    /// The policies of the groups were asked for, by the role with this revision.
+    /// AWS was asked for the policies of the role's groups. The number is the role's revision at that time.
     Groups(u64),
     Credentials {
         lease: String,
@@ -82,7 +83,8 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
 }
 
-/// Records the credentials, and has them made. `groups`: the policies of the role's groups, once they were asked for.
+/// Plans the lease as an intent, together with the change that creates the credentials. `groups` has the
+/// role's revision and the policies of its groups, once AWS has returned them.
 fn intend(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -99,6 +101,9 @@ fn intend(
     txn.require(ROLE_RECORDS.key(ctx.barrier, uuid, &[name]), found.revision);
     txn.require(connection::key(ctx.barrier, uuid), root.revision);
     let root = root.value;
+
+    // A session needs the policies of the role's groups first. They are fetched again if the role has
+    // changed.
     let is_user = role.credential_type == IAM_USER;
     if !is_user && !role.iam_groups.is_empty() {
         let Some((_, told)) = groups.filter(|(revision, _)| *revision == found.revision) else {
@@ -108,6 +113,7 @@ fn intend(
         };
         add_policies_of_groups(&mut role, told)?;
     }
+
     let kind = if role.credential_type == FEDERATION_TOKEN { "STS" } else { "IAM" };
     let username = root.make_name(ctx, kind, request.requester.display_name, name)?;
     let (service, group, ttl_s, max_ttl_s, statements) = if is_user {
@@ -122,6 +128,7 @@ fn intend(
         let form = session(&root, &role, &given, &username)?.with("DurationSeconds", &ttl_s.to_string());
         (STS, SESSIONS, ttl_s, ttl_s, vec![form.done()])
     };
+
     let made = Made { username: is_user.then_some(username) };
     let path = format!("{}{}", mount.path(), request.path);
     let data = json!({ "username": made.username, "outlives_lease": !is_user });
@@ -131,15 +138,16 @@ fn intend(
     Ok(PlanOutcome::change(txn, statement::change(root.system(uuid, service), statements, &memo)))
 }
 
-/// A session cannot be in a group, so it gets the group's policies.
+/// Adds the policies of the role's groups to the role, because a session cannot be a member of a group.
 fn add_policies_of_groups(role: &mut Role, told: &ChangeResult) -> Result<(), Error> {
     if let Err(message) = &told.result {
         return Err(Error::Upstream(format!("the policies of iam_groups cannot be read: {message}")));
     }
+
     let mut documents = vec![role.policy_document.clone()];
     for answer in told.answers.iter().map(|text| Answer::of(text)) {
         role.policy_arns.extend(answer.all("PolicyArn").map(str::to_owned));
-        // IAM encodes them as parts of a URL.
+        // IAM percent-encodes policy documents.
         let plain = |text: &str| match text.starts_with('{') {
             true => text.to_owned(),
             false => percent_decode_str(text).decode_utf8_lossy().into_owned(),
@@ -148,6 +156,8 @@ fn add_policies_of_groups(role: &mut Role, told: &ChangeResult) -> Result<(), Er
     }
     role.policy_arns.sort_unstable();
     role.policy_arns.dedup();
+
+    // A session takes only one inline policy, so the statements of all documents are merged.
     let mut statements = Vec::new();
     for document in documents.iter().filter(|document| !document.is_empty()) {
         let parsed = serde_json::from_str::<Map<String, Value>>(document).ok();
@@ -161,6 +171,7 @@ fn add_policies_of_groups(role: &mut Role, told: &ChangeResult) -> Result<(), Er
         // A session without policies would have all rights of the assumed role.
         return Err(Error::invalid("neither the role nor its iam_groups have a policy"));
     }
+
     role.policy_document = match statements.is_empty() {
         true => String::new(),
         false => json!({ "Version": "2012-10-17", "Statement": statements }).to_string(),
@@ -168,7 +179,8 @@ fn add_policies_of_groups(role: &mut Role, told: &ChangeResult) -> Result<(), Er
     Ok(())
 }
 
-/// The key comes last: there is none unless the user has all that limits it.
+/// Returns the requests that create an IAM user. The access key comes last, so that no key exists unless all
+/// of the user's restrictions are in place.
 fn user(role: &Role, role_name: &str, username: &str) -> Vec<Zeroizing<String>> {
     let form = |action| Form::new(action).with("UserName", username);
     let user = form("CreateUser").with("Path", &role.user_path);
@@ -187,6 +199,7 @@ fn user(role: &Role, role_name: &str, username: &str) -> Vec<Zeroizing<String>> 
     forms.into_iter().map(Form::done).collect()
 }
 
+/// Builds the STS request for the role's type of session.
 fn session(root: &Root, role: &Role, given: &SessionRequest, name: &str) -> Result<Form, Error> {
     let with_policies = |action| Form::new(action).with_policies(&role.policy_document, &role.policy_arns);
     match role.credential_type.as_str() {
@@ -220,6 +233,7 @@ fn session(root: &Root, role: &Role, given: &SessionRequest, name: &str) -> Resu
     }
 }
 
+/// Responds with the credentials that AWS has created, or refuses the request if the creation failed.
 fn hand_out(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
@@ -234,10 +248,12 @@ fn hand_out(
     let key = answer.key().filter(|_| kind == IAM_USER || token.and(ends_ms).is_some());
     let (Ok(()), Some((id, secret))) = (&changed.result, key) else {
         let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has no key".to_owned());
+        // The first request creates the user, so any response means that there is a user to delete.
         let left = (kind == IAM_USER && !changed.answers.is_empty()).then(|| json!(made));
         let message = format!("AWS did not create the credentials: {reason}");
         return dynamic_user::give_up(ctx, changed, lease, left, message);
     };
+
     dynamic_user::answer(ctx, request, lease, secret, ends_ms, |terms| {
         let session_token = token.map(|token| Zeroizing::new(token.to_owned()));
         Reply::of(&Credentials {
@@ -251,17 +267,21 @@ fn hand_out(
     })
 }
 
-/// Deletes the user of a lease. AWS cannot end a single session.
+/// Builds the change that deletes a lease's IAM user. Returns `None` for a session, because AWS cannot revoke
+/// a single session.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error> {
     let made: Made = dynamic_user::lease_data(lease)?;
     let Some(username) = made.username else { return Ok(None) };
     let root = connection::of_lease::<Root>(ctx, &lease.mount_uuid)?.value;
-    // IAM may deny for some seconds that a new user exists: then the user would outlast the lease.
+
+    // For some seconds, IAM may deny that a new user exists. If that were believed, the user would outlast
+    // the lease.
     let verb = if ctx.now_ms < lease.issued_ms + INTENT_MS { "delete-new-user" } else { "delete-user" };
     let statements = vec![statement::other(verb, &username)];
     Ok(Some(ExternalChange { statements, ..ExternalChange::login(root.system(&lease.mount_uuid, IAM)) }))
 }
 
+/// Converts a lease that is imported from another server.
 pub fn adopt(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -273,11 +293,13 @@ pub fn adopt(
         let data = json!({ "username": null, "outlives_lease": true });
         return Ok(Adopted { group: SESSIONS.to_owned(), data, handed_out, ..Adopted::default() });
     }
+
     connection::require(ctx, txn, mount)?;
     let username = dynamic_user::foreign_name(foreign)?;
     if root::normalized(&username) != username {
         return Err(Error::invalid("it names no IAM user: revoke it on the old server"));
     }
+
     let lifetime::Lifetime { ttl_s, max_ttl_s } = lifetime::load(ctx, mount)?.unwrap_or_default();
     let data = json!({ "username": username, "outlives_lease": false });
     Ok(Adopted { group: USERS.to_owned(), data, ttl_s, max_ttl_s, handed_out })

@@ -1,4 +1,4 @@
-//! `aws`: credentials of AWS for one caller and a short time: an IAM user, or a session from STS.
+//! The `aws` engine: creates short-lived AWS credentials for one caller, as an IAM user or an STS session.
 //!
 //! ```text
 //! EngineRecord [mount, "config", "connection"]   the cluster's own key, and its rotation   (root.rs, rotation.rs)
@@ -6,7 +6,8 @@
 //!              [mount, "roles", name]            what credentials may do                   (role.rs)
 //! ```
 //!
-//! As for databases, credentials are recorded before they are made (credentials.rs). What AWS is asked stands in statement.rs.
+//! As in the database engine, credentials are recorded before they are created (credentials.rs). statement.rs
+//! builds the requests to AWS.
 
 mod credentials;
 mod lifetime;
@@ -36,7 +37,7 @@ use conclave_proto::log::Txn;
 
 pub struct Aws;
 
-/// Its name, as leases and due work keep it.
+/// The engine's name, as stored in leases and due work.
 const NAME: &str = "aws";
 /// The group of the leases that have an IAM user.
 const USERS: &str = "users";
@@ -183,6 +184,6 @@ impl Leases for Aws {
     }
 }
 
-/// What the tests of this crate mount.
+/// The engines that this crate's tests mount.
 #[cfg(test)]
 const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&Aws]);

@@ -25,7 +25,7 @@ pub const OBJECT: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-/// In seconds; 0: as the mount says.
+/// The initial and maximum lifetime of IAM users, in seconds. 0 means that the mount's setting applies.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Lifetime {
     pub ttl_s: u64,
@@ -73,6 +73,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
         ttl_s: given.lease.ok_or_else(|| missing("lease"))?,
         max_ttl_s: given.lease_max.ok_or_else(|| missing("lease_max"))?,
     };
+
     let mut txn = mount.guarded_txn(ctx);
     let key = key(ctx, mount);
     stored::put(ctx, &mut txn, &key, NAME, &lifetime, 0)?;

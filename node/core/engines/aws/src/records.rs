@@ -1,4 +1,4 @@
-//! What the engine hands out.
+//! The credential types that the engine hands out.
 
 use conclave_kernel::Operation::{self, Read, Write};
 use conclave_kernel::credential::{CredentialType, Tracking};

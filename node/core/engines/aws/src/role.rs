@@ -1,4 +1,4 @@
-//! `roles/NAME`: which kind of credentials is made, and what they may do.
+//! `roles/NAME`: which kind of credentials is created, and what they may do.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,12 @@ pub const IAM_USER: &str = "iam_user";
 pub const ASSUMED_ROLE: &str = "assumed_role";
 pub const FEDERATION_TOKEN: &str = "federation_token";
 pub const SESSION_TOKEN: &str = "session_token";
-/// Groups, policies or tags of a role at most: more than AWS allows, and few enough for the time of one change.
+/// Maximum number of groups, policies or tags of a role. It is more than AWS allows, and few enough to apply
+/// within the time limit of one change.
 const ITEMS_MAX: usize = 50;
 const ROLE_BYTES_MAX: usize = 128 * 1024;
 
-/// Fields that mean something for these kinds only.
+/// Fields that are valid only for certain credential types, with those types.
 const ONLY_FOR: &[(&str, &[&str])] = &[
     ("default_sts_ttl max_sts_ttl", &[ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN]),
     ("user_path permissions_boundary_arn", &[IAM_USER]),
@@ -71,6 +72,7 @@ impl Role {
                 "credential_type must be iam_user, assumed_role, federation_token or session_token".into()
             );
         }
+
         let is_set = |name: &&str| ![Value::Null, json!(""), json!(0)].contains(&shown[*name]);
         for (names, kinds) in ONLY_FOR.iter().filter(|(_, kinds)| !kinds.contains(&kind)) {
             if let Some(name) = names.split(' ').find(is_set) {
@@ -80,6 +82,7 @@ impl Role {
         if self.max_sts_ttl > 0 && self.default_sts_ttl > self.max_sts_ttl {
             return Err("default_sts_ttl must be less than or equal to max_sts_ttl".into());
         }
+
         let path = &self.user_path;
         let is_path =
             path.starts_with('/') && path.ends_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
@@ -92,6 +95,7 @@ impl Role {
         {
             return Err("permissions_boundary_arn must be the ARN of an IAM policy".into());
         }
+
         if [&*self.policy_arns, &*self.iam_groups, &*self.role_arns]
             .into_iter()
             .flatten()
@@ -110,11 +114,13 @@ impl Role {
     }
 }
 
-/// Without white space, which counts against AWS's limits, and with its members in the order that they were written in.
+/// Validates a policy document and removes its white space, which counts against AWS's size limits. The
+/// members keep the order in which they were written.
 fn compact(document: &str) -> Result<String, Error> {
     if !document.is_empty() && serde_json::from_str::<Map<String, Value>>(document).is_err() {
         return Err(Error::invalid("cannot parse policy_document: it must be a JSON object"));
     }
+
     let mut is_quoted = false;
     let mut is_escaped = false;
     let is_kept = |sign: &char| {
@@ -133,14 +139,14 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     Ok(Reply::of(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value).into())
 }
 
-/// Changes the fields that the request has.
+/// Creates a role, or changes the fields that the request contains.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    // Vault allows the sign in these names.
+    // Vault allows `@` in the names of these roles.
     named::check_name(&name.replace('@', "-"))?;
     for legacy in ["arn", "policy"] {
         if lenient::text(body, legacy)?.is_some_and(|text| !text.is_empty()) {
@@ -149,16 +155,19 @@ pub fn write(
             )));
         }
     }
+
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
     let was_session_token = before.credential_type == SESSION_TOKEN;
     let mut role = before.updated(body)?;
     role.policy_document = compact(&role.policy_document)?;
     role.check().map_err(Error::Invalid)?;
+
     let mut txn = mount.guarded_txn(ctx);
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
+
     let mut reply = Reply::no_content();
     if role.credential_type == SESSION_TOKEN && !was_session_token {
         reply.warnings.push(

@@ -1,4 +1,4 @@
-//! `config/root`: where AWS is, and the key with which the cluster acts there.
+//! `config/root`: AWS's endpoints, and the access key with which the cluster acts there.
 
 use std::sync::Arc;
 
@@ -26,13 +26,14 @@ pub const IMPORT: Importable =
     Importable { pattern: PATH, writes: &[PATH], state: Some(connection::state), plan: import };
 pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
-/// Settings of Vault that would change whose rights are used, or promise a rotation. They must be empty.
+/// Vault's settings that would change whose permissions are used, or promise a rotation. They must be empty.
 pub const UNSUPPORTED: &str = "identity_token_audience identity_token_ttl role_arn rotation_period rotation_policy \
                                rotation_schedule rotation_window sts_fallback_endpoints sts_fallback_regions";
-/// Vault's, letter by letter: IAM policies name its prefix, and Terraform compares the text.
+/// Vault's default template, letter for letter, because IAM policies name its prefix, and Terraform compares
+/// the text.
 const USERNAME_TEMPLATE: &str = r#"{{ if (eq .Type "STS") }}{{ printf "vault-%s-%s"  (unix_time) (random 20) | truncate 32 }}{{ else }}{{ printf "vault-%s-%s-%s" (printf "%s-%s" (.DisplayName) (.PolicyName) | truncate 42) (unix_time) (random 20) | truncate 64 }}{{ end }}"#;
 const SETTING_BYTES_MAX: usize = 2_048;
-/// Requests to one service at a time.
+/// Maximum number of concurrent requests to one service.
 const CONNECTIONS_MAX: usize = 8;
 pub const IAM: &str = "iam";
 pub const STS: &str = "sts";
@@ -90,20 +91,22 @@ pub struct UnsupportedSettings {
     sts_fallback_regions: Vec<String>,
 }
 
-/// An access key. Without an id: the credentials of the node's environment.
+/// An access key. If the id is empty, the credentials in the node's environment are used.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Key {
     pub id: String,
     pub secret: Zeroizing<String>,
-    /// An operator has written it, so it is known elsewhere too. Earlier releases do not say.
+    /// Whether an operator wrote the key, which is then also known outside the cluster. False in the records
+    /// of earlier releases.
     #[serde(default)]
     pub is_given: bool,
-    /// When it was written or made, in Unix milliseconds; 0: unknown.
+    /// When the key was written or created, in Unix milliseconds, or 0 if unknown.
     #[serde(default)]
     pub since_ms: u64,
 }
 
 impl Key {
+    /// Whether the key may have come from a rotation, so that no operator may know it.
     fn may_be_rotated(&self) -> bool {
         !self.id.is_empty() && !self.is_given
     }
@@ -113,7 +116,7 @@ impl Key {
 pub struct Root {
     pub key: Key,
     settings: Settings,
-    /// How often a throttled request is repeated; `None`: as the driver sees fit.
+    /// How often a throttled request is retried, or `None` for the driver's default.
     max_retries: Option<u64>,
     pub rotation: Option<Rotation>,
 }
@@ -127,12 +130,13 @@ struct Settings {
     username_template: String,
 }
 
-/// A replacement of the key that is under way.
+/// An unfinished rotation of the access key.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Rotation {
-    /// Unix milliseconds of the cluster's time. It tells this rotation from others.
+    /// When the rotation began, in Unix milliseconds of the cluster's time. This also identifies the
+    /// rotation.
     pub began_ms: u64,
-    /// When the leader goes on with it, unless a request has finished it.
+    /// When the leader continues the rotation, unless a request has finished it by then.
     pub due_ms: u64,
     pub stage: Stage,
     pub failure: Option<Failure>,
@@ -141,16 +145,16 @@ pub struct Rotation {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
-    /// A key may have been made whose secret is not recorded.
+    /// AWS may have created a key whose secret is not recorded.
     Creating,
     /// The new key is not known to work yet, so the old one is still used.
     Trying(Key),
-    /// The key with this id is not needed any more.
+    /// The key with this id is no longer needed, and is being deleted.
     Deleting(String),
 }
 
 impl Root {
-    /// One service as a system to be changed.
+    /// Returns the address of one AWS service and the cluster's login, in the form that the driver uses.
     pub fn system(&self, mount_uuid: &str, service: &str) -> Arc<ExternalSystem> {
         self.system_with(format!("{mount_uuid}/{service}"), service, &self.key)
     }
@@ -164,7 +168,8 @@ impl Root {
         let place = json!({ "service": service, "region": region, "endpoint": endpoint, "max_retries": self.max_retries });
         Arc::new(ExternalSystem {
             id,
-            // All that its sessions depend on is in the other fields.
+            // No revision is needed, because the other fields contain everything that the driver's sessions
+            // depend on.
             revision: 0,
             protocol: Protocol::Aws,
             url: Zeroizing::new(place.to_string()),
@@ -183,13 +188,15 @@ impl Root {
             .unwrap_or(USERNAME_TEMPLATE)
     }
 
-    /// The template in one line. Vault's manual shows it in several, and no name has white space.
+    /// Returns the template as one line. Vault's manual spreads it over several lines, but no name may
+    /// contain white space.
     fn template_line(&self) -> String {
         let lines: Vec<_> = self.username_template().lines().map(str::trim).collect();
         lines.join(" ").replace("}} {{", "}}{{").trim().to_owned()
     }
 
-    /// The name of a user or session. `kind` is `IAM`, or `STS` for the shorter name of a federated user.
+    /// Generates the name of a user or session. `kind` is `IAM`, or `STS` for the shorter name of a federated
+    /// user.
     pub fn make_name(
         &self,
         ctx: &mut Context<'_>,
@@ -206,12 +213,14 @@ impl Root {
         if self.key.id.is_empty() != self.key.secret.is_empty() {
             return Err(Error::invalid("access_key and secret_key must be set together"));
         }
+
         let Settings { region, iam_endpoint, sts_endpoint, sts_region, .. } = &self.settings;
         for (name, text) in [("access_key", &self.key.id), ("region", region), ("sts_region", sts_region)] {
             if !text.is_empty() && !fields::is_name(text) {
                 return Err(Error::invalid(format!("{name} has characters that AWS does not use")));
             }
         }
+
         let is_plain = |url: Url| {
             matches!(url.scheme(), "http" | "https")
                 && url.query().is_none()
@@ -224,6 +233,7 @@ impl Root {
                 )));
             }
         }
+
         ["IAM", "STS"].into_iter().try_for_each(|kind| {
             let fields = [("Type", kind), ("DisplayName", "caller"), ("PolicyName", "role")];
             username::check_from(ctx, &self.template_line(), &fields)
@@ -231,14 +241,15 @@ impl Root {
     }
 }
 
-/// With only the characters that AWS allows in the names of users and sessions.
+/// Replaces each character that AWS does not allow in the names of users and sessions by an underscore.
 pub fn normalized(text: &str) -> String {
     text.chars()
         .map(|sign| if sign.is_ascii_alphanumeric() || "+=,.@_-".contains(sign) { sign } else { '_' })
         .collect()
 }
 
-/// The node's own identity may open its seal, so it is not used before an operator has said so.
+/// Loads the configuration, and fails if there is none. The node's own AWS identity may be able to open its
+/// seal, so it is used only after an operator has configured that.
 pub fn required(ctx: &Context<'_>, mount: &Mount) -> Result<Stored<Root>, Error> {
     connection::load(ctx, mount.uuid())?.ok_or_else(|| {
         Error::invalid(
@@ -247,7 +258,8 @@ pub fn required(ctx: &Context<'_>, mount: &Mount) -> Result<Stored<Root>, Error>
     })
 }
 
-/// Stores it, with the entries that its rotation has among due and failing work. `before`: the rotation that is stored now.
+/// Stores the configuration, and updates its rotation's entries in the indexes of due and failing work.
+/// `before` is the rotation that is stored now.
 pub fn put(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -261,6 +273,8 @@ pub fn put(
     let item = Item::Record { engine, mount_uuid: mount_uuid.to_owned(), name };
     let now = root.value.rotation.as_ref();
     let failure = now.and_then(|now| now.failure.as_ref());
+
+    // Remove the entries that no longer apply, and then add the new ones.
     if let Some(before) = before {
         if now.is_none_or(|now| now.due_ms != before.due_ms) {
             txn.delete(due::key(ctx.barrier, before.due_ms, &item));
@@ -275,6 +289,7 @@ pub fn put(
     if let Some(failure) = failure {
         failing::list(ctx, txn, Work::Rotation, &listed, failure)?;
     }
+
     connection::put(ctx, txn, mount_uuid, root.revision, &root.value)
 }
 
@@ -287,6 +302,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
         settings: Settings { username_template, ..root.settings },
         unsupported: UnsupportedSettings::default(),
     };
+
     let unfinished = root.rotation.map(|rotation| match rotation.failure {
         Some(failure) => {
             format!("a rotation of the key is not finished, and is tried again: {}", failure.message)
@@ -296,12 +312,13 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::of(&shown) }.into())
 }
 
-/// Changes the settings that the request has.
+/// Changes the settings that the request contains.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     configure(ctx, mount, body, true)
 }
 
-/// `is_given`: a new key is an operator's, and not one that another server may have made at any time.
+/// Applies a write or an import. `is_given` means that a new key comes from an operator, rather than from
+/// another server that may have created it at any time.
 fn configure(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -313,11 +330,13 @@ fn configure(
     if let Some(name) = UNSUPPORTED.split_whitespace().find(is_set) {
         return Err(Error::invalid(format!("{name} is not supported: leave it out")));
     }
+
     let new = || Stored { revision: 0, expires_at_ms: 0, value: Root::default() };
     let mut found = connection::load::<Root>(ctx, mount.uuid())?.unwrap_or_else(new);
     let root = &mut found.value;
     let rotation = root.rotation.clone();
     let before = (root.key.id.clone(), root.settings.iam_endpoint.clone());
+
     let given = RootRequest::parse(body)?;
     for (given, kept) in [
         (given.region, &mut root.settings.region),
@@ -330,6 +349,8 @@ fn configure(
             *kept = given;
         }
     }
+
+    // A new key id discards the secret of the old key.
     if let Some(id) = given.access_key.filter(|id| id.trim() != root.key.id) {
         root.key = Key {
             id: id.trim().to_owned(),
@@ -346,6 +367,8 @@ fn configure(
         root.max_retries = u64::try_from(retries).ok();
     }
     root.check(ctx)?;
+
+    // Another key or endpoint may belong to another account, where earlier work cannot be finished.
     let mut reply = Reply::no_content();
     if (&before.0, &before.1) != (&root.key.id, &root.settings.iam_endpoint) {
         if root.rotation.take().is_some() {
@@ -360,6 +383,7 @@ fn configure(
         }
     }
     reply.show_warnings();
+
     let mut txn = mount.guarded_txn(ctx);
     put(ctx, &mut txn, mount.uuid(), rotation.as_ref(), &found)?;
     Ok(Plan { txn, reply })
@@ -368,7 +392,7 @@ fn configure(
 fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     let mut body = body.clone();
     let present = connection::load::<Root>(ctx, mount.uuid())?.map(|found| found.value).unwrap_or_default();
-    // A rotation here deletes the other server's key.
+    // A rotation by this cluster deletes the other server's key, so that key must not be imported again.
     if present.rotation.is_some() || (present.key.may_be_rotated() && present.key.since_ms > 0) {
         body.retain(|name, _| name != "access_key" && name != "secret_key");
     }
@@ -402,17 +426,20 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         before.clone_from(&present.rotation);
         (root.revision, root.value.key, root.value.rotation) = (revision, present.key, present.rotation);
     }
+
     put(ctx, &mut txn, uuid, before.as_ref(), &root)?;
     Ok(txn.into())
 }
 
-/// Keeps the key that is in use, with its rotation: the one in the backup may be deleted.
+/// Merges the configuration in a restore. The key that is in use is kept with its rotation, because the
+/// backup's key may have been deleted.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(present) = difference.load_last_known::<Root>(ctx)? else { return Ok(()) };
     let restored = difference.load_restored::<Root>(ctx)?.map(|found| found.value);
     let before = restored.as_ref().and_then(|restored| restored.rotation.clone());
     let is_other_key = restored.as_ref().is_none_or(|restored| restored.key.id != present.key.id);
     let is_only_here = is_other_key && present.key.may_be_rotated();
+
     let value = match restored {
         Some(restored) if !records::is_newer(difference, present.key.since_ms, restored.key.since_ms) => {
             return Ok(());
@@ -426,6 +453,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         }
         _ => return Ok(()),
     };
+
     difference.count(Outcome::Kept, "keys for AWS", is_other_key.into());
     put(ctx, txn, difference.mount_uuid(), before.as_ref(), &Stored { revision: 0, expires_at_ms: 0, value })
 }

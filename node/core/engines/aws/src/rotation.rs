@@ -4,8 +4,9 @@
 //! the user has one key -> Creating -> Trying: the new key works -> it is used -> Deleting: the old key is gone
 //! ```
 //!
-//! Each stage is recorded before its change, and falls due: the leader finishes what a request has not. AWS makes the secret, so
-//! a key whose answer is lost is of no use. It is known by its age, and deleted.
+//! Each stage is recorded before its change, and falls due, so that the leader finishes what a request has
+//! not. AWS generates the secret, so a key is useless if the response that contains it is lost. Such a key is
+//! recognised by its creation time, and deleted.
 
 use conclave_credentials::{connection, memo, records};
 use conclave_kernel::backend::{Engines, Schedule};
@@ -21,38 +22,40 @@ use serde_json::json;
 use crate::root::{self, IAM, Key, Root, Rotation, Stage};
 use crate::statement::{self, Answer, Form};
 
-/// After this time, a new key that AWS still refuses is given up. No key that is so much younger than a rotation is its own.
+/// Time after the start of a rotation at which a new key that AWS still refuses is given up. A key that was
+/// created later than this does not belong to the rotation.
 const SETTLED_MS: u64 = 5 * 60 * 1_000;
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
 
-/// What AWS was asked.
+/// The request that was sent to AWS.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Asked {
-    /// Whether there is room for a second key.
+    /// Lists the keys, to see whether there is room for a second key.
     Room,
     Create,
-    /// Whether a key was made.
+    /// Lists the keys, to see whether a key was created.
     Search,
     Try,
     Delete,
 }
 
-/// The beginning of the rotation, and its step.
+/// The time at which the rotation began, which identifies it, and the request that was sent.
 type Memo = (u64, Asked);
 
-/// What comes of an answer.
+/// The effect of AWS's response on the rotation.
 enum Next {
     /// The stage has changed.
     Continue,
     Done,
-    /// Nothing was made.
+    /// The creation failed, so there is no new key.
     Refused(String),
-    /// It is tried again.
+    /// The step failed, and will be retried.
     Failed(String),
-    /// The answer is not about the stage that is recorded.
+    /// The response does not belong to the recorded stage.
     Overtaken,
 }
 
+/// Builds the change for one step of a rotation.
 fn ask(root: &Root, mount_uuid: &str, memo: Memo) -> Box<ExternalChange> {
     let stage = root.rotation.as_ref().map(|rotation| &rotation.stage);
     let (system, statement) = match (memo.1, stage) {
@@ -66,7 +69,8 @@ fn ask(root: &Root, mount_uuid: &str, memo: Memo) -> Box<ExternalChange> {
     statement::change(system, vec![statement], &memo)
 }
 
-/// The step of a stage that is found recorded. A key is never asked for twice.
+/// Returns the step that continues a recorded stage. After `Creating`, that is a search, because a key is
+/// never requested twice.
 fn step_of(rotation: &Rotation) -> Memo {
     let asked = match rotation.stage {
         Stage::Creating => Asked::Search,
@@ -76,12 +80,15 @@ fn step_of(rotation: &Rotation) -> Memo {
     (rotation.began_ms, asked)
 }
 
+/// Applies AWS's response to the recorded rotation. Once the new key has proven to work, it replaces
+/// `root.key`.
 fn advance(root: &mut Root, (began_ms, asked): Memo, changed: &ChangeResult, now_ms: u64) -> Next {
     let step = if asked == Asked::Create { Asked::Search } else { asked };
     let Some(rotation) = root.rotation.as_mut().filter(|rotation| step_of(rotation) == (began_ms, step))
     else {
         return Next::Overtaken;
     };
+
     let answer = Answer::last(changed);
     rotation.stage = match (&changed.result, &rotation.stage) {
         (Err(message), _) if asked == Asked::Create && !changed.is_unanswered => {
@@ -122,14 +129,16 @@ fn advance(root: &mut Root, (began_ms, asked): Memo, changed: &ChangeResult, now
 
 fn note_failure(rotation: &mut Rotation, now_ms: u64, message: &str) {
     let pause_ms = Failure::note(&mut rotation.failure, now_ms, message.to_owned(), PAUSE_MS_MAX);
-    // A search now could overtake a creation that goes on.
+    // A search now could overtake a creation that is still running.
     let earliest_ms =
         if matches!(rotation.stage, Stage::Creating) { rotation.began_ms + INTENT_MS } else { 0 };
     rotation.due_ms = earliest_ms.max(now_ms + pause_ms);
 }
 
+/// Checks that a rotation can begin. `listed` has the user's keys, once AWS has listed them.
+///
 /// # Errors
-/// [`Error::Invalid`]: no rotation can begin. `listed`: the keys of the user, once they are known.
+/// [`Error::Invalid`]: there is no key to rotate, a rotation is unfinished, or the user has a second key.
 fn check_room(root: &Root, listed: Option<&ChangeResult>) -> Result<(), Error> {
     if root.key.id.is_empty() {
         return Err(Error::invalid("config/root has no access_key and secret_key that could be rotated"));
@@ -137,6 +146,7 @@ fn check_room(root: &Root, listed: Option<&ChangeResult>) -> Result<(), Error> {
     if root.rotation.is_some() {
         return Err(Error::invalid("an earlier rotation is not finished yet: config/root says why"));
     }
+
     let Some(listed) = listed else { return Ok(()) };
     if let Err(message) = &listed.result {
         return Err(Error::Upstream(format!("the key was not rotated: {message}")));
@@ -161,10 +171,14 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let uuid = mount.uuid();
     let now_ms = ctx.now_ms;
     let before = found.value.rotation.clone();
+
+    // The first pass asks whether the user has room for a second key.
     let Some(changed) = request.changed() else {
         check_room(&found.value, None)?;
         return Ok(PlanOutcome::change(Txn::default(), ask(&found.value, uuid, (0, Asked::Room))));
     };
+
+    // The second pass records the rotation, and asks for the new key.
     let memo: Memo = memo::decode(changed)?;
     let due_ms = now_ms + INTENT_MS;
     if memo.1 == Asked::Room {
@@ -174,6 +188,8 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         root::put(ctx, &mut txn, uuid, None, &found)?;
         return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, (now_ms, Asked::Create))));
     }
+
+    // Each later pass records its progress, and then takes the next step or responds.
     let next = advance(&mut found.value, memo, changed, now_ms);
     match (&next, &mut found.value.rotation) {
         (Next::Overtaken, _) => {
@@ -184,6 +200,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         (_, None) => {}
     }
     root::put(ctx, &mut txn, uuid, before.as_ref(), &found)?;
+
     let refusal = match (next, &found.value.rotation) {
         (Next::Refused(message), _) => format!("the key was not rotated: {message}"),
         (Next::Failed(message), _) => format!("the rotation is not finished, and is tried again: {message}"),
@@ -200,7 +217,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     Ok(PlanOutcome::Denied(txn, Error::Upstream(refusal)))
 }
 
-/// Finishes the rotations that requests have left.
+/// Finishes the rotations that requests have left unfinished.
 pub struct Unfinished;
 
 impl Schedule for Unfinished {
@@ -218,12 +235,14 @@ impl Schedule for Unfinished {
         let before = found.as_ref().and_then(|found| found.value.rotation.clone());
         let Some((mut found, before)) = found.zip(before.filter(|before| before.due_ms == entry.due_ms))
         else {
+            // The entry is stale: the rotation is over, or is due at another time.
             txn.delete(entry.key.clone());
             return Ok(Step::Commit(txn));
         };
+
         let next = match changed {
             Some(changed) => advance(&mut found.value, memo::decode(changed)?, changed, ctx.now_ms),
-            // In both cases, the recorded stage says what is asked next.
+            // No response is handled like an outdated response: the recorded stage decides the next request.
             None => Next::Overtaken,
         };
         if let (Next::Failed(message), Some(rotation)) = (&next, &mut found.value.rotation) {
@@ -232,6 +251,7 @@ impl Schedule for Unfinished {
         if !matches!(next, Next::Overtaken) {
             root::put(ctx, &mut txn, mount_uuid, Some(&before), &found)?;
         }
+
         Ok(match (next, &found.value.rotation) {
             (Next::Continue | Next::Overtaken, Some(rotation)) => {
                 Step::change(txn, ask(&found.value, mount_uuid, step_of(rotation)))

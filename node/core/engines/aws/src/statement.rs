@@ -1,4 +1,4 @@
-//! What AWS is asked, in the statements of its driver, and what it answers.
+//! Builds requests to AWS as statements for the driver, and parses the responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ impl Form {
         Self(format!("call Action={action}"))
     }
 
-    /// Leaves an empty value out.
+    /// Adds a parameter, unless its value is empty.
     pub fn with(self, name: &str, value: &str) -> Self {
         if value.is_empty() { self } else { Self(format!("{}&{name}={}", self.0, encode(value))) }
     }
@@ -44,7 +44,7 @@ impl Form {
     }
 }
 
-/// A statement for which the driver makes several requests.
+/// Builds a statement for which the driver makes several requests.
 pub fn other(verb: &str, name: &str) -> Zeroizing<String> {
     Zeroizing::new(format!("{verb} {name}"))
 }
@@ -57,7 +57,7 @@ pub fn change(
     Box::new(ExternalChange { statements, memo: memo::encode(memo), ..ExternalChange::login(system) })
 }
 
-/// The texts in an answer, by the names of their elements.
+/// The texts in one response, by the names of their elements.
 #[derive(Default)]
 pub struct Answer(BTreeMap<String, Vec<Zeroizing<String>>>);
 
@@ -66,7 +66,7 @@ impl Answer {
         Self(serde_json::from_str(text).unwrap_or_default())
     }
 
-    /// That of the last statement.
+    /// Parses the response to the last statement that was carried out.
     pub fn last(changed: &ChangeResult) -> Self {
         changed.answers.last().map(|text| Self::of(text)).unwrap_or_default()
     }
@@ -79,7 +79,7 @@ impl Answer {
         self.all(name).next().filter(|text| !text.is_empty())
     }
 
-    /// The id and the secret of a new key.
+    /// Returns the id and the secret of a new access key.
     pub fn key(&self) -> Option<(&str, &str)> {
         self.first("AccessKeyId").zip(self.first("SecretAccessKey"))
     }

@@ -26,9 +26,10 @@ pub const IMPORT: Importable =
 pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
 const SETTING_BYTES_MAX: usize = 64 * 1024;
-/// Requests to the API server at a time.
+/// Maximum number of concurrent requests to the API server.
 const CONNECTIONS_MAX: usize = 8;
-/// A new session reads the pod's token anew, which Kubernetes replaces minutes before it ends.
+/// Lifetime of a driver's session. Each new session reads the pod's token again, because Kubernetes replaces
+/// the token minutes before it expires.
 const SESSION_S: u64 = 60;
 
 #[derive(Request)]
@@ -49,7 +50,7 @@ pub struct ConfigRequest {
 #[derive(Default, Serialize, Deserialize)]
 pub struct Config {
     settings: Settings,
-    /// Empty: that of the pod.
+    /// The cluster's token for the API server. If empty, the token of the node's pod is used.
     token: Zeroizing<String>,
 }
 
@@ -62,17 +63,19 @@ pub struct Settings {
 }
 
 impl Config {
-    /// Without a slash at its end; empty: that of the pod's cluster.
+    /// Returns the API server's URL without a trailing slash. An empty URL means the API server of the node's
+    /// pod.
     fn url(&self) -> String {
         let host = self.settings.kubernetes_host.trim_end_matches('/');
         if host.is_empty() || host.contains("://") { host.to_owned() } else { format!("https://{host}") }
     }
 
-    /// Has the API server asked.
+    /// Builds the change that sends `statements` to the API server.
     pub fn change(&self, mount_uuid: &str, statements: Vec<String>) -> ExternalChange {
         let system = ExternalSystem {
             id: mount_uuid.to_owned(),
-            // All that its sessions depend on is in the other fields.
+            // No revision is needed, because the other fields contain everything that the driver's sessions
+            // depend on.
             revision: 0,
             protocol: Protocol::Kubernetes,
             url: Zeroizing::new(self.url()),
@@ -114,10 +117,11 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     Ok(Reply::of(&found.value.settings).into())
 }
 
-/// Changes the settings that the request has.
+/// Changes the settings that the request contains.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let found = connection::load::<Config>(ctx, mount.uuid())?;
     let (revision, before) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
+
     let given = ConfigRequest::parse(body)?;
     let token = match given.service_account_jwt.trim() {
         "" => before.token.clone(),
@@ -131,6 +135,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     };
     let config = Config { settings, token };
     config.check()?;
+
     let mut reply = Reply { warnings: move_warnings(ctx, mount, &before, &config)?, ..Reply::no_content() };
     reply.show_warnings();
     let mut txn = mount.guarded_txn(ctx);
@@ -138,6 +143,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     Ok(Plan { txn, reply })
 }
 
+/// Returns a warning if the API server changes while leases have objects at the old server.
 fn move_warnings(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -186,7 +192,8 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     Ok(PutBack { warnings, ..earlier.put(ctx, &config)? })
 }
 
-/// Keeps the token and the authorities that were configured since the backup for the same API server.
+/// Merges the configuration in a restore. A token and CA certificates that were configured since the backup
+/// are kept, if they are for the same API server.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     match records::restored_and_newer::<Config>(ctx, difference)? {
         Some((restored, newer)) if restored.url() == newer.url() => {

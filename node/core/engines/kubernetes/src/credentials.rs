@@ -1,4 +1,5 @@
-//! `creds/ROLE`: a token for one caller. What is made for it is deleted with its lease.
+//! `creds/ROLE`: creates a service account token for one caller. Objects that are created for the token are
+//! deleted with its lease.
 
 use conclave_credentials::{connection, dynamic_user, memo};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
@@ -17,9 +18,9 @@ use crate::manifest::Selector;
 use crate::role::{self, Role};
 use crate::{NAME, OBJECTS, ROLE_RECORDS, objects};
 
-/// The group of the leases for which nothing can be revoked.
+/// The lease group of tokens for existing accounts, for which nothing can be revoked.
 const TOKENS: &str = "tokens";
-/// Kubernetes makes no shorter token.
+/// Shortest lifetime of a token that Kubernetes issues, in seconds.
 const TOKEN_TTL_S_MIN: u64 = 600;
 
 #[derive(Request)]
@@ -43,10 +44,10 @@ pub struct Token {
     service_account_token: Zeroizing<String>,
 }
 
-/// What a lease keeps.
+/// The data that a lease stores.
 #[derive(Serialize, Deserialize)]
 struct Made {
-    /// Of the objects, in the order of their creation.
+    /// The API paths of the lease's objects, in the order of their creation.
     paths: Vec<String>,
 }
 
@@ -59,10 +60,10 @@ struct NewToken {
     warnings: Vec<String>,
 }
 
-/// What the decision about an answer needs to know.
+/// The state that is passed to the decision about the API server's response.
 #[derive(Serialize, Deserialize)]
 enum Memo {
-    /// The labels of the namespace were asked for.
+    /// The API server was asked for the labels of the namespace.
     Namespace,
     Token(NewToken),
 }
@@ -94,7 +95,8 @@ fn namespace_of(wanted: String, role: &Role) -> Result<String, Error> {
     }
 }
 
-/// Whether the role allows the namespace; `None`: that depends on its labels. `told`: what the API server has said of it.
+/// Returns whether the role allows the namespace, or `None` if the namespace's labels must be fetched first.
+/// `told` is the API server's response with those labels.
 fn allows(
     ctx: &Context<'_>,
     role: &Role,
@@ -106,6 +108,7 @@ fn allows(
     if is_listed || selector.is_empty() {
         return Ok(Some(is_listed));
     }
+
     let Some(told) = told else { return Ok(None) };
     if let Err(message) = &told.result {
         return Err(Error::Upstream(format!("the labels of the namespace cannot be read: {message}")));
@@ -114,7 +117,7 @@ fn allows(
     Ok(Some(metadata["name"] == namespace && Selector::parse(ctx, selector)?.matches(&metadata["labels"])))
 }
 
-/// The seconds that the lease lasts, and a warning if they are fewer than were asked for.
+/// Returns the lease's lifetime in seconds, and a warning if the lifetime was capped.
 fn ttl_of(given_s: u64, role: &Role, mount: &Mount) -> (u64, Option<String>) {
     let wanted = [given_s, role.token_default_ttl];
     let wanted_s =
@@ -125,7 +128,7 @@ fn ttl_of(given_s: u64, role: &Role, mount: &Mount) -> (u64, Option<String>) {
     (ttl_s, (ttl_s < wanted_s).then_some(capped))
 }
 
-/// Records the objects, and has them and the token made.
+/// Plans the lease as an intent, together with the change that creates the objects and the token.
 fn intend(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -143,6 +146,7 @@ fn intend(
     txn.require(connection::key(ctx.barrier, uuid), config.revision);
     let role = role.value;
     let config = config.value;
+
     let given = TokenRequest::parse(request.body)?;
     let namespace = namespace_of(given.kubernetes_namespace, &role)?;
     let Some(is_allowed) = allows(ctx, &role, &namespace, told)? else {
@@ -155,9 +159,10 @@ fn intend(
              allowed_kubernetes_namespace_selector",
         ));
     }
+
     let (ttl_s, capped) = ttl_of(given.ttl, &role, mount);
     let (account, group, token_ttl_s) = match role.service_account_name.as_str() {
-        // The token ends with its account, so the lease may be shorter than any token.
+        // Deleting the account invalidates its token, so the lease may be shorter than the shortest token.
         "" => {
             (role.make_name(ctx, request.requester.display_name, name)?, OBJECTS, ttl_s.max(TOKEN_TTL_S_MIN))
         }
@@ -168,10 +173,12 @@ fn intend(
         }
         existing => (existing.to_owned(), TOKENS, ttl_s),
     };
+
     let wanted = objects::of(ctx, &role, &namespace, &account, given.cluster_role_binding)?;
     let (mut statements, paths): (Vec<_>, _) = wanted.into_iter().map(|one| (one.creation, one.path)).unzip();
     let audiences = if given.audiences.is_empty() { role.token_default_audiences.0 } else { given.audiences };
     statements.push(objects::token_request(&namespace, &account, token_ttl_s, &audiences));
+
     let made = Made { paths };
     let path = format!("{}creds/{name}", mount.path());
     let data = json!({ "paths": made.paths, "username": (group == OBJECTS).then_some(&account), "outlives_lease": group == TOKENS });
@@ -182,6 +189,7 @@ fn intend(
     Ok(PlanOutcome::change(txn, memo.kept_with(config.change(uuid, statements))))
 }
 
+/// Responds with the token that Kubernetes has created, or refuses the request if the creation failed.
 fn hand_out(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
@@ -192,11 +200,13 @@ fn hand_out(
     let ends_ms = fields::moment_ms_of(&status["expirationTimestamp"]);
     let (Ok(()), Some(token), Some(_)) = (&changed.result, status["token"].as_str(), ends_ms) else {
         let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has none".to_owned());
+        // Each created object has one response. Only those objects must be deleted.
         new.made.paths.truncate(changed.answers.len());
         let left = (!new.made.paths.is_empty()).then(|| json!(new.made));
         let message = format!("Kubernetes did not create the token: {reason}");
         return dynamic_user::give_up(ctx, changed, &new.lease, left, message);
     };
+
     let data = Token {
         service_account_name: new.account,
         service_account_namespace: new.namespace,
@@ -208,7 +218,8 @@ fn hand_out(
     })
 }
 
-/// Deletes the objects of a lease. Kubernetes cannot end a single token of an account that stays.
+/// Builds the change that deletes a lease's objects. Returns `None` if there are none, because Kubernetes
+/// cannot revoke a single token of an account that stays.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error> {
     let Made { paths } = dynamic_user::lease_data(lease)?;
     if paths.is_empty() {
@@ -229,6 +240,7 @@ struct ForeignObjects {
     cluster_role_binding: bool,
 }
 
+/// Converts a lease that is imported from another server.
 pub fn adopt(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -245,6 +257,7 @@ pub fn adopt(
         (if is_cluster_role { role::CLUSTER_ROLE } else { "Role" }, given.created_role),
         (if is_cluster_wide { "ClusterRoleBinding" } else { "RoleBinding" }, given.created_role_binding),
     ];
+
     let mut paths = Vec::new();
     for (kind, name) in created.iter().filter(|(_, name)| !name.is_empty()) {
         if !role::is_object_name(name) || !role::is_object_name(&namespace) {
@@ -252,6 +265,7 @@ pub fn adopt(
         }
         paths.push(format!("{}/{name}", objects::collection(kind, &namespace).1));
     }
+
     let has_objects = !paths.is_empty();
     if has_objects {
         connection::require(ctx, txn, mount)?;

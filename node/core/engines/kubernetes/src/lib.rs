@@ -1,11 +1,13 @@
-//! `kubernetes`: tokens of service accounts for one caller and a short time. The account, its binding and its role may be made too.
+//! The `kubernetes` engine: creates short-lived service account tokens, each for one caller. The engine can
+//! also create the account, its role binding and its role.
 //!
 //! ```text
 //! EngineRecord [mount, "config", "connection"]   the API server, and the token for it   (config.rs)
 //!              [mount, "roles", name]            whose tokens are made, and where       (role.rs, manifest.rs)
 //! ```
 //!
-//! As for databases, objects are recorded before they are made (credentials.rs). What the API server is asked stands in objects.rs.
+//! As in the database engine, objects are recorded before they are created (credentials.rs). objects.rs
+//! builds the requests to the API server.
 
 mod config;
 mod credentials;
@@ -34,9 +36,9 @@ use conclave_proto::log::Txn;
 
 pub struct Kubernetes;
 
-/// Its name, as leases keep it.
+/// The engine's name, as stored in leases.
 const NAME: &str = "kubernetes";
-/// The group of the leases for which objects were made.
+/// The group of the leases for which objects were created.
 const OBJECTS: &str = "objects";
 
 const ENDPOINTS: &[Endpoint] = &[
@@ -158,6 +160,6 @@ impl Leases for Kubernetes {
     }
 }
 
-/// What the tests of this crate mount.
+/// The engines that this crate's tests mount.
 #[cfg(test)]
 const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&Kubernetes]);

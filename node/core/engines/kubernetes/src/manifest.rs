@@ -1,4 +1,5 @@
-//! The parts of a role that are written as Kubernetes has them, in YAML or JSON: the rules of a role, and a label selector.
+//! Parses the fields of a role that use Kubernetes' own syntax, in YAML or JSON: RBAC rules and a label
+//! selector.
 //!
 //! Unknown fields are refused: a mistyped `resourceNames` or `matchLabels` would allow everything.
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 const TEXT_BYTES_MAX: usize = 32 * 1024;
-/// Bytes of YAML that take as long as reading one record.
+/// Number of YAML bytes that take as long to parse as one record takes to read.
 const BYTES_PER_STEP: usize = 8;
 
 #[derive(Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub struct Rule {
     non_resource_urls: Option<Vec<String>>,
 }
 
-/// The rest of a whole manifest is ignored.
+/// The `rules` of a manifest. Other top-level fields are ignored, so a whole manifest is accepted.
 #[derive(Deserialize)]
 struct Rules {
     rules: Vec<Rule>,
@@ -62,13 +63,15 @@ fn parse<T: DeserializeOwned>(ctx: &Context<'_>, text: &str, field: &str, exampl
         return Err(wrong(&format!("it has at most {TEXT_BYTES_MAX} bytes")));
     }
     ctx.view.spend(text.len() / BYTES_PER_STEP)?;
+
     // Editors put a byte order mark first, and files of manifests often end with a separator.
     let text = text.trim_start_matches('\u{feff}');
     let text = text.trim_end().strip_suffix("\n---").unwrap_or(text);
     if let Ok(parsed) = serde_json::from_str(text) {
         return Ok(parsed);
     }
-    // With anchors, a short text stands for a huge one.
+
+    // YAML anchors are refused, because they can expand a short text into a huge one.
     if text.split('&').skip(1).any(|rest| !rest.starts_with(char::is_whitespace)) {
         return Err(wrong("anchors of YAML are not supported"));
     }
@@ -108,6 +111,7 @@ impl Selector {
                 Operator::DoesNotExist => labels[key].is_null(),
             }
         };
+
         self.match_labels.iter().all(|(key, value)| labels[key] == *value)
             && self.match_expressions.iter().all(holds)
     }

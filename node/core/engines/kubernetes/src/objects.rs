@@ -1,4 +1,4 @@
-//! What the API server is asked, as statements of its driver: the objects that are made for a lease, and the token.
+//! Builds requests to the API server as statements for the driver: for a lease's objects, and for its token.
 
 use conclave_kernel::{Context, Error};
 use serde_json::{Value, json};
@@ -8,14 +8,14 @@ use crate::role::{CLUSTER_ROLE, Role};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
-/// An object that is to be made.
+/// A Kubernetes object that is to be created.
 pub struct Object {
     pub creation: String,
-    /// Where it will be.
+    /// The API path that the object will have.
     pub path: String,
 }
 
-/// The API version of a kind of object, and the path below which such objects are.
+/// Returns the API version of a kind of object, and the API path of its collection.
 pub fn collection(kind: &str, namespace: &str) -> (String, String) {
     let (root, version) =
         if kind == "ServiceAccount" { ("api", "v1".into()) } else { ("apis", format!("{RBAC}/v1")) };
@@ -24,7 +24,9 @@ pub fn collection(kind: &str, namespace: &str) -> (String, String) {
     (version, path)
 }
 
-/// The service account, the role and the binding of this name, as far as they are needed, in the order of their creation.
+/// Returns the objects that a lease needs, in the order of their creation: a service account, a role unless
+/// an existing role is bound, and a binding. All have this name. An existing service account needs no
+/// objects.
 pub fn of(
     ctx: &Context<'_>,
     role: &Role,
@@ -41,6 +43,7 @@ pub fn of(
         body["metadata"] = json!({ "name": name, "labels": labels, "annotations": role.extra_annotations });
         Object { creation: format!("POST {collection} {body}"), path: format!("{collection}/{name}") }
     };
+
     let (mut objects, kind) = (Vec::new(), role.kubernetes_role_type.as_str());
     if is_cluster_wide && kind != CLUSTER_ROLE {
         return Err(Error::invalid("a ClusterRoleBinding cannot ref a Role"));
@@ -48,7 +51,9 @@ pub fn of(
     if !role.service_account_name.is_empty() {
         return Ok(objects);
     }
-    // The account comes first: if another has its name, that one must not get the rights.
+
+    // The account comes first, so that an existing account of the same name fails the change before it is
+    // granted any permissions.
     objects.push(object("ServiceAccount", json!({})));
     let mut bound = role.kubernetes_role_name.as_str();
     if bound.is_empty() {
@@ -73,7 +78,8 @@ pub fn namespace_request(namespace: &str) -> String {
     format!("GET /api/v1/namespaces/{namespace}")
 }
 
-/// The binding goes first: the API server remembers a valid token for some seconds, but not its rights.
+/// Returns the statement that deletes a lease's objects. The binding is deleted first, because the API server
+/// caches a valid token for some seconds, but not its permissions.
 pub fn deletion(paths: &[String]) -> String {
     paths.iter().rev().fold("DELETE".to_owned(), |statement, path| format!("{statement} {path}"))
 }

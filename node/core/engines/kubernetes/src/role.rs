@@ -1,4 +1,4 @@
-//! `roles/NAME`: whose tokens are made, with which rights, and in which namespaces.
+//! `roles/NAME`: which accounts get tokens, with which permissions, and in which namespaces.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,8 @@ pub struct RoleResponse {
     role: Role,
 }
 
-/// Whether a namespace or a service account can have this name. It becomes a part of a path.
+/// Whether a namespace or a service account can have this name. The check matters because the name becomes
+/// part of an API path.
 pub fn is_object_name(name: &str) -> bool {
     let is_plain = |sign: char| sign.is_ascii_lowercase() || sign.is_ascii_digit();
     name.len() <= OBJECT_NAME_BYTES_MAX
@@ -72,7 +73,7 @@ impl Role {
         if self.name_template.is_empty() { NAME_TEMPLATE } else { self.name_template.trim() }
     }
 
-    /// The name of a service account, its binding and its role.
+    /// Generates the name that a new service account, its binding and its role share.
     pub fn make_name(&self, ctx: &mut Context<'_>, caller: &str, role: &str) -> Result<String, Error> {
         let plain =
             |text: &str| text.to_ascii_lowercase().replace(|sign: char| !sign.is_ascii_alphanumeric(), "-");
@@ -98,6 +99,7 @@ impl Role {
                 "allowed_kubernetes_namespaces has names of namespaces, or * alone for all",
             ));
         }
+
         let sources = [&self.service_account_name, &self.kubernetes_role_name, &self.generated_role_rules];
         if sources.iter().filter(|source| !source.is_empty()).count() != 1 {
             return Err(Error::invalid(
@@ -107,12 +109,14 @@ impl Role {
         if self.token_max_ttl > 0 && self.token_default_ttl > self.token_max_ttl {
             return Err(Error::invalid("token_default_ttl cannot be greater than token_max_ttl"));
         }
+
         if !selector.is_empty() {
             Selector::parse(ctx, selector)?;
         }
         if !self.generated_role_rules.is_empty() {
             manifest::rules(ctx, &self.generated_role_rules)?;
         }
+
         if self.service_account_name.is_empty() {
             self.make_name(ctx, "caller", "role")?;
             return username::check(ctx, self.name_template()).map_err(renamed);
@@ -126,7 +130,7 @@ impl Role {
     }
 }
 
-/// The template has another name here than in other engines.
+/// Rewrites an error about `username_template`, because this engine calls the field `name_template`.
 fn renamed(error: Error) -> Error {
     match error {
         Error::Invalid(message) => Error::Invalid(message.replace("username_template", "name_template")),
@@ -143,7 +147,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
     Ok(Reply::of(&RoleResponse { name: name.to_owned(), role }).into())
 }
 
-/// Changes the fields that the request has.
+/// Creates a role, or changes the fields that the request contains.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -154,6 +158,7 @@ pub fn write(
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
     let exceeded_namespaces = exceeds_namespaces(&before);
+
     let mut role = before.updated(body)?;
     role.allowed_kubernetes_namespaces.iter_mut().for_each(|name| name.make_ascii_lowercase());
     for list in [&mut role.allowed_kubernetes_namespaces, &mut role.token_default_audiences] {
@@ -166,10 +171,12 @@ pub fn write(
         _ => return Err(Error::invalid("kubernetes_role_type must be either 'Role' or 'ClusterRole'")),
     };
     role.check(ctx)?;
+
     let mut txn = mount.guarded_txn(ctx);
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
+
     let mut reply = Reply::no_content();
     if exceeds_namespaces(&role) && !exceeded_namespaces {
         reply.warnings.push(format!(

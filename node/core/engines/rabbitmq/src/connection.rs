@@ -22,13 +22,13 @@ pub const IMPORT: Importable =
     Importable { pattern: PATH, writes: &[PATH], state: Some(connection::state), plan: import };
 pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
-/// Requests to the broker at a time.
+/// Maximum number of concurrent requests to the broker.
 const CONNECTIONS_MAX: usize = 4;
 /// Longest value of a setting, in bytes.
 const SETTING_BYTES_MAX: usize = 64 * 1024;
-/// As Vault has it, but never longer than a name can be.
+/// Vault's default template, except that the display name is truncated so that the name is never too long.
 const USERNAME_TEMPLATE: &str = r#"{{ printf "%s-%s" (.DisplayName | truncate 90) (uuid) }}"#;
-/// Characters of a password without a policy.
+/// Length of a password if there is no password policy.
 const PASSWORD_CHARACTERS: usize = 36;
 
 #[derive(Request)]
@@ -56,16 +56,17 @@ pub struct ConnectionRequest {
     verify_connection: bool,
 }
 
-/// The broker, as it was configured.
+/// The stored configuration of the broker.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Connection {
-    /// Without a slash at its end.
+    /// The URL of the management API, without a trailing slash.
     uri: String,
     pub username: String,
     password: Zeroizing<String>,
     password_policy: String,
     username_template: String,
-    /// The authorities that may sign the broker's certificate, as PEM; empty: those of the node's system.
+    /// The CA certificates that may sign the broker's certificate, as PEM. If empty, the node's system CAs
+    /// are used.
     tls_ca: String,
 }
 
@@ -90,7 +91,8 @@ impl Connection {
         })
     }
 
-    /// The broker as a system to be changed. `mount_uuid`: whose connection it is.
+    /// Returns the broker's address and login, in the form that the driver uses. The mount's uuid identifies
+    /// the connection pool.
     pub fn system(&self, mount_uuid: &str, revision: u64) -> Arc<ExternalSystem> {
         Arc::new(ExternalSystem {
             id: mount_uuid.to_owned(),
@@ -127,7 +129,8 @@ impl Connection {
     }
 }
 
-/// The address that paths are appended to. Credentials in it are left out: those of the other settings count.
+/// Returns the base URL that paths are appended to. Credentials in the URL are removed, because the
+/// `username` and `password` settings apply.
 fn base_of(uri: &str) -> Result<String, Error> {
     let parsed = Url::parse(uri).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let mut url = parsed.ok_or_else(|| {
@@ -135,23 +138,27 @@ fn base_of(uri: &str) -> Result<String, Error> {
             "connection_uri must be the address of the management API, such as https://broker.example:15671",
         )
     })?;
+
     let _has_host = url.set_username("").and_then(|()| url.set_password(None));
     url.set_query(None);
     url.set_fragment(None);
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
-/// Stores the settings, once it is proven that one can log in with them, unless that is not wanted.
+/// Stores the connection's settings. Unless `verify_connection` is false, a login with the settings must
+/// succeed first.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
     let given = ConnectionRequest::parse(request.body)?;
     let verifies = given.verify_connection;
     let connection = Connection::new(given)?;
     username::check(ctx, connection.username_template())?;
+
     let revision = connection::load::<Connection>(ctx, mount.uuid())?.map_or(0, |before| before.revision);
     if verifies {
         match request.changed() {
             None => {
-                // Its connections are not those of the present settings: the next revision is not known yet, and greater.
+                // The test login must not share the connection pool of the stored settings. The next revision
+                // is not known yet, but it is greater than this one.
                 let login = ExternalChange::login(connection.system(mount.uuid(), revision + 1));
                 return Ok(PlanOutcome::change(Txn::default(), Box::new(login)));
             }
@@ -161,6 +168,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
             Some(_) => {}
         }
     }
+
     let mut txn = mount.guarded_txn(ctx);
     connection::put(ctx, &mut txn, mount.uuid(), revision, &connection)?;
     Ok(Plan { txn, reply: Reply::no_content() }.into())
@@ -192,7 +200,7 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut connection: Connection = earlier.parse()?;
     if let Some(present) = earlier.present::<Connection>(ctx)? {
-        // No write can send the stored password to another address either.
+        // The stored password must not be sent to another address. A normal write cannot cause that either.
         if present.uri != connection.uri {
             return Err(Error::invalid(
                 "that version is for another broker: write it again, with its password",
@@ -208,7 +216,8 @@ pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>) -
     records::needs_password_policy(ctx, records::api_path(mounts, source, PATH), &policy)
 }
 
-/// Keeps the password that was configured since the backup for the same user.
+/// Merges the connection in a restore. A password that was configured since the backup is kept, if it is for
+/// the same broker and user.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some((restored, newer)) = records::restored_and_newer::<Connection>(ctx, difference)? else {
         return Ok(());
@@ -218,6 +227,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     {
         return Ok(());
     }
+
     difference.count(Outcome::Kept, "RabbitMQ passwords", 1);
     difference.put(ctx, txn, &Connection { password: newer.password, ..restored })
 }

@@ -1,4 +1,4 @@
-//! `creds/ROLE`: a user for one caller, made at once and deleted with their lease.
+//! `creds/ROLE`: creates a broker user for one caller, and deletes the user with its lease.
 
 use conclave_credentials::connection;
 use conclave_credentials::dynamic_user::{self, NewUser};
@@ -15,7 +15,7 @@ use crate::{CONNECTION_RECORDS, LIFETIME_RECORDS, NAME, ROLE_RECORDS, lifetime, 
 
 pub const AREA: &str = "creds";
 
-/// What a lease keeps of the user.
+/// The data that a lease stores about its user.
 #[derive(Serialize, Deserialize)]
 struct User {
     username: String,
@@ -33,7 +33,7 @@ pub fn create(
     }
 }
 
-/// Records the user, and has them made.
+/// Plans the lease as an intent, together with the change that creates the user.
 fn intend(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -46,12 +46,14 @@ fn intend(
     let Stored { value: connection, revision, .. } =
         found.ok_or_else(|| Error::invalid("there is no broker: configure it at config/connection"))?;
     let lifetime = lifetime::load(ctx, mount.uuid())?;
+
     let mut txn = mount.guarded_txn(ctx);
     let lifetime_revision = lifetime.as_ref().map_or(0, |found| found.revision);
     txn.require(ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), role.revision);
     txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[]), revision);
     txn.require(LIFETIME_RECORDS.key(ctx.barrier, mount.uuid(), &[]), lifetime_revision);
     let lifetime = lifetime.map(|found| found.value).unwrap_or_default();
+
     let password = connection.make_password(ctx)?;
     let username = connection.make_username(ctx, request.requester.display_name, name)?;
     let new = NewSecret {
@@ -63,13 +65,14 @@ fn intend(
         data: json!(User { username: username.clone() }),
     };
     let found = secret::intend(ctx, &mut txn, mount, &request.requester, new)?;
+
     let requests = management::create(&username, &password, &role.value);
     let new = NewUser::with_password(found.id, username, password);
     let change = new.made_by(connection.system(mount.uuid(), revision), requests);
     Ok(PlanOutcome::change(txn, Box::new(change)))
 }
 
-/// Deletes the user of a lease.
+/// Builds the change that deletes a lease's user.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
     let user: User = dynamic_user::lease_data(lease)?;
     let Stored { value: connection, revision, .. } =
@@ -78,6 +81,7 @@ pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChan
     Ok(ExternalChange { statements: management::delete(&user.username), ..login })
 }
 
+/// Converts a lease that is imported from another server.
 pub fn adopt(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -89,6 +93,7 @@ pub fn adopt(
     if connection::of_lease::<Connection>(ctx, mount.uuid())?.value.username == username {
         return Err(Error::invalid("the cluster itself logs in as its user"));
     }
+
     let lifetime = lifetime::load(ctx, mount.uuid())?.map(|found| found.value).unwrap_or_default();
     Ok(Adopted {
         group: connection::NAME.to_owned(),

@@ -1,4 +1,4 @@
-//! `rabbitmq`: users of a message broker, made for one caller and a short time.
+//! The `rabbitmq` engine: creates short-lived users of a message broker, each for one caller.
 //!
 //! ```text
 //! EngineRecord [mount, "config", "connection"]    the broker, and how to log in there   (connection.rs)
@@ -7,7 +7,8 @@
 //!              [mount, "roles", name]             what users may do                     (role.rs)
 //! ```
 //!
-//! As for databases, a user is recorded before they are made (credentials.rs). What the broker is asked stands in management.rs.
+//! As in the database engine, a user is recorded before it is created (credentials.rs). management.rs builds
+//! the requests to the broker.
 
 mod connection;
 mod credentials;
@@ -41,7 +42,7 @@ use crate::role::{Role, RoleRequest};
 
 pub struct RabbitMq;
 
-/// Its name, as leases keep it.
+/// The engine's name, as stored in leases.
 const NAME: &str = "rabbitmq";
 
 const ENDPOINTS: &[Endpoint] = &[
@@ -172,6 +173,6 @@ impl Leases for RabbitMq {
     }
 }
 
-/// What the tests of this crate mount.
+/// The engines that this crate's tests mount.
 #[cfg(test)]
 const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&RabbitMq]);

@@ -39,7 +39,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     Ok(Reply::of(&found.value).into())
 }
 
-/// Sets both: what is left out becomes 0.
+/// Replaces both lifetimes. An omitted lifetime becomes 0.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
     let lifetime = Lifetime::parse(body)?;
     let mut txn = mount.guarded_txn(ctx);

@@ -1,5 +1,5 @@
-//! What the broker is asked: requests to the HTTP API of its management plugin. Each is one text: method, path below `/api/`, and
-//! body. All of them can be repeated.
+//! Builds requests to the HTTP API of the broker's management plugin. Each request is one text: the method,
+//! the path below `/api/`, and the body. All requests are idempotent.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -7,10 +7,11 @@ use zeroize::Zeroizing;
 
 use crate::role::Role;
 
-/// Encoded in a path: everything but letters, digits and the signs that mean nothing there.
+/// The characters that are percent-encoded in a path: all but letters, digits and `-_.~`.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// Makes the user before their permissions: the broker refuses those of nobody.
+/// Returns the requests that create a user. The user comes first, because the broker refuses permissions for
+/// an unknown user.
 pub fn create(username: &str, password: &str, role: &Role) -> Vec<Zeroizing<String>> {
     let put = |path: &[&str], body: Value| Zeroizing::new(format!("PUT {} {body}", joined(path)));
     let mut requests = vec![put(&["users", username], json!({ "password": password, "tags": role.tags }))];
@@ -26,10 +27,11 @@ pub fn create(username: &str, password: &str, role: &Role) -> Vec<Zeroizing<Stri
     requests
 }
 
-/// The user's permissions go with them.
+/// Returns the requests that delete a user. The broker deletes the user's permissions with the user.
 ///
-/// The broker may still be about to create the user, by a request that nobody waits for any more, and would answer that there is
-/// nobody to delete. So their password is taken away first: this change comes after the earlier one.
+/// An abandoned request to create the user may still be running, and the broker would then answer that there
+/// is no user to delete. So the user's password is removed first, because that write is ordered after the
+/// creation.
 pub fn delete(username: &str) -> Vec<Zeroizing<String>> {
     let path = joined(&["users", username]);
     let without_login = json!({ "password_hash": "", "tags": "" });

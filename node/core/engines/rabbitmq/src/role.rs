@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use crate::ROLE_RECORDS;
 
-/// Permissions of one role at most: the broker is asked for each when a user is made.
+/// Maximum number of permissions of one role. Each costs one request to the broker when a user is created.
 const PERMISSIONS_MAX: usize = 200;
 
 #[derive(Request)]
@@ -74,6 +74,7 @@ pub fn write(
     if tags.is_empty() && vhosts.is_empty() {
         return Err(Error::invalid("both tags and vhosts not specified"));
     }
+
     let role = Role {
         tags,
         vhosts: by_vhost(&vhosts, "vhosts", &json!({ "configure": ".*", "write": ".*", "read": ".*" }))?,
@@ -86,12 +87,13 @@ pub fn write(
     if role.vhosts.len() + role.vhost_topics.values().map(BTreeMap::len).sum::<usize>() > PERMISSIONS_MAX {
         return Err(Error::invalid(format!("a role has at most {PERMISSIONS_MAX} permissions")));
     }
+
     let mut txn = mount.guarded_txn(ctx);
     stored::put(ctx, &mut txn, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// What is allowed in each virtual host, from the JSON in a field's text.
+/// Parses a field's JSON text into the permissions for each virtual host.
 fn by_vhost<T: DeserializeOwned>(
     given: &str,
     name: &str,
@@ -100,13 +102,15 @@ fn by_vhost<T: DeserializeOwned>(
     if given.is_empty() {
         return Ok(BTreeMap::new());
     }
+
     let wrong = |_| {
         let example = json!({ "/": example });
         Error::invalid(format!("failed to unmarshal {name}: it must be JSON such as {example}"))
     };
     let found = serde_json::from_str::<Option<BTreeMap<String, T>>>(given).map_err(wrong)?;
     let found = found.unwrap_or_default();
-    // In a URL, these mean another path.
+
+    // In a URL, these names would select another path.
     if let Some(vhost) = found.keys().find(|vhost| matches!(vhost.as_str(), "" | "." | "..")) {
         return Err(Error::invalid(format!("{name} cannot be set for a virtual host named {vhost:?}")));
     }
