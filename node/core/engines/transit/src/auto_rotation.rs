@@ -9,18 +9,22 @@ use conclave_proto::log::Txn;
 use crate::schedule::{self, Due, NEXT, Next};
 use crate::{DUE_RECORDS, NEXT_RECORDS, key};
 
-/// How long a key with too many versions waits for the next attempt.
+/// How long the rotation of a key with too many versions is postponed before the next attempt.
 const LATER_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// Rotates a key that is due, or finds out when the next one is; `None`: not yet.
+/// Plans one step of automatic rotation: rotates the key that has been due longest, or else stores when the
+/// next key is due. Returns `None` if there is nothing to do yet.
 pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let next_key = NEXT_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let next = stored::load::<Next>(ctx.view, ctx.barrier, &next_key, 0)?;
     let Some(next) = next.filter(|next| next.value.at_ms <= ctx.now_ms) else { return Ok(None) };
-    // The other server rotates them too, and a version's number must not come to mean two keys.
+
+    // While the mount is held, another server may still rotate these keys, and one version number must never
+    // stand for two keys.
     if hold::is_held(ctx, mount.uuid())? {
         return Ok(None);
     }
+
     let mut earliest: Option<Due> = None;
     let below = DUE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     scan(ctx.view, &below, None, |key, record| {
@@ -31,6 +35,7 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
         }
         Ok(ControlFlow::Continue(()))
     })?;
+
     let mut txn = mount.guarded_txn(ctx);
     txn.require(next_key.clone(), next.revision);
     match earliest {
@@ -43,11 +48,13 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
                 txn.delete(DUE_RECORDS.key(ctx.barrier, mount.uuid(), &[&due.name]));
                 return Ok(Some(txn));
             };
+
             let mut rotated = found.key.clone();
             rotated.rotate(ctx)?;
             match key::put(ctx, mount, found.revision, &rotated) {
                 Ok(txn) => return Ok(Some(txn)),
-                // Until the key is trimmed, it must not delay the others.
+                // The key has too many versions. Postpone it, so that it does not block the others until it
+                // is trimmed.
                 Err(Error::TooLarge(_)) => {
                     schedule::note(
                         ctx,

@@ -1,7 +1,7 @@
 //! `backup/` and `restore`: a key with all of its versions as one string, in the format of OpenBao and Vault.
 //!
-//! It is the JSON that Go makes of its structures: field names, numbers for types, and the large integers of
-//! keys as decimal numbers.
+//! The format is the JSON that Go produces from those servers' structs: it has their field names, numbers for
+//! key types, and the large integers of keys as decimal numbers.
 
 use std::str::FromStr as _;
 
@@ -24,19 +24,20 @@ use zeroize::Zeroizing;
 use crate::key::{self, Key, Mark, Version};
 use crate::{import, text};
 
-/// The methods of derivation.
+/// The numbers of the key derivation functions in a backup.
 const COUNTER_KDF: u64 = 0;
 const HKDF: u64 = 1;
 /// The version of the method by which convergent encryption derives its nonces.
 const CONVERGENT_VERSION: u64 = 3;
 const CONTEXT_NONCES_VERSION: u64 = 2;
 const NS_PER_S: u64 = 1_000_000_000;
-/// Vault's number for HMAC keys. OpenBao has another for them, and this one for XChaCha20, which Vault lacks.
+/// Vault's type number for HMAC keys. OpenBao gives HMAC keys another number, and uses this one for
+/// XChaCha20, which Vault lacks.
 const VAULT_HMAC: u64 = 11;
 /// Go's zero time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
-/// A key from the storage of another server, which has it in the form of a backup.
+/// Imports a key from the storage of another server, which stores it in the form of a backup.
 pub const IMPORT: Importable = Importable {
     pattern: "keys/{name}",
     writes: &["restore/{name}", "keys/{name}/config"],
@@ -44,14 +45,15 @@ pub const IMPORT: Importable = Importable {
         let Some(mut key) = key::load(ctx, mount, name)?.map(|found| found.key.clone()) else {
             return Ok(None);
         };
-        // Reading a backup is no change of the key.
+        // Taking a backup must not count as a change of the key.
         key.backed_up = None;
         Ok(Some(json!(key)))
     }),
     plan: take_over,
 };
 
-/// For a key whose settings were changed here: they stay, and the other server's new ciphertexts decrypt.
+/// Imports only the versions of a key whose settings were changed in this cluster. The settings stay, and the
+/// other server's new ciphertexts can be decrypted here.
 pub const IMPORT_VERSIONS: Importable =
     Importable { pattern: "keys/{name}/versions", state: None, plan: take_versions, ..IMPORT };
 
@@ -78,7 +80,8 @@ pub struct RestoreRequest<'a> {
     force: Deferred<bool>,
 }
 
-/// Vault refuses backups and restores with status 500, and its clients tell these refusals by it.
+/// Converts an invalid-request error into one with status 500. Vault refuses backups and restores with that
+/// status, and its clients recognize these refusals by it.
 fn as_vault(error: Error) -> Error {
     match error {
         Error::Invalid(message) => Error::Unresolved(message),
@@ -86,7 +89,8 @@ fn as_vault(error: Error) -> Error {
     }
 }
 
-/// `backup/NAME`, and with `?format=vault` for the one type that Vault numbers otherwise.
+/// `backup/NAME`: returns a backup of the key, and records that on the key. `?format=vault` is needed for
+/// HMAC keys, the one type that Vault numbers differently.
 ///
 /// # Errors
 /// [`Error::Unresolved`]: there is no such key, or it must not be exported.
@@ -106,17 +110,20 @@ pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str, query: &Query) -
                 .to_owned(),
         ));
     }
+
     key.backed_up = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
     let BackupQuery { format } = BackupQuery::parse(&query.first_fields())?;
     let (number, warning) = type_number(key.key_type, &format)?;
     let text = Zeroizing::new(written(&key, number)?.to_string());
+
     let txn = key::put(ctx, mount, found.revision, &key)?;
     let mut reply = Reply::of(&Backup { backup: text::encode(text.as_bytes()) });
     reply.warnings.extend(warning.map(str::to_owned));
     Ok(Plan { txn, reply })
 }
 
-/// The number of a type for the reader that `format` names, and a warning if none is named and it matters.
+/// Returns the number of a key type for the server that `format` names. Also returns a warning if `format` is
+/// empty and Vault would misread the number.
 fn type_number(key_type: KeyType, format: &str) -> Result<(u64, Option<&'static str>), Error> {
     const NOT_IN_VAULT: &str =
         "Vault has no keys of type xchacha20-poly1305: it would take this backup for an HMAC key";
@@ -132,7 +139,8 @@ fn type_number(key_type: KeyType, format: &str) -> Result<(u64, Option<&'static 
     }
 }
 
-/// The type of a key from either system. Only HMAC keys have a size.
+/// Parses the key type of a backup from Vault or OpenBao. The number that both use differently means HMAC if
+/// the key has a size, because only HMAC keys have one.
 fn type_in(policy: &Value) -> Result<KeyType, Error> {
     // The oldest keys have no type.
     let number = policy.get("type").map_or(Some(0), Value::as_u64);
@@ -161,28 +169,32 @@ pub fn restore(
     if request.backup.is_none_or(|backup| backup.is_null() || backup == "") {
         return Err(Error::invalid("'backup' must be supplied"));
     }
+
     let mut key = given(ctx, name, &request).map_err(as_vault)?;
     key.restored = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
     let present = key::load(ctx, mount, &key.name)?;
     if present.is_some() && !request.force.get()? {
         return Err(Error::Unresolved(format!("key {:?} already exists", key.name)));
     }
+
     let mut reply = Reply::no_content();
     if let Some(present) =
         present.as_ref().map(|present| &present.key).filter(|present| is_later_state(present, &key))
     {
-        // Else the next rotation would give one of their numbers to another key.
+        // Keep the newer versions. Otherwise the next rotation would reuse one of their numbers for another
+        // key.
         reply.warnings.push(format!(
             "the backup ends with version {}: the key keeps its newer versions",
             key.latest_version
         ));
         key.add_versions(present);
     }
+
     let revision = present.map_or(0, |present| present.revision);
     Ok(Plan { txn: key::put(ctx, mount, revision, &key)?, reply })
 }
 
-/// The key in the field `backup`, under `name` unless that is empty.
+/// Parses the key in the request's field `backup`, and renames it to `name` unless that is empty.
 fn given(ctx: &Context<'_>, name: &str, request: &RestoreRequest<'_>) -> Result<Key, Error> {
     let document: Value =
         serde_json::from_slice(&text::bytes(request.backup.unwrap_or(&Value::Null), "backup")?)
@@ -195,7 +207,8 @@ fn given(ctx: &Context<'_>, name: &str, request: &RestoreRequest<'_>) -> Result<
     Ok(key)
 }
 
-/// Unlike a forced restore, it never replaces another key, and keeps the versions that were added here.
+/// Plans the import of a key. Unlike a forced restore, an import never replaces a different key, and keeps
+/// the versions that were added in this cluster.
 fn take_over(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -211,20 +224,24 @@ fn take_over(
                  first, then delete the key here, and import again with -overwrite -only=MOUNT/keys/NAME",
             ));
         }
-        // What was trimmed here does not come back.
+
+        // Versions that were trimmed here must not come back.
         if present.min_available_version > key.min_available_version {
             key.min_available_version = present.min_available_version;
             key.min_decryption_version = key.min_decryption_version.max(key.min_available_version);
             key.min_encryption_version = key.min_encryption_version.max(key.min_decryption_version);
             key.versions = key.versions.split_off(&key.min_available_version);
         }
+
         key.add_versions(present);
         key.exportable |= present.exportable;
         key.allow_plaintext_backup |= present.allow_plaintext_backup;
     }
+
     put_imported(ctx, mount, present.map_or(0, |present| present.revision), &key)
 }
 
+/// Adds the versions of an imported backup to the existing key, whose settings stay.
 fn take_versions(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -240,6 +257,8 @@ fn take_versions(
     put_imported(ctx, mount, present.revision, &key)
 }
 
+/// Writes an imported key. If the key rotates automatically, the mount is put on hold, because the other
+/// server may still rotate the key too.
 fn put_imported(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: &Key) -> Result<Txn, Error> {
     let mut txn = key::put(ctx, mount, revision, key)?;
     if key.due_ms().is_some() {
@@ -248,8 +267,10 @@ fn put_imported(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: &Key) 
     Ok(txn)
 }
 
-/// Whether `present` is the key of a backup, and was rotated since. A backup that somebody has made up from a public key must
-/// not make the private ones exportable.
+/// Whether `present` is the same key as `backup`, and has been rotated since.
+///
+/// `present` must also allow backups itself. Otherwise a backup that was forged from a public key would make
+/// the private versions exportable.
 fn is_later_state(present: &Key, backup: &Key) -> bool {
     present.exportable
         && present.allow_plaintext_backup
@@ -262,17 +283,19 @@ fn malformed(why: &str) -> Error {
     Error::invalid(format!("the backup cannot be restored: {why}"))
 }
 
-/// A large integer as a JSON number.
+/// Converts a big-endian integer of any size into a JSON number.
 fn number(bytes: &[u8]) -> Result<Value, Error> {
     let digits = BoxedUint::from_be_slice_vartime(bytes).to_string_radix_vartime(10);
     let number = Number::from_str(&digits);
     number.map(Value::Number).map_err(|_| Error::Corrupt("a key of transit is malformed".to_owned()))
 }
 
+/// Builds the backup document of a key.
 fn written(key: &Key, type_number: u64) -> Result<Value, Error> {
     let mark = |mark: Option<Mark>| {
         mark.map(|mark| json!({ "time": time_text(mark.at_ms), "version": mark.version }))
     };
+
     let mut keys = Map::new();
     let mut archived = Vec::new();
     for at in key.min_available_version..=key.latest_version {
@@ -285,9 +308,11 @@ fn written(key: &Key, type_number: u64) -> Result<Value, Error> {
         if let Some(entry) = entry.clone().filter(|_| at >= key.min_decryption_version) {
             keys.insert(at.to_string(), entry);
         }
-        // Versions begin with 1, and places with 0.
+        // A version's position in the archive follows from its number, so missing versions need an empty
+        // entry. This includes the number 0 of an untrimmed key, since versions begin with 1.
         archived.push(entry.unwrap_or_else(no_entry));
     }
+
     Ok(json!({
         "policy": {
             "name": key.name,
@@ -320,6 +345,7 @@ fn written(key: &Key, type_number: u64) -> Result<Value, Error> {
     }))
 }
 
+/// Returns the entry of a version that does not exist, with Go's zero values.
 fn no_entry() -> Value {
     json!({
         "key": null, "hmac_key": null, "time": NO_TIME, "ec_x": null, "ec_y": null, "ec_d": null, "rsa_key": null,
@@ -328,6 +354,7 @@ fn no_entry() -> Value {
     })
 }
 
+/// Builds the entry of one version in a backup.
 fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
     let mut document = no_entry();
     let material = &version.material;
@@ -342,6 +369,7 @@ fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
     if !version.certificates.is_empty() {
         document["certificate_chain"] = version.certificates.iter().map(|der| BASE64.encode(der)).collect();
     }
+
     match key_type.family() {
         Family::Aead | Family::Hmac => document["key"] = text::encode(material.secret()).as_str().into(),
         Family::Ed25519 => {
@@ -353,7 +381,7 @@ fn entry(key: &Key, version: &Version) -> Result<Value, Error> {
         }
         Family::Ec => {
             document["public_key"] = material.public_text(key_type)?.into();
-            // An uncompressed point: one byte, and two halves.
+            // The public key is an uncompressed point: one tag byte, then x and y of equal length.
             let (x, y) = material.public()[1..].split_at(material.public().len() / 2);
             (document["ec_x"], document["ec_y"]) = (number(x)?, number(y)?);
             if material.has_secret() {
@@ -390,6 +418,7 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
     if !matches!(policy["version_template"].as_str(), None | Some("")) {
         return Err(malformed("a custom version_template is not supported"));
     }
+
     let mut key = Key::new(name, key_type);
     key.derived = flag("derived");
     key.convergent = flag("convergent_encryption");
@@ -399,6 +428,7 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
     if key.derived && kdf != HKDF && !key.has_counter_kdf {
         return Err(malformed("its key derivation is obsolete and not supported"));
     }
+
     key.exportable = flag("exportable");
     key.allow_plaintext_backup = flag("allow_plaintext_backup");
     key.deletion_allowed = flag("deletion_allowed");
@@ -415,12 +445,15 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
     key.backed_up = mark(&policy["backup_info"]);
     key.restored = mark(&policy["restore_info"]);
     key.check()?;
+
+    // Each version comes from the policy's own keys, or else from the archive.
     let archived = document["archived_keys"]["keys"].as_array();
     for at in key.min_available_version.max(1)..=key.latest_version {
         let place = usize::try_from(at - key.min_available_version).unwrap_or(usize::MAX);
         let current = policy["keys"].get(at.to_string());
         let entry = current.or_else(|| archived.and_then(|entries| entries.get(place)));
         let entry = entry.ok_or_else(|| malformed("a version of the key is missing"))?;
+        // An empty entry stands for a number that was skipped after a promotion.
         if at < key.latest_version && *entry == no_entry() {
             key.skipped_until = Some(at);
             continue;
@@ -429,6 +462,7 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
         let version = read_entry(&key, policy, entry)?;
         key.versions.insert(at, version);
     }
+
     if key.versions.is_empty() || key.min_decryption_version > key.latest_version {
         return Err(malformed("it has no usable version"));
     }
@@ -440,7 +474,7 @@ fn read(ctx: &Context<'_>, document: &Value) -> Result<Key, Error> {
     Ok(key)
 }
 
-/// When something was done with the key; `None`: never.
+/// Parses `backup_info` or `restore_info`. Returns `None` if the key was never backed up or restored.
 fn mark(document: &Value) -> Option<Mark> {
     let version = u32::try_from(document["version"].as_u64()?).ok()?;
     Some(Mark { at_ms: moment_ms(&document["time"])?, version })
@@ -451,16 +485,19 @@ fn moment_ms(document: &Value) -> Option<u64> {
     u64::try_from(moment.as_millisecond()).ok()
 }
 
+/// Parses the entry of one version in a backup.
 fn read_entry(key: &Key, policy: &Value, entry: &Value) -> Result<Version, Error> {
     let key_type = key.key_type;
     let bytes = |name: &str| text::decode(entry[name].as_str().unwrap_or_default(), name);
     let refused = || malformed("a version of the key is damaged");
-    // Old keys have one, for all of its versions.
+
+    // Old keys name the method once, in the policy, for all their versions.
     let method =
         [entry, policy].iter().find_map(|of| of["convergent_version"].as_u64().filter(|method| *method > 0));
     if key.convergent && !matches!(method, Some(CONVERGENT_VERSION | CONTEXT_NONCES_VERSION)) {
         return Err(malformed("its version of convergent encryption is obsolete and not supported"));
     }
+
     let material = match key_type.family() {
         Family::Aead | Family::Hmac => {
             Material::imported(key_type, &bytes("key")?).ok_or_else(|| import::refused(key_type))?
@@ -473,6 +510,7 @@ fn read_entry(key: &Key, policy: &Value, entry: &Value) -> Result<Version, Error
         Family::Rsa => read_rsa(key_type, entry).ok_or_else(refused)?,
     };
     let hmac = if key_type == KeyType::Hmac { material.secret().to_vec().into() } else { bytes("hmac_key")? };
+
     let chain = entry["certificate_chain"].as_array().into_iter().flatten();
     let certificates =
         chain.map(|der| BASE64.decode(der.as_str().unwrap_or_default()).map_err(|_| refused()));
@@ -487,7 +525,7 @@ fn read_entry(key: &Key, policy: &Value, entry: &Value) -> Result<Version, Error
     })
 }
 
-/// The bytes of a large integer, padded to `length`.
+/// Converts a JSON number of any size into big-endian bytes, padded with leading zeros to `length`.
 fn bytes_of(value: &Value, length: usize) -> Option<Zeroizing<Vec<u8>>> {
     let Value::Number(number) = value else { return None };
     let number = BoxedUint::from_str_radix_vartime(&number.to_string(), 10).ok()?;
@@ -501,6 +539,7 @@ fn read_ec(key_type: KeyType, entry: &Value) -> Option<Material> {
     if !entry["ec_d"].is_null() {
         return Material::of_secret(key_type, bytes_of(&entry["ec_d"], length)?).ok();
     }
+
     let x = bytes_of(&entry["ec_x"], length)?;
     let y = bytes_of(&entry["ec_y"], length)?;
     let public = [&[0x04][..], &x, &y].concat();
@@ -522,6 +561,7 @@ fn read_rsa(key_type: KeyType, entry: &Value) -> Option<Material> {
         rsa::public_in(key_type, &der)?;
         return Some(Material::of_public(&der));
     }
+
     let primes = secret["Primes"].as_array()?.iter().map(number).collect::<Option<Vec<_>>>()?;
     let key = ::rsa::PrivateKey::from_primes(primes, number(&secret["E"])?).ok()?;
     let der = rsa::secret_der(&key).ok()?;

@@ -7,7 +7,7 @@ use conclave_schema::{Either, Request, Response};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// Items of one request at most.
+/// Maximum number of items in one request.
 pub const ITEMS_MAX: usize = 10_000;
 
 #[derive(Request)]
@@ -23,7 +23,8 @@ pub struct PartialFailure {
     partial_failure_response_code: Option<i64>,
 }
 
-/// The response for one item, or for a batch. Serde writes it, which allocates nothing for an item.
+/// The response for one item, or for a batch. It is serialized with serde, which needs no allocation for an
+/// item.
 pub type Answer<T> = Either<T, Results<'static, T>>;
 
 /// The result of one item.
@@ -43,8 +44,9 @@ pub struct Results<'r, T> {
     batch_results: Vec<Item<'r, T>>,
 }
 
-/// Answers a request for one item, whose fields are those of the body, or for the items of its `batch_input`.
-/// `answer` gets the fields of one item. `fails`: whether a refused item gives the whole answer status 400.
+/// Answers a request for a single item, whose fields are the body's, or for the items of its `batch_input`.
+/// `answer` is called with the fields of each item. `fails` says whether a refused item gives the whole
+/// response status 400.
 ///
 /// # Errors
 /// The errors of `answer` for a single item. [`Error::Invalid`]: `batch_input` is not a list of
@@ -58,6 +60,7 @@ pub fn answer<T: Serialize>(
     let Some(input) = Batch::parse(body)?.batch_input.filter(|input| !input.is_null()) else {
         return Ok(Reply::json(&answer(ctx, body)?));
     };
+
     let items = input.as_array().ok_or_else(|| Error::invalid("batch_input must be a list of objects"))?;
     if items.is_empty() {
         return Err(Error::invalid("missing batch input to process"));
@@ -66,6 +69,7 @@ pub fn answer<T: Serialize>(
         return Err(Error::TooLarge(format!("batch_input has at most {ITEMS_MAX} items")));
     }
     check_contexts(items)?;
+
     let mut batch_results = Vec::with_capacity(items.len());
     let mut failed = 0;
     for item in items {
@@ -80,6 +84,7 @@ pub fn answer<T: Serialize>(
         failed += usize::from(error.is_some());
         batch_results.push(Item { result, error, reference: reference.into() });
     }
+
     let mut reply = Reply::json(&Results { batch_results });
     if fails && failed > 0 {
         reply.status = 400;

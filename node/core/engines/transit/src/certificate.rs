@@ -14,7 +14,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use crate::key::{self, Key, Loaded};
 use crate::text;
 
-/// Certificates of one chain at most.
+/// Maximum number of certificates in one chain.
 const CHAIN_MAX: usize = 32;
 
 #[derive(Request)]
@@ -54,7 +54,7 @@ pub struct ChainResponse {
     certificate_chain: String,
 }
 
-/// The key that signs, and the version that a request names.
+/// Loads the key `name`, checks that it can sign, and returns it with the version that the request names.
 fn signer(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -64,6 +64,7 @@ fn signer(
     let loaded = key::load(ctx, mount, name)?;
     let loaded =
         loaded.ok_or_else(|| Error::invalid(format!("key with provided name '{name}' not found")))?;
+
     loaded.key.expect_usable()?;
     if !loaded.key.key_type.signs() {
         return Err(Error::invalid(format!(
@@ -74,6 +75,7 @@ fn signer(
     if loaded.key.derived {
         return Err(Error::invalid("operation not supported for keys with derivation enabled"));
     }
+
     let version = match CertifiedVersion::parse(body)?.version {
         0 => loaded.key.latest_version,
         number => number,
@@ -81,7 +83,8 @@ fn signer(
     Ok((loaded, version))
 }
 
-/// A certificate signing request, signed by the key. Subject and extensions are taken from `csr`, if given.
+/// Creates a certificate signing request that is signed by the key. Subject and extensions are taken from
+/// `csr`, if given.
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such key, or `csr` is not a certificate request.
@@ -94,6 +97,7 @@ pub fn request(
     let (loaded, number) = signer(ctx, mount, name, body)?;
     let key = &loaded.key;
     let malformed = || Error::invalid("csr must be a PEM-encoded certificate request");
+
     let template = Some(CsrRequest::parse(body)?.csr).filter(|text| !text.trim().is_empty());
     let (subject, attributes) = match template {
         None => (Name::default(), SetOfVec::new()),
@@ -103,17 +107,20 @@ pub fn request(
             (given.info.subject, given.info.attributes)
         }
     };
+
     let version = key.version(number)?;
     let public = version.material.public_der(key.key_type)?;
     let public_key = SubjectPublicKeyInfoOwned::from_der(&public).map_err(|_| malformed())?;
     let info = CertReqInfo { version: Version::V1, subject, public_key, attributes };
     let to_sign = info.to_der().map_err(|_| malformed())?;
+
     ctx.view.spend(key.key_type.steps())?;
     let ready = loaded.ready(number)?;
     let (algorithm, hash) = x509::algorithm(key.key_type, None);
     let signature = x509::sign(&version.material, ready, hash, &to_sign, ctx.rng)?;
     let signature = BitString::from_bytes(&signature).map_err(|_| malformed())?;
     let request = CertReq { info, algorithm, signature }.to_der().map_err(|_| malformed())?;
+
     let csr = pem::write("CERTIFICATE REQUEST", &request);
     Ok(Reply::of(&CsrResponse { name: key.name.clone(), key_type: key.key_type.name().to_owned(), csr })
         .into())
@@ -131,6 +138,7 @@ pub fn set(
 ) -> Result<Plan, Error> {
     let (loaded, number) = signer(ctx, mount, name, body)?;
     let mut key: Key = loaded.key.clone();
+
     let given = ChainRequest::parse(body)?.certificate_chain;
     let chain = pem::certificates(&given);
     if chain.is_empty() || chain.len() > CHAIN_MAX {
@@ -138,6 +146,8 @@ pub fn set(
             "certificate_chain must have from 1 to {CHAIN_MAX} PEM-encoded certificates, the key's own first"
         )));
     }
+
+    // The chain must be this version's own certificate, followed by CA certificates.
     let key_type = key.key_type;
     let version = key.versions.get_mut(&number).ok_or_else(|| Error::invalid("no such key version"))?;
     let public = version.material.public_der(key_type)?;
@@ -157,6 +167,7 @@ pub fn set(
             ));
         }
     }
+
     version.certificates = chain;
     let txn = key::put(ctx, mount, loaded.revision, &key)?;
     let data = ChainResponse {

@@ -9,7 +9,7 @@ use crate::{CACHE_RECORDS, CONFIG_RECORDS};
 
 pub const CONFIG: &str = "config";
 pub const CACHE: &str = "cache";
-/// The smallest cache that Vault takes, besides 0 for one without a limit.
+/// The smallest cache size that Vault accepts, apart from 0, which means no limit.
 const CACHE_SIZE_MIN: i64 = 10;
 
 #[derive(Default, Serialize, Deserialize, Request, Response)]
@@ -57,9 +57,11 @@ pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Valu
             "size must be 0 or a value greater or equal to {CACHE_SIZE_MIN}"
         )));
     }
+
     let mut txn = mount.guarded_txn(ctx);
     let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &at, CACHE, &cache, 0)?;
+
     let mut reply = Reply::of(&cache);
     if cache.size != 0 {
         reply.warnings.push(

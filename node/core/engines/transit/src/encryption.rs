@@ -20,7 +20,7 @@ use crate::{batch, config, text};
 
 /// Bytes that are encrypted or hashed in one step of [`View::spend`](conclave_kernel::view::View::spend).
 pub const BYTES_PER_STEP: usize = 4_096;
-/// Bytes of the key that nonces of convergent encryption are made with.
+/// The length of the key from which convergent encryption derives its nonces, in bytes.
 const NONCE_KEY_BYTES: usize = 32;
 const PADDING_SCHEME: &str = "padding_scheme";
 pub const SYMMETRIC_TYPES: &str = "aes256-gcm96 aes128-gcm96 chacha20-poly1305 xchacha20-poly1305";
@@ -175,6 +175,7 @@ pub fn encrypt(
         }
     };
     loaded.key.expect_usable()?;
+
     let reply = batch::answer(ctx, body, true, |ctx, item| {
         let Some(Base64(plaintext)) = Plaintext::parse(item)?.plaintext else {
             return Err(Error::invalid("missing plaintext to encrypt"));
@@ -188,7 +189,7 @@ pub fn encrypt(
     Ok(Plan { txn, reply })
 }
 
-/// Creates the key that an encryption names, if there is none.
+/// Creates the missing key that an encryption names.
 fn upsert(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -199,6 +200,7 @@ fn upsert(
         return Err(Error::invalid("encryption key not found"));
     }
     key::check_name(name)?;
+
     let given = Upsert::parse(body)?;
     let key_type = match given.key_type.as_str() {
         "" => KeyType::Aes256Gcm,
@@ -210,11 +212,14 @@ fn upsert(
             key_type.name()
         )));
     }
+
+    // The new key uses derivation if the request, or the first item of its batch, has a context.
     let first = match batch::Batch::parse(body)?.batch_input {
         Some(Value::Array(items)) => items.first().and_then(Value::as_object),
         _ => None,
     };
     let context = KeyContext::parse(first.unwrap_or(body))?.bytes()?;
+
     let mut made = Key::new(name, key_type);
     made.derived = !context.is_empty();
     made.convergent = given.convergent_encryption;
@@ -260,7 +265,8 @@ pub fn rewrap(
     Ok(reply.into())
 }
 
-/// `datakey/plaintext/NAME` and `datakey/wrapped/NAME`: a new key, encrypted with this one.
+/// `datakey/plaintext/NAME` and `datakey/wrapped/NAME`: generates a data key, and encrypts it with the named
+/// key.
 pub fn data_key(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -280,9 +286,11 @@ pub fn data_key(
         512 => 64,
         _ => return Err(Error::invalid("invalid bit length: bits must be 128, 256 or 512")),
     };
+
     let loaded = key::expect(ctx, mount, name)?;
     let version = options.version.usable(&loaded.key)?;
     let padding = padding(&loaded.key, &options.padding_scheme, PADDING_SCHEME)?;
+
     let mut made = Zeroizing::new(vec![0; bytes]);
     ctx.rng.fill_bytes(&mut made);
     let ciphertext = seal(ctx, &loaded, version, &options.cipher, padding, &made)?;
@@ -290,7 +298,7 @@ pub fn data_key(
     Ok(Reply::json(&DataKey { ciphertext, key_version: version, plaintext }).into())
 }
 
-/// The version that encrypts or signs. 0: the latest.
+/// Returns the version to encrypt or sign with: `asked`, or the latest version if `asked` is 0.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the key's settings do not allow this version.
@@ -310,6 +318,7 @@ pub fn usable_version(key: &Key, asked: u32) -> Result<u32, Error> {
     Ok(asked)
 }
 
+/// Encrypts `plaintext` with one version of the key, and returns the ciphertext with its `vault:vN:` prefix.
 fn seal(
     ctx: &mut Context<'_>,
     loaded: &Loaded,
@@ -324,6 +333,7 @@ fn seal(
     if !options.nonce.is_empty() {
         return Err(Error::invalid("nonce provided when not allowed"));
     }
+
     let sealed = match loaded.ready(version)? {
         PreparedKey::Aead(cipher) if !key.derived => {
             let mut nonce = [0; 24];
@@ -337,6 +347,9 @@ fn seal(
             let context = options.context.bytes()?;
             let derived = derive(key, version, &context, wanted)?;
             let cipher = Cipher::new(key.key_type, &derived[..bytes])?;
+
+            // Convergent encryption derives the nonce from the plaintext, so that equal plaintexts give equal
+            // ciphertexts.
             let mut nonce = Zeroizing::new(vec![0; cipher.nonce_bytes()]);
             if key.convergent {
                 let nonce_key =
@@ -357,6 +370,8 @@ fn seal(
     Ok(text::marked(version, &sealed))
 }
 
+/// Decrypts a ciphertext. `padding_field` names the field that `padding_scheme` came from, for error
+/// messages.
 fn open(
     ctx: &mut Context<'_>,
     loaded: &Loaded,
@@ -369,6 +384,7 @@ fn open(
     if !key.key_type.encrypts() {
         return Err(Error::invalid(format!("message decryption not supported for key type {name}")));
     }
+
     let Ciphertext { ciphertext: given, cipher: options } = input;
     if given.is_empty() {
         return Err(Error::invalid("missing ciphertext to decrypt"));
@@ -377,6 +393,7 @@ fn open(
     let sealed = text::decode(rest, "ciphertext")?;
     let associated = associated_data(key, options)?;
     let padding = padding(key, padding_scheme, padding_field)?;
+
     let refused = || {
         Error::invalid(
             "the ciphertext was not made with this key, context and associated data, or was changed",
@@ -406,6 +423,7 @@ fn open(
     }
 }
 
+/// Parses a padding scheme. `field` names the request's field, for error messages.
 fn padding(key: &Key, scheme: &str, field: &str) -> Result<EncryptionPadding, Error> {
     match scheme.to_ascii_lowercase().as_str() {
         "" | "oaep" => Ok(EncryptionPadding::Oaep),
@@ -427,7 +445,7 @@ fn associated_data<'a>(key: &Key, options: &'a CipherOptions<'_>) -> Result<&'a 
     Ok(associated)
 }
 
-/// The key of one context.
+/// Derives a key of `bytes` bytes for `context` from one version of `key`.
 pub fn derive(key: &Key, version: u32, context: &[u8], bytes: usize) -> Result<Zeroizing<Vec<u8>>, Error> {
     if context.is_empty() {
         return Err(Error::invalid(
@@ -436,15 +454,18 @@ pub fn derive(key: &Key, version: u32, context: &[u8], bytes: usize) -> Result<Z
              key",
         ));
     }
+
     let material = &key.version(version)?.material;
     if key.has_counter_kdf {
-        // One round of NIST SP 800-108, counted from 0: no such key is convergent, so none needs more.
+        // One round of the KDF of NIST SP 800-108, with the counter at 0. One round is enough, because such a
+        // key is never convergent.
         let input = [&0_u32.to_be_bytes(), context, &256_u32.to_be_bytes()].concat();
         let mut derived = Zeroizing::new(HashAlgorithm::Sha2_256.hmac(material.secret(), &input)?);
         derived.truncate(bytes);
         return Ok(derived);
     }
-    // OpenBao keeps the public key of an Ed25519 key behind the seed, and derives from both.
+
+    // OpenBao stores an Ed25519 key as the seed followed by the public key, and derives from both.
     let secret = Zeroizing::new([material.secret(), material.public()].concat());
     let mut derived = Zeroizing::new(vec![0; bytes]);
     let expanded = Hkdf::<Sha256>::new(None, &secret).expand(context, &mut derived);

@@ -1,4 +1,5 @@
-//! The endpoints of `transit`. Those that use a key come first: the table is searched for every request.
+//! The endpoints of `transit`. The endpoints that use a key come first, because the table is searched for
+//! every request.
 
 use conclave_api::transit::TransitWrappingKey;
 use conclave_kernel::Operation::{Delete, List, Read, Write};

@@ -1,4 +1,4 @@
-//! `export/` returns exportable keys, and `byok-export/` the same, wrapped for another cluster.
+//! `export/` returns exportable keys in clear, and `byok-export/` returns them wrapped for another cluster.
 
 use std::collections::BTreeMap;
 
@@ -60,6 +60,7 @@ impl Kind {
         }
     }
 
+    /// Checks that `key` has this part, and allows its export.
     fn check(self, key: &Key) -> Result<(), Error> {
         let refusal = match self {
             Self::Encryption if !key.key_type.encrypts() => Some("encryption not supported for the key"),
@@ -78,7 +79,7 @@ impl Kind {
 /// The encoding of an exported key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
-    /// As OpenBao and Vault always have.
+    /// The default encoding of OpenBao and Vault for the type of key.
     Usual,
     Raw,
     Der,
@@ -103,14 +104,15 @@ pub fn export(
         "pem" => Format::Pem,
         _ => return Err(Error::invalid("invalid format: must be raw, der or pem")),
     };
+
     let loaded = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
     loaded.key.expect_usable()?;
     kind.check(&loaded.key)?;
     answer(&loaded, version, |version| write(&loaded.key, version, kind, format))
 }
 
-/// `byok-export/DESTINATION/SOURCE` and `.../VERSION`: the key SOURCE, which only the holder of the
-/// RSA key DESTINATION can read.
+/// `byok-export/DESTINATION/SOURCE` and `.../VERSION`: returns the key SOURCE, wrapped so that only the
+/// holder of the RSA key DESTINATION can read it.
 pub fn export_wrapped(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -125,6 +127,7 @@ pub fn export_wrapped(
     if !loaded.key.exportable {
         return Err(Error::invalid("key is not exportable"));
     }
+
     let hash = import::hash_function(&WrappedExportQuery::parse(&query.first_fields())?.hash)?;
     let PreparedKey::Rsa(_, wrapping) = destination.ready(destination.key.latest_version)? else {
         return Err(Error::invalid("the destination key must be an RSA key"));
@@ -135,7 +138,8 @@ pub fn export_wrapped(
     })
 }
 
-/// Exports one version, or all that are still enabled.
+/// Exports one version or, if `version` is empty, all versions that may still decrypt. `write` encodes a
+/// version.
 fn answer(
     loaded: &Loaded,
     version: &str,
@@ -160,10 +164,12 @@ fn answer(
         }
         keys.insert(number.to_string(), write(key.version(number)?)?.into());
     }
+
     let data = ExportedKey { name: key.name.clone(), key_type: key.key_type.name().to_owned(), keys };
     Ok(Reply::of(&data).into())
 }
 
+/// Encodes the part `kind` of one version. The private key of a version that has only a public key is empty.
 fn write(key: &Key, version: &Version, kind: Kind, format: Format) -> Result<String, Error> {
     let material = &version.material;
     let family = key.key_type.family();
@@ -178,6 +184,7 @@ fn write(key: &Key, version: &Version, kind: Kind, format: Format) -> Result<Str
         _ if family == Family::Rsa => Ok(pem::write(label, der)),
         _ => Ok(pem::write(label, der).trim_end().to_owned()),
     };
+
     match kind {
         Kind::Hmac => of_bytes(&version.hmac),
         Kind::Certificates if version.certificates.is_empty() => {
@@ -190,7 +197,7 @@ fn write(key: &Key, version: &Version, kind: Kind, format: Format) -> Result<Str
         Kind::Public => of_der("PUBLIC KEY", &material.public_der(key.key_type)?),
         _ if !material.has_secret() => Ok(String::new()),
         _ if matches!(family, Family::Aead | Family::Hmac) => of_bytes(material.secret()),
-        // As Go keeps it: the public key behind the seed.
+        // As in Go, the private key is the seed followed by the public key.
         _ if family == Family::Ed25519 && matches!(format, Format::Usual | Format::Raw) => {
             of_bytes(&[material.secret(), material.public()].concat())
         }

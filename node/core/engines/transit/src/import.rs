@@ -1,5 +1,5 @@
-//! Imported keys: secret ones are wrapped for this mount as in PKCS#11 (`CKM_RSA_AES_KEY_WRAP`), public ones
-//! are in clear.
+//! Imports keys. A secret key arrives wrapped for this mount as in PKCS#11 (`CKM_RSA_AES_KEY_WRAP`), and a
+//! public key arrives in clear.
 
 use std::sync::Arc;
 
@@ -22,8 +22,9 @@ use crate::key::{self, Key, Loaded, Version};
 use crate::text::Base64;
 use crate::{manage, text};
 
-/// No key of a client can have this name.
+/// The name of the mount's wrapping key. No client's key can have this name, because of the slash.
 const WRAPPING_KEY: &str = "/wrapping";
+/// The length of the RSA-4096 ciphertext with which a wrapped key begins.
 const WRAPPED_KEY_BYTES: usize = 512;
 pub const OAEP_HASHES: &str = "SHA1 SHA224 SHA256 SHA384 SHA512";
 
@@ -82,6 +83,7 @@ pub fn read_wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, E
     Ok(Plan { txn, reply: Reply::of(&data) })
 }
 
+/// Returns the mount's wrapping key. If the key had to be generated, the transaction stores it.
 fn wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<(Arc<Loaded>, Txn), Error> {
     if let Some(found) = key::load(ctx, mount, WRAPPING_KEY)? {
         return Ok((found, Txn::default()));
@@ -103,10 +105,11 @@ pub fn hash_function(name: &str) -> Result<HashAlgorithm, Error> {
     }
 }
 
-/// Wraps a key for import into another cluster.
+/// Wraps a key for import into another cluster. The result is a one-time AES key, encrypted with RSA-OAEP,
+/// followed by `secret`, wrapped with that AES key.
 ///
 /// # Errors
-/// [`Error::Invalid`]: it cannot be wrapped by this one.
+/// [`Error::Invalid`]: the key `wrapping` is too short for `hash`.
 pub fn wrap(
     ctx: &mut Context<'_>,
     wrapping: &rsa::Public,
@@ -116,12 +119,14 @@ pub fn wrap(
     let refused = || Error::invalid("the destination key is too short to wrap with this hash");
     let once = key::random(ctx);
     let mut wrapped = rsa::encrypt_oaep(wrapping, hash, &once, ctx.rng).ok_or_else(refused)?;
+
     let mut room = vec![0; secret.len().div_ceil(8) * 8 + 8];
     let cipher = AesKek::new(&AES_256, &once).map_err(|_| refused())?;
     wrapped.extend_from_slice(cipher.wrap_with_padding(secret, &mut room).map_err(|_| refused())?);
     Ok(wrapped)
 }
 
+/// Unwraps a key that was wrapped for this mount's wrapping key, in the format of `wrap`.
 fn unwrap(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -134,6 +139,7 @@ fn unwrap(
              changed",
         )
     };
+
     let (once, rest) = sealed.split_at_checked(WRAPPED_KEY_BYTES).ok_or_else(refused)?;
     let loaded = key::load(ctx, mount, WRAPPING_KEY)?.ok_or_else(refused)?;
     let PreparedKey::Rsa(Some(secret), _) = loaded.ready(loaded.key.latest_version)? else {
@@ -141,6 +147,7 @@ fn unwrap(
     };
     ctx.view.spend(loaded.key.key_type.steps())?;
     let once = rsa::decrypt_oaep(secret, hash, once, ctx.rng);
+
     let cipher = AesKek::new(&AES_256, &once.ok_or_else(refused)?).map_err(|_| refused())?;
     let mut room = Zeroizing::new(vec![0; rest.len()]);
     let length = cipher.unwrap_with_padding(rest, &mut room).map_err(|_| refused())?.len();
@@ -148,7 +155,7 @@ fn unwrap(
     Ok(room)
 }
 
-/// The key in a body: a wrapped one, or a public one.
+/// Returns the key material in a request's body: a wrapped secret key, or a public key.
 fn imported_material(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -187,8 +194,10 @@ fn of_public(key: &Key, der: &[u8]) -> Result<Material, Error> {
     if key.derived {
         return Err(Error::invalid("a key with derivation enabled needs its private key"));
     }
+
     let public = match key_type.family() {
         Family::Ed25519 => {
+            // Every Ed25519 public key has the same DER header, followed by the key's 32 bytes.
             let header = Material::of_public(&[0; 32]).public_der(key_type)?;
             let bytes = der.strip_prefix(&header[..header.len() - 32]).filter(|bytes| bytes.len() == 32);
             bytes.ok_or_else(refused)?.to_vec()
@@ -199,6 +208,7 @@ fn of_public(key: &Key, der: &[u8]) -> Result<Material, Error> {
     Ok(Material::of_public(&public))
 }
 
+/// Builds a new version of `key` from imported material.
 fn version(ctx: &mut Context<'_>, key: &Key, material: Material) -> Version {
     let hmac =
         if key.key_type == KeyType::Hmac { material.secret().to_vec().into() } else { key::random(ctx) };
@@ -208,7 +218,7 @@ fn version(ctx: &mut Context<'_>, key: &Key, material: Material) -> Version {
 /// `keys/NAME/import`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is one of this name, or the import is not a valid key.
+/// [`Error::Invalid`]: a key of this name exists, or the import is not a valid key.
 pub fn import(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -219,6 +229,7 @@ pub fn import(
     if body.contains_key("convergent_encryption") {
         return Err(Error::invalid("import cannot be used on keys with convergent encryption enabled"));
     }
+
     let mut made = manage::wanted(name, body)?;
     made.imported = true;
     made.allow_rotation = ImportRequest::parse(body)?.allow_rotation;
@@ -231,6 +242,7 @@ pub fn import(
              imported key",
         ));
     }
+
     let material = imported_material(ctx, mount, &made, body)?;
     made.key_size = if made.key_type == KeyType::Hmac { material.secret().len() } else { 0 };
     let version = version(ctx, &made, material);
@@ -256,6 +268,7 @@ pub fn import_version(
     if !key.imported {
         return Err(Error::invalid("the import_version endpoint can only be used with an imported key"));
     }
+
     let material = imported_material(ctx, mount, &key, body)?;
     let asked = ImportVersionRequest::parse(body)?.version;
     let number = if asked == 0 { key.latest_version } else { asked };
@@ -264,6 +277,7 @@ pub fn import_version(
             && material.has_secret()
             && present.material.public() == material.public()
     });
+
     if completes {
         if let Some(present) = key.versions.get_mut(&number) {
             present.material = material;
@@ -280,7 +294,7 @@ pub fn import_version(
     Ok(Plan { txn: key::put(ctx, mount, found.revision, &key)?, reply: Reply::no_content() })
 }
 
-/// `derive-key/NAME`: a new key from this side's private key and the peer's public key (ECDH).
+/// `derive-key/NAME`: creates a key from this side's private key and the peer's public key (ECDH).
 pub fn derive_key(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -299,6 +313,7 @@ pub fn derive_key(
     if key_type.family() != Family::Aead {
         return Err(Error::invalid("derived_key_type must be a symmetric encryption type"));
     }
+
     let base = key::load(ctx, mount, &given.base_key_name)?;
     let base = base.ok_or_else(|| Error::invalid("specified base key not found"))?;
     base.key.expect_usable()?;
@@ -309,11 +324,14 @@ pub fn derive_key(
     if key::load(ctx, mount, name)?.is_some() {
         return Err(Error::invalid(format!("key {name} already exists")));
     }
+
     let version_asked = usable_version(&base.key, given.base_key_version)?;
     let material = &base.key.version(version_asked)?.material;
     if !material.has_secret() {
         return Err(Error::invalid("this version of the base key has no private key"));
     }
+
+    // Agree on a shared secret, and expand it to the length of the new key.
     let curve = base.key.key_type;
     ctx.view.spend(curve.steps())?;
     let peer = pem::public_key(given.peer_public_key.trim()).and_then(|der| ec::public_in(curve, &der));
@@ -326,6 +344,7 @@ pub fn derive_key(
     let mut secret = Zeroizing::new(vec![0; key_type.key_bytes()]);
     let expanded = hkdf::Hkdf::<sha2::Sha256>::new(None, &common).expand(&[], &mut secret);
     expanded.map_err(|_| Error::Corrupt("a transit key cannot be used for derivation".to_owned()))?;
+
     let mut made = Key::new(name, key_type);
     made.imported = true;
     let version = version(ctx, &made, Material::Shared { secret });

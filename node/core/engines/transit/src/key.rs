@@ -16,11 +16,11 @@ use zeroize::Zeroizing;
 
 use crate::{KEY_RECORDS, WRAPPING_KEY_RECORDS, schedule};
 
-/// Version of the record's form: every field that came later has a default.
+/// The version of the record's format. Fields that were added later have defaults, and did not change it.
 const FORMAT: u32 = 1;
 /// Longest name, in bytes.
 const NAME_BYTES_MAX: usize = 256;
-/// Version numbers that a promoted site leaves to the old one.
+/// How many version numbers a promoted site skips, because the old site may have used them.
 const SKIPPED_VERSIONS: u32 = 100;
 
 /// The stored form of a key.
@@ -29,32 +29,33 @@ pub struct Key {
     format: u32,
     pub name: String,
     pub key_type: KeyType,
-    /// Each context has a key of its own.
+    /// Whether a separate key is derived for each context.
     pub derived: bool,
-    /// It derives by Vault's first method, HMAC in counter mode, instead of HKDF. Since format 8.
+    /// Whether derivation uses Vault's first method, HMAC in counter mode, instead of HKDF. Since format 8.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_counter_kdf: bool,
-    /// Equal plaintexts have equal ciphertexts.
+    /// Whether equal plaintexts give equal ciphertexts.
     pub convergent: bool,
     pub exportable: bool,
     pub allow_plaintext_backup: bool,
     pub deletion_allowed: bool,
     pub soft_deleted: bool,
-    /// Imported, and not generated here.
+    /// Whether the key was imported. A rotation clears this, because it generates the new version here.
     pub imported: bool,
     pub allow_rotation: bool,
-    /// 0: it is only rotated manually.
+    /// The time between automatic rotations, or 0 if the key is only rotated manually.
     pub auto_rotate_period_s: u64,
     pub min_decryption_version: u32,
-    /// 0: the latest version encrypts, unless the request names another.
+    /// The oldest version that a request may encrypt or sign with. 0 adds no limit to
+    /// `min_decryption_version`.
     pub min_encryption_version: u32,
-    /// Older versions were trimmed.
+    /// The versions below this number were trimmed.
     pub min_available_version: u32,
     pub latest_version: u32,
-    /// The highest number that was left to another site's versions.
+    /// The highest version number that was skipped after a promotion, because the old site may have used it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_until: Option<u32>,
-    /// Bytes of an HMAC key.
+    /// The size of an HMAC key, in bytes.
     pub key_size: usize,
     pub backed_up: Option<Mark>,
     pub restored: Option<Mark>,
@@ -68,24 +69,26 @@ pub struct Mark {
     pub version: u32,
 }
 
-/// One version.
+/// One version of a key.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Version {
     pub created_ms: u64,
     pub material: Material,
-    /// For HMACs, whatever the key's type is.
+    /// The key for HMACs. Keys of every type have one.
     #[serde(with = "encoded")]
     pub hmac: Zeroizing<Vec<u8>>,
-    /// Of its public key, the holder's own first, in DER.
+    /// The certificate chain of the version's public key, in DER, with the leaf certificate first.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "encoded::list")]
     pub certificates: Vec<Vec<u8>>,
-    /// Version 2 of Vault's convergent encryption: the context itself is the key for nonces. Since format 8.
+    /// Whether this version uses version 2 of Vault's convergent encryption, in which the context itself is
+    /// the key for nonces. Since format 8.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_context_nonces: bool,
 }
 
 impl Version {
-    /// Tells it from other keys. It stays when the private key of a public one is imported.
+    /// Returns a fingerprint that distinguishes this version from other keys. It does not change when the
+    /// private key is imported for a version that had only the public key.
     pub fn identity(&self) -> [u8; 32] {
         match &self.material {
             Material::Pair { public, .. } => fingerprint(&public.as_slice()),
@@ -93,14 +96,15 @@ impl Version {
         }
     }
 
-    /// Its certificates as PEM; empty: it has none.
+    /// Returns the version's certificates as PEM, or an empty string if it has none.
     pub fn certificate_chain(&self) -> String {
         let chain = self.certificates.iter().map(|der| pem::write("CERTIFICATE", der));
         chain.collect::<String>().trim_end().to_owned()
     }
 }
 
-/// A key whose versions are ready for use: made once for each revision of its record.
+/// A key with a cache of its versions in the form that operations use. One is made for each revision of the
+/// key's record.
 pub struct Loaded {
     pub key: Key,
     pub revision: u64,
@@ -135,7 +139,7 @@ impl Key {
         }
     }
 
-    /// Refuses what its type cannot do.
+    /// Checks that the key's type supports its settings for derivation and convergent encryption.
     pub fn check(&self) -> Result<(), Error> {
         let name = self.key_type.name();
         if self.convergent && !self.derived {
@@ -161,7 +165,9 @@ impl Key {
         self.versions.insert(self.latest_version, version);
     }
 
-    /// To be called before a version is added. One number must not stand for two keys, or one site's ciphertexts are lost.
+    /// Skips the version numbers that the old site may have used, if this site was promoted after the latest
+    /// version was created. Call it before adding a version: if one number stood for two keys, one site's
+    /// ciphertexts would be lost.
     pub fn skip_versions_of_old_site(&mut self, ctx: &Context<'_>) -> Result<(), Error> {
         let promoted_ms = promotion::time_ms(ctx.view)?;
         if self.versions.get(&self.latest_version).is_some_and(|latest| latest.created_ms < promoted_ms) {
@@ -174,18 +180,20 @@ impl Key {
     /// Adds a version that is generated here.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: it was imported without `allow_rotation`. [`Error::View`]: generating it
-    /// takes too long.
+    /// [`Error::Invalid`]: the key was soft-deleted, or imported without `allow_rotation`. [`Error::View`]:
+    /// generating the version takes too long.
     pub fn rotate(&mut self, ctx: &mut Context<'_>) -> Result<(), Error> {
         self.expect_usable()?;
         if self.imported && !self.allow_rotation {
             return Err(Error::invalid(format!("imported key {} does not allow rotation", self.name)));
         }
+
         let material = Material::generate(ctx, self.key_type, self.key_size)?;
         let hmac = match &material {
             Material::Shared { secret } if self.key_type == KeyType::Hmac => secret.clone(),
             _ => random(ctx),
         };
+
         self.imported = false;
         self.skip_versions_of_old_site(ctx)?;
         self.push(Version {
@@ -198,7 +206,8 @@ impl Key {
         Ok(())
     }
 
-    /// Whether both can be states of one key: no version number stands for two keys.
+    /// Whether `self` and `other` can be two states of the same key, so that no version number stands for two
+    /// different keys.
     pub fn agrees_with(&self, other: &Self) -> bool {
         let agrees = |(number, own): (&u32, &Version)| {
             other.versions.get(number).is_none_or(|theirs| theirs.identity() == own.identity())
@@ -210,13 +219,15 @@ impl Key {
             && !other.is_remake_of(self)
     }
 
-    /// A trim may have left no version to compare. But of one key, a lower version is never the younger.
+    /// Whether `self` is a new key that was created under the name of `other`. A trim may have left no common
+    /// version to compare. But within one key, a lower version is never younger than a higher one.
     fn is_remake_of(&self, other: &Self) -> bool {
         let ends = self.versions.last_key_value().zip(other.versions.first_key_value());
         ends.is_some_and(|((last, own), (first, theirs))| last < first && own.created_ms > theirs.created_ms)
     }
 
-    /// Adds the versions that only `other` has, unless they are trimmed here.
+    /// Adds the versions and private keys that only `other` has, except for versions that were trimmed from
+    /// this key.
     pub fn add_versions(&mut self, other: &Self) {
         for (number, version) in other.versions.range(self.min_available_version..) {
             let own = self.versions.entry(*number).or_insert_with(|| version.clone());
@@ -228,7 +239,7 @@ impl Key {
         self.skipped_until = self.skipped_until.max(other.skipped_until);
     }
 
-    /// When it is to be rotated automatically.
+    /// Returns when the key is due for automatic rotation, or `None` if it is not rotated automatically.
     pub fn due_ms(&self) -> Option<u64> {
         let latest = self.versions.get(&self.latest_version)?;
         let rotates =
@@ -237,7 +248,7 @@ impl Key {
     }
 
     /// # Errors
-    /// [`Error::Invalid`]: it was soft-deleted.
+    /// [`Error::Invalid`]: the key was soft-deleted.
     pub fn expect_usable(&self) -> Result<(), Error> {
         if self.soft_deleted { Err(Error::invalid("refusing to use soft-deleted key")) } else { Ok(()) }
     }
@@ -255,7 +266,8 @@ impl Loaded {
         Self { key, revision, ready }
     }
 
-    /// What an operation with the version's key needs.
+    /// Returns the version `number` in the form that operations use. It is prepared on first use, and then
+    /// cached.
     pub fn ready(&self, number: u32) -> Result<&PreparedKey, Error> {
         let version = self.key.version(number)?;
         let cell = self.ready.get(&number).ok_or_else(stored::unknown)?;
@@ -267,7 +279,7 @@ impl Loaded {
     }
 }
 
-/// 32 random bytes.
+/// Returns 32 random bytes.
 pub fn random(ctx: &mut Context<'_>) -> Zeroizing<Vec<u8>> {
     let mut bytes = Zeroizing::new(vec![0; 32]);
     ctx.rng.fill_bytes(&mut bytes);
@@ -295,7 +307,7 @@ pub fn record_key(barrier: &Barrier, mount: &Mount, name: &str) -> Vec<u8> {
     row.key(barrier, mount.uuid(), &[name])
 }
 
-/// The key of this name, if there is one.
+/// Loads the key `name`, if it exists.
 pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Arc<Loaded>>, Error> {
     let at = record_key(ctx.barrier, mount, name);
     let found = ctx.view.opened(&at, &mut || {
@@ -309,20 +321,21 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Arc<L
     found.map(|(_, value)| value.downcast::<Loaded>().map_err(|_| stored::unknown())).transpose()
 }
 
-/// As [`load`], for operations that use the key.
+/// Like [`load`], for operations that need a usable key.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there is none, or it was soft-deleted.
+/// [`Error::Invalid`]: the key does not exist, or was soft-deleted.
 pub fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Arc<Loaded>, Error> {
     let loaded = load(ctx, mount, name)?.ok_or_else(|| Error::invalid("encryption key not found"))?;
     loaded.key.expect_usable()?;
     Ok(loaded)
 }
 
-/// Writes a key whose record has this `revision` (0: the key is new).
+/// Returns a transaction that writes the key and updates its rotation schedule. The transaction requires that
+/// the key's record still has `revision`, which is 0 for a new key.
 ///
 /// # Errors
-/// [`Error::TooLarge`]: it has too many versions.
+/// [`Error::TooLarge`]: the key has too many versions.
 pub fn put(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: &Key) -> Result<Txn, Error> {
     let mut txn = mount.guarded_txn(ctx);
     let at = record_key(ctx.barrier, mount, &key.name);

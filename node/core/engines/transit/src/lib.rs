@@ -44,7 +44,7 @@ const RECORD_TYPES: &[RecordType] =
 
 const KEY_RECORDS: RecordType =
     RecordType::engine(&["keys"], "transit keys", Class::KeyMaterial(&records::KEY, records::merge));
-/// For the mount's own keys, whose names begin with a slash.
+/// The records of the mount's own keys, whose names begin with a slash.
 const WRAPPING_KEY_RECORDS: RecordType =
     RecordType::engine(&["own"], "wrapping keys for imports", Class::Derived(Merge::Union));
 const CONFIG_RECORDS: RecordType = RecordType::engine(
@@ -84,7 +84,8 @@ impl Engine for Transit {
         records::CREDENTIAL_TYPES
     }
 
-    /// As in OpenBao: only for encryptions, policies distinguish creating a key from using it.
+    /// Whether a request to `path` would create a key. As in OpenBao, policies distinguish creating a key
+    /// from using it only for `encrypt/`.
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
         let Some(name) = path.strip_prefix("encrypt/") else { return Ok(false) };
         Ok(ctx.view.stamp(&key::record_key(ctx.barrier, mount, name))?.is_none())
@@ -101,6 +102,6 @@ impl Engine for Transit {
     }
 }
 
-/// What the tests of this crate mount.
+/// The engines that the tests of this crate can mount.
 #[cfg(test)]
 const ENGINES: conclave_kernel::backend::Engines = conclave_kernel::backend::Engines(&[&Transit]);

@@ -14,7 +14,7 @@ use crate::encryption::KeyContext;
 use crate::key::{self, Key, Loaded, Mark};
 use crate::{schedule, signing, text};
 
-/// Bytes of an HMAC key.
+/// The allowed sizes of an HMAC key, in bytes.
 const HMAC_KEY_BYTES: std::ops::RangeInclusive<i64> = 32..=512;
 const AUTO_ROTATE_MIN_S: i64 = 60 * 60;
 const KEY_TYPES: &str = "aes256-gcm96 aes128-gcm96 chacha20-poly1305 xchacha20-poly1305 ed25519 ecdsa-p256 \
@@ -151,7 +151,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str, query: &Query) -> Resu
     Ok(Reply::of(&show(&loaded, &context)?).into())
 }
 
-/// The properties of a key, without its secrets.
+/// Returns the properties of a key, without its secrets.
 fn show(loaded: &Loaded, context: &[u8]) -> Result<KeyResponse, Error> {
     let key = &loaded.key;
     let info = |mark: Mark| BackupInfo { time: time_text(mark.at_ms), version: mark.version };
@@ -180,13 +180,13 @@ fn show(loaded: &Loaded, context: &[u8]) -> Result<KeyResponse, Error> {
         restore_info: key.restored.map(info),
         kdf: key.derived.then(|| kdf.to_owned()),
         convergent_encryption: key.derived.then_some(key.convergent),
-        // The version stands with each version of the key.
+        // -1 means that each version of the key has its own version of convergent encryption.
         convergent_encryption_version: key.convergent.then_some(-1),
         keys: (key.key_type != KeyType::Hmac).then(|| versions(loaded, context)).transpose()?,
     })
 }
 
-/// The creation time of each version, and for asymmetric keys its public key.
+/// Returns the creation time of each version that may still decrypt, and for asymmetric keys its public key.
 fn versions(loaded: &Loaded, context: &[u8]) -> Result<Versions, Error> {
     let key = &loaded.key;
     let shown = key.versions.range(key.min_decryption_version..).map(|(number, version)| {
@@ -232,7 +232,8 @@ pub fn create(
     changed(ctx, mount, 0, made)
 }
 
-/// For a request that would turn off what cannot be. It succeeds, as in Vault, whose clients send all settings.
+/// Returns a warning for each setting that the request tries to turn off, although it cannot be turned off.
+/// Such a request still succeeds, as in Vault, whose clients send all settings.
 fn lasting_warnings(key: &Key, given: &KeySettings) -> Vec<String> {
     [("exportable", key.exportable, given.exportable), ("allow_plaintext_backup", key.allow_plaintext_backup, given.allow_plaintext_backup)].into_iter().filter(|(_, is_on, given)| *is_on && *given == Some(false)).map(|(field, ..)| {
 format!("{field} stays true and cannot be turned off, because the key may have been copied already: deny export/, byok-export/ and backup/ by policy, or encrypt the data with a new key")
@@ -240,7 +241,7 @@ format!("{field} stays true and cannot be turned off, because the key may have b
         .collect()
 }
 
-/// A key without a version, as a body describes it.
+/// Builds the key that a request's body describes, without any version yet.
 pub fn wanted(name: &str, body: &Map<String, Value>) -> Result<Key, Error> {
     let new = NewKey::parse(body)?;
     let generation = Generation::parse(body)?;
@@ -249,6 +250,7 @@ pub fn wanted(name: &str, body: &Map<String, Value>) -> Result<Key, Error> {
         "" => KeyType::Aes256Gcm,
         name => KeyType::named(name)?,
     };
+
     let mut key = Key::new(name, key_type);
     key.derived = new.derived;
     key.convergent = generation.convergent_encryption;
@@ -298,6 +300,7 @@ pub fn configure(
     let given = ConfigRequest::parse(body)?;
     let settings = KeySettings::parse(body)?;
     let mut warnings = lasting_warnings(&key, &settings);
+
     let latest = key.latest_version;
     let version = |given: Option<i64>, what: &str| {
         let Some(given) = given else { return Ok(None) };
@@ -310,11 +313,13 @@ pub fn configure(
         }
         Ok(Some(number))
     };
+
     if let Some(number) = version(given.min_decryption_version, "decryption")? {
         if number == 0 {
             warnings.push("transit key numbering starts at 1; forcing minimum to 1".to_owned());
         }
-        // A script that keeps the newest few versions would end all but one.
+        // Refuse a number that was skipped after a promotion. A script that keeps the newest few versions by
+        // subtracting from the latest number would otherwise disable all versions but one.
         let is_skipped = Some(number) <= key.skipped_until && !key.versions.contains_key(&number);
         if is_skipped && number > key.min_decryption_version {
             return Err(Error::invalid(format!(
@@ -326,6 +331,8 @@ pub fn configure(
     if let Some(number) = version(given.min_encryption_version, "encryption")? {
         key.min_encryption_version = number;
     }
+
+    // The minimums must be consistent with each other.
     if key.min_encryption_version > 0 && key.min_encryption_version < key.min_decryption_version {
         return Err(Error::invalid(format!(
             "cannot set min encryption/decryption values; min encryption version of {} must be greater than \
@@ -339,6 +346,7 @@ pub fn configure(
     if key.min_available_version > key.min_encryption_version {
         return Err(Error::invalid("min encryption version should not be less than min available version"));
     }
+
     if let Some(allowed) = given.deletion_allowed {
         key.deletion_allowed = allowed;
     }
@@ -382,6 +390,7 @@ pub fn trim(
     let wanted = wanted.ok_or_else(|| Error::invalid("missing min_available_version"))?;
     let wanted =
         u32::try_from(wanted).map_err(|_| Error::invalid("minimum available version cannot be negative"))?;
+
     let refusal = if wanted < key.min_available_version {
         Some("minimum available version cannot be decremented")
     } else if wanted == 0 {
@@ -398,6 +407,7 @@ pub fn trim(
     if let Some(refusal) = refusal {
         return Err(Error::invalid(refusal));
     }
+
     key.min_available_version = wanted;
     key.versions.retain(|number, _| *number >= wanted);
     changed(ctx, mount, found.revision, key)
@@ -422,6 +432,7 @@ pub fn set_soft_deleted(
         reply.warnings.push(was.to_owned());
         return Ok(reply.into());
     }
+
     key.soft_deleted = aside;
     changed(ctx, mount, found.revision, key)
 }
@@ -438,6 +449,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
             "deletion is not allowed for this key: set deletion_allowed at keys/{name}/config first"
         )));
     }
+
     let mut txn: Txn = mount.guarded_txn(ctx);
     let at = key::record_key(ctx.barrier, mount, name);
     txn.require(at.clone(), found.revision);

@@ -1,4 +1,5 @@
-//! What the engine stores and hands out, and how its keys outlast restores and mistakes.
+//! Describes the engine's objects and credentials, and how its keys are put back from history or trash and
+//! merged in a restore.
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::Operation::Read;
@@ -43,16 +44,19 @@ pub const CONFIG: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
+/// Describes a stored key as an object, with a fingerprint for each piece of key material that it holds.
 fn read(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let key: Key = source.parse()?;
     let mut keys = Vec::new();
     for (number, version) in &key.versions {
         keys.push(fingerprint(&(number, version.identity())));
-        // A private key is lost too if its public key alone replaces it.
+        // The private key has its own fingerprint, because it is also lost if only its public key replaces
+        // it.
         if key.key_type.is_asymmetric() && version.material.has_secret() {
             keys.push(fingerprint(&(number, version.identity(), "private")));
         }
     }
+
     let mut shown = json!({
         "type": key.key_type.name(),
         "latest_version": key.latest_version,
@@ -64,6 +68,8 @@ fn read(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     Ok(vec![Object::new("key", format!("keys/{}", key.name), &key, shown).with_keys(keys)])
 }
 
+/// Puts an earlier state of a key back. If the present key is a state of the same key, it keeps its settings
+/// and versions, and only regains the versions that it lacks.
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mount = earlier.mount()?;
     let mut key = earlier.parse::<Key>()?;
@@ -82,13 +88,17 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             ));
         }
     }
+
     let txn = key::put(ctx, mount, present.map_or(0, |present| present.revision), &key)?;
     Ok(PutBack { warnings, ..txn.into() })
 }
 
+/// Merges a key of a backup with the present key of that name during a restore, so that versions that were
+/// added since the backup are not lost.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let mount = difference.mount.ok_or_else(stored::unknown)?;
     let restored = difference.load_restored::<Key>(ctx)?.map(|found| found.value);
+
     if let Some(key) = restored.as_ref().filter(|_| difference.has_ended()) {
         let lost = match difference.trashed {
             Some(_) => "",
@@ -102,9 +112,11 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
             key.name
         ));
     }
+
     let present =
         difference.load_last_known::<Key>(ctx)?.filter(|_| !planted::is(Bug::KeyVersionsRolledBack));
     let Some(present) = present else { return Ok(()) };
+
     let (merged, kept) = match restored {
         None => (present.clone(), present.versions.len()),
         Some(restored) if restored.agrees_with(&present) => {
@@ -116,6 +128,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
             for (state, _) in switches.into_iter().filter(|(_, is_new)| *is_new) {
                 difference.warnings.push(format!("{}keys/{} stays {state}", mount.path(), merged.name));
             }
+
             let usable = restored.versions.range(restored.min_decryption_version..);
             let ended = usable.filter(|(number, _)| **number < merged.min_decryption_version).count();
             difference.count(Outcome::StaysEnded, VERSIONS, ended as u64);
@@ -123,6 +136,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
                 merged.versions.keys().filter(|number| !restored.versions.contains_key(number)).count();
             (merged, kept)
         }
+        // Two different keys have had this name. The newer one keeps the name, and the older one is stored
+        // under another name.
         Some(restored) => {
             let kept = present.versions.len();
             let (newer, mut older) =
@@ -140,17 +155,19 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
             (newer, kept)
         }
     };
+
     difference.count(Outcome::Kept, VERSIONS, kept as u64);
     txn.append(key::put(ctx, mount, 0, &merged)?);
     Ok(())
 }
 
-/// Two states of one key: versions that were added stay, and so does what takes versions out of use.
+/// Merges two states of one key. Versions that either state added are kept, and so are the settings that take
+/// versions out of use.
 fn unite(restored: &Key, present: &Key, is_present_newer: bool) -> Key {
     let (mut key, older) =
         if is_present_newer { (present.clone(), restored) } else { (restored.clone(), present) };
     if !is_present_newer {
-        // Which is newer may be unknown, so the stricter counts.
+        // It may be unknown which state is newer, so the stricter limits apply.
         key.min_available_version = key.min_available_version.max(older.min_available_version);
         key.min_decryption_version = key.min_decryption_version.max(older.min_decryption_version);
         key.min_encryption_version = match key.min_encryption_version.max(older.min_encryption_version) {
@@ -159,12 +176,14 @@ fn unite(restored: &Key, present: &Key, is_present_newer: bool) -> Key {
         };
         key.versions = key.versions.split_off(&key.min_available_version);
     }
+
     key.add_versions(older);
     (key.deletion_allowed, key.auto_rotate_period_s) =
         (restored.deletion_allowed, restored.auto_rotate_period_s);
     key
 }
 
+/// Lists the paths below the mount at which secret keys can be exported or backed up in clear.
 fn export_paths(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
     let mut paths = Vec::new();
     for name in stored::names_below(ctx.view, ctx.barrier, &key::prefix(ctx.barrier, mount), 0)? {

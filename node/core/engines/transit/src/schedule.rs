@@ -15,13 +15,14 @@ pub struct Due {
     pub at_ms: u64,
 }
 
-/// No key of the mount is due before this time, so that most checks cost nothing.
+/// A time before which no key of the mount is due. With it, most checks need not scan the keys.
 #[derive(Serialize, Deserialize)]
 pub struct Next {
     pub at_ms: u64,
 }
 
-/// Stores when a key is to be rotated; `None`: it is not rotated automatically.
+/// Adds the writes to `txn` that store when the key `name` is due for rotation. `None` means that the key is
+/// not rotated automatically.
 pub fn note(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -37,9 +38,11 @@ pub fn note(
         return Ok(());
     };
     stored::put(ctx, txn, &at, name, &Due { name: name.to_owned(), at_ms }, 0)?;
+
     let at = NEXT_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let next = stored::load::<Next>(ctx.view, ctx.barrier, &at, 0)?;
-    // Written even if it stays the same: a concurrent search for the next key would miss this one.
+    // Require the record even if it is not rewritten: a concurrent search for the next due key cannot see
+    // this key yet, and may move the time past it.
     txn.require(at.clone(), next.as_ref().map_or(0, |next| next.revision));
     if next.is_none_or(|next| at_ms < next.value.at_ms) {
         stored::put(ctx, txn, &at, NEXT, &Next { at_ms }, 0)?;

@@ -91,11 +91,13 @@ pub struct Authenticated {
     hmac: String,
 }
 
-/// The signature settings of a request.
+/// Parses and validates the signature settings of a request. `in_path` is the hash that the path names, or
+/// empty.
 fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result<Scheme, Error> {
     let options = HashOptions::parse(body)?;
     let hash = HashAlgorithm::of(in_path, [&options.hash_algorithm, &options.algorithm])?;
     let given = SchemeOptions::parse(body)?;
+
     let marshaling = match given.marshaling_algorithm.to_ascii_lowercase().as_str() {
         "" | "asn1" => Marshaling::Asn1,
         "jws" => Marshaling::Jws,
@@ -104,7 +106,7 @@ fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result
     let salt = match given.salt_length.to_ascii_lowercase().as_str() {
         "" | "auto" => Salt::Auto,
         "hash" => Salt::AsHash,
-        // Go's numbers for these two, which programs in Go pass on.
+        // Go represents `auto` as 0 and `hash` as -1, and clients in Go send these numbers.
         number => match number.parse::<isize>() {
             Ok(0) => Salt::Auto,
             Ok(-1) => Salt::AsHash,
@@ -121,6 +123,7 @@ fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result
         "pkcs1v15" => Padding::Pkcs1v15,
         _ => return Err(Error::invalid("unsupported signature_algorithm: must be pss or pkcs1v15")),
     };
+
     let prehashed = given.prehashed;
     if hash == HashAlgorithm::None && !(prehashed && padding == Padding::Pkcs1v15) {
         return Err(Error::invalid(
@@ -165,6 +168,7 @@ fn sign_one(
         return Err(Error::invalid("requested version for signing does not contain a private part"));
     }
     ctx.view.spend(loaded.key.key_type.steps() + input.len() / BYTES_PER_STEP)?;
+
     let mut public_key = None;
     let signature = if loaded.key.derived {
         let pair = derived_pair(loaded, version, item)?;
@@ -173,6 +177,7 @@ fn sign_one(
     } else {
         loaded.ready(version)?.sign(scheme, input, ctx.rng)?
     };
+
     let signature = match scheme.marshaling {
         Marshaling::Asn1 => text::marked(version, &signature),
         Marshaling::Jws => text::marked_for_urls(version, &signature),
@@ -180,12 +185,12 @@ fn sign_one(
     Ok(Signed { signature, key_version: version, public_key })
 }
 
-/// The key pair of one context.
+/// Derives the key pair for the `context` of a request's item.
 fn derived_pair(loaded: &Loaded, version: u32, item: &Map<String, Value>) -> Result<KeyPair, Error> {
     pair_of_context(loaded, version, &KeyContext::parse(item)?.bytes()?)
 }
 
-/// The key pair that is derived for a context.
+/// Derives the Ed25519 key pair for `context`.
 pub fn pair_of_context(loaded: &Loaded, version: u32, context: &[u8]) -> Result<KeyPair, Error> {
     let seed = derive(&loaded.key, version, context, SEED_BYTES)?;
     KeyPair::from_seed(&seed)
@@ -213,7 +218,8 @@ pub fn verify(
     Ok(reply.into())
 }
 
-/// `signature` or `hmac`, the same for all items.
+/// Returns whether the request verifies a `signature` or an `hmac`. All items of a batch must have the same
+/// one.
 fn what_is_verified(body: &Map<String, Value>, batch_input: Option<&Value>) -> Result<&'static str, Error> {
     let items: Vec<&Value> = match batch_input {
         Some(Value::Array(items)) => items.iter().collect(),
@@ -223,6 +229,7 @@ fn what_is_verified(body: &Map<String, Value>, batch_input: Option<&Value>) -> R
         0 => usize::from(body.get(name).is_some_and(|value| !value.is_null())),
         _ => items.iter().filter(|item| !item[name].is_null()).count(),
     };
+
     let all = items.len().max(1);
     match (has("signature"), has("hmac")) {
         (0, 0) => Err(Error::invalid("neither a 'signature' nor an 'hmac' were given to verify")),
@@ -246,6 +253,7 @@ fn verify_one(
         Marshaling::Jws => text::decode_for_urls(rest)?,
     };
     let input = Message::parse(item)?.bytes();
+
     ctx.view.spend(key_type.public_steps() + input.len() / BYTES_PER_STEP)?;
     let valid = if loaded.key.derived {
         let public = derived_pair(loaded, version, item)?.public_key();
@@ -268,6 +276,7 @@ pub fn hmac(
     let hash = HashAlgorithm::of(in_path, [&options.algorithm, &options.hash_algorithm])?;
     let version = KeyVersion::parse(body)?.usable(&loaded.key)?;
     let secret = &loaded.key.version(version)?.hmac;
+
     let reply = batch::answer(ctx, body, false, |ctx, item| {
         let Some(Base64(input)) = Message::parse(item)?.input else {
             return Err(Error::invalid("missing input for HMAC"));
@@ -280,7 +289,7 @@ pub fn hmac(
 
 fn hmac_of(ctx: &Context<'_>, hash: HashAlgorithm, secret: &[u8], input: &[u8]) -> Result<Vec<u8>, Error> {
     ctx.view.spend(1 + input.len() / BYTES_PER_STEP)?;
-    // The oldest of Vault's versions have none, and anybody could compute an HMAC with an empty key.
+    // Vault's oldest key versions have no HMAC key, and anybody could compute an HMAC with an empty key.
     if secret.is_empty() {
         return Err(Error::invalid("this version of the key has no HMAC key: rotate the key"));
     }

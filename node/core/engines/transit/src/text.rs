@@ -11,9 +11,9 @@ use zeroize::Zeroizing;
 
 use crate::key::Key;
 
-/// The prefix of the version, as in Vault and OpenBao.
+/// The text before the key's version in a ciphertext, signature or HMAC, as in Vault and OpenBao.
 const PREFIX: &str = "vault:v";
-/// With the version and its colon.
+/// The maximum length of the prefix together with the version and its colon.
 const MARK_BYTES_MAX: usize = "vault:v4294967295:".len();
 
 /// The bytes of a field that has them in base64; `null` counts as empty.
@@ -45,7 +45,7 @@ pub fn decode(text: &str, what: &str) -> Result<Zeroizing<Vec<u8>>, Invalid> {
         .map_err(|_| Invalid::new(format!("{what} must be base64-encoded")))
 }
 
-/// As [`decode`], of a field's value.
+/// Like [`decode`], for the JSON value of the field `name`. `null` counts as empty.
 pub fn bytes(value: &Value, name: &str) -> Result<Zeroizing<Vec<u8>>, Invalid> {
     match value {
         Value::Null => Ok(Zeroizing::default()),
@@ -54,10 +54,11 @@ pub fn bytes(value: &Value, name: &str) -> Result<Zeroizing<Vec<u8>>, Invalid> {
     }
 }
 
-/// The version that a request names; 0: the latest.
+/// Parses the key version in the field `name`. The result 0, also for an absent field, means the latest
+/// version.
 ///
 /// # Errors
-/// [`Invalid`]: it is negative.
+/// [`Invalid`]: the number is negative or too large.
 pub fn version(body: &Map<String, Value>, name: &str) -> Result<u32, Invalid> {
     let number = lenient::integer(body, name)?.unwrap_or_default();
     u32::try_from(number).map_err(|_| Invalid::new(format!("{name} must be a version, or 0 for the latest")))
@@ -68,7 +69,7 @@ pub fn encode(bytes: &[u8]) -> Zeroizing<String> {
     Zeroizing::new(STANDARD.encode(bytes))
 }
 
-/// The same, with the prefix and the version of the key.
+/// Encodes bytes as base64, after the prefix and the key's version: `vault:v1:...`.
 pub fn marked(version: u32, bytes: &[u8]) -> String {
     let mut text = String::with_capacity(MARK_BYTES_MAX + bytes.len().div_ceil(3) * 4);
     text.extend([PREFIX, itoa::Buffer::new().format(version), ":"]);
@@ -76,7 +77,7 @@ pub fn marked(version: u32, bytes: &[u8]) -> String {
     text
 }
 
-/// The same in the base64 of URLs, as JWS has it.
+/// Like `marked`, but in URL-safe base64 without padding, as JWS uses it.
 pub fn marked_for_urls(version: u32, bytes: &[u8]) -> String {
     format!("{PREFIX}{version}:{}", URL_SAFE_NO_PAD.encode(bytes))
 }
@@ -92,11 +93,13 @@ pub fn unmark<'t>(key: &Key, text: &'t str, what: &str) -> Result<(u32, &'t str)
     let fields = rest.split_once(':');
     let (version, rest) =
         fields.ok_or_else(|| Error::invalid(format!("invalid {what}: wrong number of fields")))?;
+
     let number = version.parse::<u32>();
     let number = number
         .map_err(|_| Error::invalid(format!("invalid {what}: version number could not be decoded")))?
         // The first releases of Vault counted from 0.
         .max(1);
+
     if number > key.latest_version {
         return Err(Error::invalid(format!("invalid {what}: version is too new")));
     }
