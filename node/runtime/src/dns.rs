@@ -1,4 +1,4 @@
-//! Connections to named servers, on networks as they are.
+//! Connects to servers by name, and tolerates unreliable name servers and networks.
 //!
 //! If a name server does not answer, connections to servers that were reached before still work: the last
 //! working address is used until the name can be resolved again. The addresses of a name are tried in
@@ -20,28 +20,30 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-/// How long a name may take to be looked up the first time. The system asks a second name server after 5 s.
+/// How long a lookup may take if no address of the name is known yet. The system asks a second name server
+/// after 5 s.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an answer is waited for while an older one is there.
+/// How long to wait for a lookup if older addresses of the name are known.
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(100);
-/// For how long an answer is not asked for again.
+/// How long the result of a lookup is reused before the name is looked up again.
 const LOOKUP_FRESH: Duration = Duration::from_secs(1);
-/// How long the addresses that were tried may be silent before the next one is tried beside them (RFC 8305, 5), and how
-/// long one address may be before it is tried again: the kernel repeats a lost first packet only after a second.
+/// How long the running attempts may stay unanswered before the next address is tried in parallel (RFC 8305,
+/// 5). Also the delay before the same address is tried again, because the kernel retransmits a lost first
+/// packet only after a second.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Names that are remembered at most.
+/// Maximum number of names that are remembered.
 const HOSTS_MAX: usize = 1_024;
 
-/// Names of servers that are no members, for the whole process.
+/// The process-wide cache for the names of servers that are not members of the cluster.
 pub static OTHERS: LazyLock<Names> = LazyLock::new(Names::default);
 
-/// Looks a host's name up; it may take its time.
+/// A function that looks up a host's name. It may block.
 type Resolver = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
 type Answer = Result<Vec<IpAddr>, Arc<io::Error>>;
 type Lookup = Shared<BoxFuture<'static, Answer>>;
 
-/// The addresses of names. Cheap to clone.
+/// A resolver that remembers the addresses of host names. Cheap to clone.
 #[derive(Clone)]
 pub struct Names {
     resolver: Arc<Resolver>,
@@ -50,25 +52,25 @@ pub struct Names {
 
 #[derive(Default)]
 struct Host {
-    /// The newest answer.
+    /// The addresses from the last successful lookup.
     addresses: Vec<IpAddr>,
     answered_at: Option<Instant>,
     /// The address that was reached last.
     reached: Option<IpAddr>,
     lookup: Option<Lookup>,
-    /// The last lookup failed.
+    /// Whether the last lookup failed.
     failing: bool,
 }
 
-/// Where a host is.
+/// The addresses at which to try a host.
 struct Resolution {
     addresses: Vec<IpAddr>,
-    /// Set if `addresses` are old: the running lookup.
+    /// The lookup that is still running, if `addresses` come from an older one.
     newer: Option<Lookup>,
 }
 
 impl Default for Names {
-    /// Names as this system knows them.
+    /// Uses the system's resolver.
     fn default() -> Self {
         Self::new(|host| Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect()))
     }
@@ -79,13 +81,14 @@ impl Names {
         Self { resolver: Arc::new(resolver), hosts: Arc::default() }
     }
 
-    /// The address at which each host was reached last.
+    /// Returns the address at which each host was reached last.
     pub fn reached(&self) -> BTreeMap<String, IpAddr> {
         let hosts = self.hosts.lock();
         hosts.iter().filter_map(|(host, state)| Some((host.clone(), state.reached?))).collect()
     }
 
-    /// Whether the last lookup of `authority` ("host:port") has failed. If so it is repeated, since a working connection asks for none.
+    /// Whether the last lookup of `authority` ("host:port") has failed. If so, starts another lookup, because
+    /// none would be made while a connection works.
     pub fn is_failing(&self, authority: &str) -> bool {
         let Ok((host, _)) = host_and_port(authority) else { return false };
         let is_failing = self.hosts.lock().get(host).is_some_and(|state| state.failing);
@@ -104,8 +107,8 @@ impl Names {
         }
     }
 
-    /// Connects to `authority` ("host:port"), at the first of its addresses where `handshake` succeeds. Each address has `limit`
-    /// for that.
+    /// Connects to `authority` ("host:port"), at the first of its addresses where `handshake` succeeds.
+    /// `limit` applies to each address separately, and covers connecting and the handshake.
     ///
     /// # Errors
     /// The name cannot be looked up, or the error of the address that was tried last.
@@ -121,6 +124,7 @@ impl Names {
         let (host, port) = host_and_port(authority)?;
         let Resolution { addresses, newer } = self.find(host).await?;
         let newer = later_addresses(addresses.clone(), newer);
+
         let handshake = &handshake;
         let attempt = |address| async move {
             let established = async {
@@ -128,14 +132,17 @@ impl Names {
                 stream.set_nodelay(true)?;
                 handshake(stream).await
             };
-            // A gRPC channel stops polling when its caller gives up, and goes on for the next. The peer has hung up by then, but
-            // what it sent before would still complete a TLS handshake.
+
+            // Discard a success that comes after the limit. A gRPC channel stops polling this future when its
+            // caller gives up, and resumes it for the next caller. The peer has hung up by then, but what it
+            // sent before would still complete a TLS handshake.
             let began = tokio::time::Instant::now();
             let established = timeout(limit, established).await.ok().filter(|_| began.elapsed() <= limit);
             let silent =
                 || io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"));
             Ok((address, established.ok_or_else(silent)??))
         };
+
         let (address, established) = race_addresses(stream::iter(addresses).chain(newer), attempt).await?;
         if let Some(state) = self.hosts.lock().get_mut(host) {
             state.reached = Some(address);
@@ -143,7 +150,8 @@ impl Names {
         Ok(established)
     }
 
-    /// Whether the system where `authority` was reached last says within `limit` that no process listens there. Looks up no name.
+    /// Whether a connection to the address at which `authority` was reached last is refused within `limit`,
+    /// which shows that no process listens there. Makes no lookup.
     pub async fn is_refused(&self, authority: &str, limit: Duration) -> bool {
         let Ok((host, port)) = host_and_port(authority) else { return false };
         let known = || self.hosts.lock().get(host)?.known().first().copied();
@@ -152,7 +160,7 @@ impl Names {
         matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
-    /// An address of `authority` ("host:port"), for callers that do not connect.
+    /// Returns one address of `authority` ("host:port"), for callers that open no TCP connection.
     ///
     /// # Errors
     /// The name cannot be looked up.
@@ -162,18 +170,20 @@ impl Names {
         found.addresses.first().map(|address| (*address, port).into()).ok_or_else(no_address)
     }
 
-    /// All addresses of `host`, for callers that connect by themselves.
+    /// Returns all addresses of `host`, for callers that connect by themselves.
     pub async fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         Ok(self.find(host).await?.addresses)
     }
 
-    /// Where `host` is, by the newest answer; by an older one if that is not there in a moment.
+    /// Resolves `host`. Falls back to the known addresses if the lookup fails or does not finish quickly.
     async fn find(&self, host: &str) -> io::Result<Resolution> {
         if let Ok(address) = host.parse() {
             return Ok(Resolution { addresses: vec![address], newer: None });
         }
+
         let (known, lookup) = self.look_up(host);
         let Some(lookup) = lookup else { return Ok(Resolution { addresses: known, newer: None }) };
+
         let patience = if known.is_empty() { LOOKUP_TIMEOUT } else { LOOKUP_PATIENCE };
         match timeout(patience, lookup.clone()).await {
             Ok(Ok(addresses)) => Ok(Resolution { addresses, newer: None }),
@@ -188,13 +198,14 @@ impl Names {
         }
     }
 
-    /// The known addresses of `host`, and a lookup unless they are fresh. There is one lookup of a name at a
-    /// time, and it goes on when no caller waits for it any more.
+    /// Returns the known addresses of `host`, and a running lookup unless these addresses are fresh. Only one
+    /// lookup of a name runs at a time, and it continues even if no caller waits for it any more.
     fn look_up(&self, host: &str) -> (Vec<IpAddr>, Option<Lookup>) {
         let mut hosts = self.hosts.lock();
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(host) {
             hosts.retain(|_, state| state.lookup.is_some());
         }
+
         let state = hosts.entry(host.to_owned()).or_default();
         let known = state.known();
         if state.answered_at.is_some_and(|at| at.elapsed() < LOOKUP_FRESH) {
@@ -204,7 +215,8 @@ impl Names {
         (known, Some(lookup.clone()))
     }
 
-    /// On a thread of its own: nothing ends a lookup before its time, and a runtime would wait for it.
+    /// Starts a lookup on a separate thread. A lookup cannot be cancelled, so on a runtime's own blocking
+    /// threads it would delay the runtime's shutdown.
     fn begin(&self, host: &str) -> Lookup {
         let (sender, result) = oneshot::channel();
         let (names, name) = (self.clone(), host.to_owned());
@@ -212,21 +224,24 @@ impl Names {
             let answer = (names.resolver)(&name);
             let answer =
                 answer.and_then(|found| if found.is_empty() { Err(no_address()) } else { Ok(found) });
-            // No caller may wait any more.
+            // It is possible that no caller waits any more.
             let _given_up = sender.send(names.note(&name, answer));
         });
+
         let no_thread = thread.err().map(|error| error.to_string());
         let (names, name) = (self.clone(), host.to_owned());
         let lookup = async move {
             match result.await {
                 Ok(answer) => answer,
-                // Recorded too, so that the next caller starts a new lookup.
+                // The thread gave no result. Record that as a failure, so that the next caller starts a new
+                // lookup.
                 Err(_) => names.note(&name, Err(io::Error::other(no_thread.unwrap_or_default()))),
             }
         };
         lookup.boxed().shared()
     }
 
+    /// Stores the result of a lookup, and logs when the name stops or starts resolving.
     fn note(&self, host: &str, answer: io::Result<Vec<IpAddr>>) -> Answer {
         let mut hosts = self.hosts.lock();
         let state = hosts.entry(host.to_owned()).or_default();
@@ -259,7 +274,8 @@ impl Names {
 }
 
 impl Host {
-    /// The one that was reached last stands first, unless a newer answer leaves it out.
+    /// Returns the host's addresses. The address that was reached last comes first, unless the latest lookup
+    /// no longer has it.
     fn known(&self) -> Vec<IpAddr> {
         let is_current = |address: &IpAddr| self.addresses.is_empty() || self.addresses.contains(address);
         let reached = self.reached.filter(is_current);
@@ -272,19 +288,20 @@ fn no_address() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the name has no address")
 }
 
-/// The parts of `host:port`, `1.2.3.4:port` or `[::1]:port`.
+/// Splits `host:port`, `1.2.3.4:port` or `[::1]:port` into the host and the port.
 fn host_and_port(authority: &str) -> io::Result<(&str, u16)> {
     let wrong = || io::Error::new(io::ErrorKind::InvalidInput, format!("{authority:?} is not host:port"));
     let (host, port) = authority.rsplit_once(':').ok_or_else(wrong)?;
     Ok((without_brackets(host), port.parse().map_err(|_| wrong())?))
 }
 
-/// The host of an authority, as certificates name it: an address of version 6 stands in brackets only beside a port.
+/// Removes the brackets around an IPv6 address, which gives the host as certificates name it. The brackets
+/// are only needed next to a port.
 pub fn without_brackets(host: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// The addresses that a lookup under way will find beside the `known` ones.
+/// Returns a stream of the addresses that a running lookup finds in addition to the `known` ones.
 fn later_addresses(known: Vec<IpAddr>, lookup: Option<Lookup>) -> BoxStream<'static, IpAddr> {
     let addresses = async move {
         let Some(lookup) = lookup else { return Vec::new() };
@@ -295,8 +312,8 @@ fn later_addresses(known: Vec<IpAddr>, lookup: Option<Lookup>) -> BoxStream<'sta
     stream::once(addresses).flat_map(stream::iter).boxed()
 }
 
-/// IPv4 and IPv6 addresses alternate, so that a family without connectivity costs only one attempt (RFC 8305,
-/// 4).
+/// Reorders addresses so that IPv4 and IPv6 alternate. A family without connectivity then costs only one
+/// attempt (RFC 8305, 4).
 fn interleave_families(addresses: &[IpAddr]) -> Vec<IpAddr> {
     let Some(first) = addresses.first() else { return Vec::new() };
     let (same, other): (Vec<IpAddr>, Vec<IpAddr>) =
@@ -305,7 +322,8 @@ fn interleave_families(addresses: &[IpAddr]) -> Vec<IpAddr> {
     pairs.flatten().copied().collect()
 }
 
-/// The result of the first address to succeed. The next one is tried as soon as one failed, or all have been silent for a while.
+/// Tries the addresses, and returns the result of the first attempt that succeeds. The next address is tried
+/// as soon as an attempt fails, or when all running attempts have been unanswered for a while.
 async fn race_addresses<T, F>(
     addresses: impl Stream<Item = IpAddr>,
     attempt: impl Fn(IpAddr) -> F,
@@ -343,8 +361,9 @@ where
     }
 }
 
-/// The result of the first attempt to be answered. Another is begun whenever all have been silent for a while; a
-/// network that is merely slow answers an earlier one.
+/// Returns the result of the first attempt that is answered, and starts another attempt whenever all have
+/// been unanswered for a while. Earlier attempts keep running, because a network that is merely slow answers
+/// them first.
 async fn retry_while_silent<T, F>(mut attempt: impl FnMut() -> F) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,

@@ -5,12 +5,14 @@
 
 use conclave_faults::planted;
 
-/// Caches take memory for each copy; more processors than this share them.
+/// Maximum number of copies, because each copy of a cache takes memory. Further processors share the copies.
 const COPIES_MAX: usize = 4;
 
-/// Any copy must serve as well as any other: a thread may move to another processor at any moment.
+/// One `T` for each processor. The copies must be interchangeable, because a thread may move to another
+/// processor at any moment.
 pub struct PerCpu<T>(Box<[OwnCacheLines<T>]>);
 
+/// Aligns a copy so that it shares no cache line with another copy.
 #[repr(align(128))]
 struct OwnCacheLines<T>(T);
 
@@ -39,7 +41,8 @@ impl<T: Default> Default for PerCpu<T> {
 }
 
 fn copies() -> usize {
-    // Elsewhere, asking for the processor takes a system call. And a planted bug in a cache must show in every run.
+    // Use one copy on other architectures than x86-64, where asking for the current processor takes a system
+    // call. Also use one copy with a planted bug, because a bug in a cache must show in every run.
     if !cfg!(target_arch = "x86_64") || planted::active().is_ok_and(|bug| bug.is_some()) {
         return 1;
     }

@@ -10,13 +10,13 @@ use regex::RegexBuilder;
 pub const SUPPORTED: &str = "the template is not understood: use GetPrivateIP, GetPublicIP, GetInterfaceIP \"NAME\", or \
     GetAllInterfaces, GetPrivateInterfaces, GetPublicInterfaces or GetDefaultInterfaces with include, exclude, \
     limit and attr \"address\"";
-/// Memory for the pattern of an interface's name, in bytes.
+/// Maximum size of the compiled pattern for an interface's name, in bytes.
 const PATTERN_BYTES_MAX: usize = 64 * 1024;
 const LOCAL: &str = "127.0.0.0/8 169.254.0.0/16 ::1/128 fe80::/10";
 /// Networks of RFC 6890 whose packets no router passes on.
 const NOT_FORWARDED: &str = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 192.0.0.0/24 192.0.2.0/24 198.51.100.0/24 \
     203.0.113.0/24 240.0.0.0/4 ::/127 ::ffff:0:0/96 2001:db8::/32 2001:10::/28 fe80::/10";
-/// Its other networks.
+/// The other special-purpose networks of RFC 6890, which count as private.
 const PRIVATE: &str = "10.0.0.0/8 100.64.0.0/10 172.16.0.0/12 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 \
     64:ff9b::/96 100::/64 2001::/23 2002::/16 fc00::/7";
 
@@ -39,7 +39,7 @@ impl Interface {
     }
 }
 
-/// Those of this machine. The default route is known only on Linux.
+/// Returns the interface addresses of this machine. The default route is known only on Linux.
 pub fn interfaces() -> std::io::Result<Vec<Interface>> {
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
     let has_default_route =
@@ -57,7 +57,8 @@ pub fn interfaces() -> std::io::Result<Vec<Interface>> {
     Ok(if_addrs::get_if_addrs()?.into_iter().map(interface).collect())
 }
 
-/// Those of a made-up machine, for judging a configuration that is meant for another.
+/// Returns the interface addresses of a made-up machine, for checking a configuration that is meant for
+/// another machine.
 pub fn example_interfaces() -> Vec<Interface> {
     let all = [
         ("lo", "127.0.0.1/8"),
@@ -81,17 +82,21 @@ pub fn example_interfaces() -> Vec<Interface> {
     all.map(interface).into()
 }
 
-/// The addresses that an expression gives: at most one, unless it asks for several, as `GetPrivateIPs` does.
+/// Evaluates an expression on the interfaces in `found`. Returns at most one address, unless the expression
+/// asks for several, as `GetPrivateIPs` does.
 pub fn evaluate(expression: &str, mut found: Vec<Interface>) -> Result<Vec<IpAddr>, &'static str> {
     let words = words(expression).ok_or(SUPPORTED)?;
     let source = *words.first().ok_or(SUPPORTED)?;
     let wants_all = source.ends_with("IPs");
+
     // As in go-sockaddr, the larger network comes first, except in its plain lists.
     let by_size = !["GetAllInterfaces", "GetDefaultInterfaces"].contains(&source);
     found.sort_by_key(|one| (one.address.is_ipv6(), by_size.then_some(one.prefix_length)));
     if !wants_all {
         found.sort_by_key(|one| (!one.is_up, !one.has_default_route));
     }
+
+    // The first step of the pipeline selects interfaces, and the later steps narrow them down.
     let mut is_address = false;
     for (index, step) in words.split(|word| *word == "|").enumerate() {
         match (index, step) {
@@ -122,6 +127,8 @@ pub fn evaluate(expression: &str, mut found: Vec<Interface>) -> Result<Vec<IpAdd
         }
         is_address = step[0] == "attr" || step[0].contains("IP");
     }
+
+    // The last step must yield addresses, and not interfaces.
     if !is_address {
         return Err(SUPPORTED);
     }
@@ -133,6 +140,7 @@ pub fn evaluate(expression: &str, mut found: Vec<Interface>) -> Result<Vec<IpAdd
 
 type Selector = Box<dyn Fn(&Interface) -> bool>;
 
+/// Returns the predicate of an `include` or `exclude` step.
 fn selector(kind: &str, value: &str) -> Result<Selector, &'static str> {
     Ok(match (kind, value.to_ascii_lowercase().as_str()) {
         ("name", _) => {
@@ -156,7 +164,7 @@ fn selector(kind: &str, value: &str) -> Result<Selector, &'static str> {
     })
 }
 
-/// The words of a template, without their quotes. `None`: a quote is not closed.
+/// Splits a template into words, and removes their quotes. Returns `None` if a quote is not closed.
 fn words(template: &str) -> Option<Vec<&str>> {
     let (mut words, mut rest) = (Vec::new(), template.trim_start());
     while let Some(first) = rest.chars().next() {

@@ -1,4 +1,4 @@
-//! Yielding to other tasks, on a runtime one of whose threads may hang.
+//! Yields to other tasks in a way that is safe even if one thread of the runtime hangs.
 //!
 //! Tokio keeps a task that has yielded in a list of its thread, from which no other thread takes it. If that thread then hangs
 //! in a write to the audit log, the task would hang with it. So tasks that answer requests yield here, where they can be woken.
@@ -11,7 +11,7 @@ use crate::per_cpu::PerCpu;
 
 static WOKEN: LazyLock<PerCpu<Notify>> = LazyLock::new(PerCpu::default);
 
-/// Lets the tasks run that are ready, and those whose sockets are.
+/// Lets other tasks run first: those that are ready, and those whose sockets are ready.
 pub async fn yield_now() {
     tokio::select! {
         biased;
@@ -20,7 +20,7 @@ pub async fn yield_now() {
     }
 }
 
-/// Lets all tasks that have yielded go on, on any thread.
+/// Wakes all tasks that have yielded, so that any thread can continue them.
 pub fn wake_all() {
     WOKEN.iter().for_each(Notify::notify_waiters);
 }

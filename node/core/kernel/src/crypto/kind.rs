@@ -11,22 +11,24 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            /// All there are.
+            /// All kinds.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
         }
     };
 }
 
 kinds! {
-    /// How the root key is wrapped. Plain: a sealed node must read it. Contains no secret.
+    /// How the root key is wrapped. It is not encrypted, because a sealed node must read it, and contains no
+    /// secret.
     SealConfig = 0x01,
-    /// The keyring, wrapped by the root key. Not sealed by the barrier, which is made from it.
+    /// The keyring, wrapped by the root key. The barrier cannot seal it, because the barrier is built from
+    /// it.
     Keyring = 0x02,
-    /// How many seals the active term has done at most, reserved ahead.
+    /// An upper bound on the number of encryptions under the active key term, which leaders reserve ahead.
     SealCount = 0x03,
     /// Marks a state that came from a snapshot restored by an operator.
     RestoreMarker = 0x04,
-    /// The key and certificate of the cluster's own authority.
+    /// The key and certificate of the cluster's own certificate authority.
     ClusterCa = 0x05,
     /// The cluster's data about each member beyond Raft's membership.
     NodeRegistry = 0x06,
@@ -38,43 +40,44 @@ kinds! {
     Hold = 0x09,
     /// Which backups a restored or recovered state descends from.
     Lineage = 0x0a,
-    /// A record that a restore removed only because it was newer than the backup: before its own key.
+    /// A note of a record that a restore removed only because it was newer than the backup. The note's key is
+    /// this byte followed by the record's key.
     RolledBack = 0x0b,
-    /// How far the requests of a new cluster's `initialize` blocks are done.
+    /// The progress of the requests in a new cluster's `initialize` blocks.
     Initialization = 0x0f,
     /// The table of mounts.
     Mounts = 0x10,
-    /// A token, under its accessor, which follows from its keyed hash.
+    /// A token, stored under its accessor, which is derived from the token's keyed hash.
     Token = 0x11,
     /// The answer to a request that carried an idempotency key.
     Dedup = 0x12,
     /// A policy, under its name.
     Policy = 0x13,
-    /// Changes with every change of a policy.
+    /// A marker whose revision changes whenever any policy changes.
     PolicyEpoch = 0x14,
-    // 0x15 was the way from a token's accessor to the token.
-    /// Links a token to the one that created it: below its parent's hash.
+    // 0x15 was the index from a token's accessor to the token.
+    /// Links a token to its parent, the token that created it. Stored below the parent's keyed hash.
     TokenChild = 0x16,
-    /// A job to clear away all that was made with a token.
+    /// A job to delete everything that was made with a token.
     TokenClearing = 0x17,
     /// A rule for passwords, under its name.
     PasswordPolicy = 0x18,
     /// The rate limits.
     Quotas = 0x19,
-    /// The common properties of the tokens of a user's or role's logins, under a keyed hash of
-    /// them.
+    /// The properties that the tokens from a user's or role's logins have in common, stored under a keyed
+    /// hash of these properties.
     TokenShared = 0x1a,
-    /// The origins whose pages may call the API.
+    /// The CORS settings: the origins whose pages may call the API.
     Cors = 0x1b,
     /// The account, regions and mounts of the clouds' APIs.
     CloudApis = 0x1c,
     /// An access key, under its id.
     AccessKey = 0x1d,
-    /// What an import has brought from which source.
+    /// The journal of imports: which items were brought from which source.
     ImportJournal = 0x1e,
-    /// From the accessor that another server gave a token to the token.
+    /// An index from the accessor that another server gave an imported token to the token.
     ImportedAccessor = 0x1f,
-    /// The noted heads of the nodes' audit logs.
+    /// The saved heads of the hash chains of the nodes' audit logs.
     AuditAnchors = 0x30,
     /// The audit devices that were enabled through the API.
     AuditDevices = 0x31,
@@ -86,32 +89,35 @@ kinds! {
     BackupStatus = 0x39,
     /// A secret of a KV v1 mount.
     KvV1 = 0x20,
-    // 0x21 was the settings of a KV v2 mount, which lie in the table of mounts; nothing was ever
-    // stored under it.
+    // 0x21 was meant for the settings of a KV v2 mount, which are in the mount table instead. Nothing was
+    // ever stored under it.
     /// The metadata of a KV v2 secret.
     KvMeta = 0x22,
     /// One version of a KV v2 secret.
     KvData = 0x23,
-    /// The records of any other secrets engine, below its mount: the first segment after that tells
-    /// their kind.
+    /// A record of any other secrets engine, stored below its mount. The first key segment after the mount
+    /// says which type of record it is.
     EngineRecord = 0x24,
-    /// The same, for data that is valid for one use or a short time.
+    /// Like `EngineRecord`, for data that is valid for one use or a short time.
     EngineMoment = 0x25,
-    /// The hour in which a KV secret was read last. Without a path: since when such hours are noted.
+    /// The hour in which a KV secret was last read. The record without a path has the time since which reads
+    /// are recorded.
     KvLastRead = 0x26,
     /// A KV secret in the trash, below its former path.
     TrashedSecret = 0x27,
     /// A version of a secret in the trash, or its metadata.
     TrashedVersion = 0x28,
-    /// Work of a mount in the trash that has fallen due.
+    /// Work that has fallen due while its mount is in the trash.
     ParkedDue = 0x29,
-    /// The history of an object: below its mount, or below `sys`.
+    /// The history of an object, stored below its mount or below `sys`.
     ObjectVersion = 0x2a,
-    /// An object in the trash: below its mount, or below `sys`.
+    /// An object in the trash, stored below its mount or below `sys`.
     TrashedObject = 0x2b,
-    /// What a purged mount knew of its credentials and revocations.
+    /// A revocation, or the hash of a credential, that is kept from a purged mount, so that restoring the
+    /// mount from a backup revives nothing.
     PurgedRecord = 0x2c,
-    /// That a secret refers to another, under the path of that.
+    /// An index entry for a reference from one secret to another, stored below the referrer's mount and the
+    /// target's path.
     KvReference = 0x2d,
     /// A user of a userpass mount.
     UserpassUser = 0x40,
@@ -119,21 +125,21 @@ kinds! {
     UserpassFailures = 0x41,
     /// A role of an approle mount.
     AppRole = 0x42,
-    /// From a role's id to the role.
+    /// An index from an approle role's ID to the role.
     AppRoleId = 0x43,
     /// A secret id, under its keyed hash, below its role.
     SecretId = 0x44,
-    /// From a secret id's accessor to the secret id, below its role.
+    /// An index from a secret ID's accessor to the secret ID, stored below its role.
     SecretIdAccessor = 0x45,
-    /// A job to clear away the secret ids of a deleted role.
+    /// A job to delete the secret IDs of a deleted role.
     AppRoleClearing = 0x46,
     /// When a secret ID of a project's service last logged in.
     SecretIdLogin = 0x47,
-    /// A root token that is being made by key shares.
+    /// The state of a running generation of a root token from key shares.
     RootGeneration = 0x50,
-    /// Key shares that are being replaced.
+    /// The state of a running rekey, which replaces the key shares.
     Rekey = 0x51,
-    /// A static key that is being added to the seal or taken out of it.
+    /// The state of a running change that adds a static key to the seal or removes one.
     StaticSealChange = 0x53,
     /// The key shares of a rekey, each encrypted to its holder's PGP key.
     RekeyBackup = 0x54,
@@ -143,33 +149,33 @@ kinds! {
     TokenRole = 0x60,
     /// The progress of a tidy operation through all tokens.
     TokenTidying = 0x61,
-    /// An entity, or what it was merged into, under its id.
+    /// An entity, or a pointer to the entity that it was merged into, under its ID.
     Entity = 0x62,
-    /// From an entity's name to its id.
+    /// An index from an entity's name to its ID.
     EntityName = 0x63,
-    /// From the accessor of a mount and a name there to an entity.
+    /// An index from a mount's accessor and an alias name to the entity.
     EntityAlias = 0x64,
-    /// From the id of an alias to its entity.
+    /// An index from the ID of an alias to its entity.
     EntityAliasId = 0x65,
     /// A group, under its id.
     Group = 0x66,
-    /// From a group's name to its id.
+    /// An index from a group's name to its ID.
     GroupName = 0x67,
-    /// From the accessor of a mount and a name there to a group.
+    /// An index from a mount's accessor and an alias name to the group.
     GroupAlias = 0x68,
-    /// From the id of an alias to its group.
+    /// An index from the ID of an alias to its group.
     GroupAliasId = 0x69,
-    /// The membership of an entity in a group: below the group's id.
+    /// The membership of an entity in a group, stored below the group's ID.
     GroupMember = 0x6a,
-    /// Changes with every change of a group.
+    /// A marker whose revision changes whenever any group changes.
     GroupEpoch = 0x6b,
-    /// A job to clear away the members of a deleted group.
+    /// A job to delete the memberships of a deleted group.
     GroupClearing = 0x6c,
     /// The settings of a jwt mount.
     JwtConfig = 0x70,
     /// A role of a jwt mount.
     JwtRole = 0x71,
-    /// Marks the state of a login at a provider as used.
+    /// Marks the `state` parameter of an OIDC login as used.
     OidcState = 0x72,
     /// The settings of a kubernetes mount.
     KubernetesConfig = 0x73,
@@ -189,48 +195,51 @@ kinds! {
     GithubConfig = 0xb5,
     /// The policies of a user of an ldap or github mount.
     MappedUser = 0xb6,
-    /// The policies of a group or team of such a mount.
+    /// The policies of a group or team of an ldap or github mount.
     MappedGroup = 0xb7,
-    /// Changes when something else is put in the place of a token.
+    /// A marker whose revision changes whenever a token's record may have been replaced by another record.
     TokenReplaced = 0x6d,
-    /// Ends what a holder got, or a credential has made, before a time.
+    /// Revokes the credentials that a holder got, or that a credential made, before a certain time.
     Revocation = 0x6e,
-    /// What is still known of a deleted entity.
+    /// What is still known of an entity that was deleted or merged.
     FormerEntity = 0x6f,
-    /// Who has had a name that resource policies can use.
+    /// The generations of a name that resource policies can use, which tell its present holder from former
+    /// ones.
     PrincipalName = 0x55,
-    /// From the keyed hash of an imported token to its accessor. It outlives the token.
+    /// An index from the keyed hash of an imported token to its accessor. The entry outlives the token.
     ImportedToken = 0x57,
-    /// What certificate logins must know of the cluster's own certificates, whatever becomes of their mount.
+    /// The status of certificates that the cluster has issued, for certificate logins. The status outlives
+    /// the mount that issued them.
     CertificateStatus = 0x56,
-    /// What falls due, by time, and what it is.
+    /// An entry in the index of due work, which is ordered by time.
     Due = 0x75,
-    /// A lease that must not outlast another thing: below that one's name.
+    /// An index entry for a lease that must not outlast its owner, such as its mount or token. Stored below
+    /// the owner's name.
     LeaseOwner = 0x76,
-    /// How many leases there may be.
+    /// The quotas on the number of leases.
     LeaseQuotas = 0x78,
     /// A job to revoke the leases below a path.
     LeaseRevoking = 0x79,
-    /// A lease, below the path that it was issued at. Counted (`conclave_proto::counted`).
+    /// A lease, below the path that it was issued at. These records are counted (`conclave_proto::counted`).
     Lease = 0x7c,
-    /// A lease of a login, below its mount and role. Counted.
+    /// A lease of a login, below its mount and role. These records are counted too.
     LeaseOfRole = 0x7d,
-    // 0x7e and 0x7f are the counts of these two.
+    // 0x7e and 0x7f are the counts of `Lease` and `LeaseOfRole`.
     /// The methods and enforcements of login MFA.
     LoginMfa = 0x80,
-    /// The secret that an entity's device shares with the cluster: below its method.
+    /// The TOTP secret that an entity's device shares with the cluster, stored below its MFA method.
     TotpSecret = 0x81,
-    /// An entity's recent wrong codes, below its method.
+    /// An entity's recent wrong TOTP codes, stored below the MFA method.
     TotpAttempts = 0x82,
     /// A login that waits for its second factor, under its id.
     PendingMfaLogin = 0x83,
-    /// A job to clear away the secrets of a deleted method.
+    /// A job to delete the TOTP secrets of a deleted MFA method.
     TotpClearing = 0x84,
     /// A role of a cert mount.
     CertRole = 0x85,
     /// The settings of a cert mount.
     CertConfig = 0x86,
-    /// Certificates that were revoked, of a cert mount.
+    /// The revoked certificates that a cert mount refuses.
     CertCrl = 0x87,
     /// The client settings of an aws mount.
     AwsClient = 0x88,
@@ -244,17 +253,18 @@ kinds! {
     AuthorizationCode = 0x91,
     /// The rules, silences and webhook of alerts.
     AlertSettings = 0x98,
-    /// An alert, under its place among those that are kept.
+    /// An alert, stored under its slot in the ring of alerts that are kept.
     Alert = 0x99,
     /// The baseline of clients' behaviour: keyed hashes, in batches.
     AlertUsual = 0x9a,
-    /// For one receiver: a message that waits, its last failure, or the findings that it was sent.
+    /// A record of one receiver's outbox: a queued message, the receiver's last failure, or the findings that
+    /// were sent to it.
     Outbox = 0x9b,
     /// A project, under the name that it was created with.
     Project = 0xc0,
-    /// To whom an entity or a group owes its account and its roles in projects.
+    /// The sponsors of an entity or a group: the people who gave it its account or its roles in projects.
     Sponsors = 0xc1,
-    /// An invitation, also for a while after its use.
+    /// An invitation. The record is kept for a while after the invitation is used.
     Invitation = 0xc2,
     /// A request for access or for a change.
     Request = 0xc3,
@@ -262,11 +272,11 @@ kinds! {
     Proposal = 0xc4,
     /// Access that was granted for a time.
     TimedAccess = 0xc5,
-    /// A message about a request that waits to be sent.
+    /// A queued message about a request for access or for a change.
     RequestNotice = 0xc6,
     /// An alert that a transaction has raised, until the leader takes it.
     QueuedAlert = 0xc7,
-    /// Who has made a grant of a project, or that it was withdrawn.
+    /// The maker of a project's grant, or the withdrawal of that grant.
     Grant = 0xc8,
     /// The other names of projects, and when their previews expire.
     ProjectIndex = 0xc9,
