@@ -45,7 +45,8 @@ impl Address {
         host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
-    /// The URL for a request line's target, such as `/v1/sys/health?standbyok`. `None`: it would become another.
+    /// Returns the URL for the target of a request line, such as `/v1/sys/health?standbyok`. Returns `None`
+    /// if the URL parser would alter the target, as it does with `..`.
     pub fn target(&self, target: &str) -> Option<Url> {
         let (path, query) =
             target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
@@ -56,6 +57,7 @@ impl Address {
         (url.path() == whole && url.query() == query).then_some(url)
     }
 
+    /// Returns the URL of an API path below `/v1/`, with a query.
     pub fn endpoint(&self, path: &EncodedPath, query: &[(String, String)]) -> Url {
         let mut url = self.0.clone();
         let prefix = self.0.path().trim_end_matches('/').to_owned();
@@ -75,7 +77,8 @@ impl EncodedPath {
         &self.0
     }
 
-    /// One trailing slash is kept, because it distinguishes a folder from a secret.
+    /// Validates and escapes a path. One trailing slash is kept, because it distinguishes a folder from a
+    /// secret.
     pub fn parse(path: &str) -> Result<Self, Error> {
         let checked = SecretPath::parse(path.strip_suffix('/').unwrap_or(path))?;
         let segments: Vec<_> =

@@ -16,7 +16,7 @@ use crate::retry::Outcome;
 /// Maximum size of a response, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A failed attempt: the outcome, which decides about a retry, and the error to return if there is none.
+/// A failed attempt: the outcome, which decides about a retry, and the error to return if there is no retry.
 pub(crate) struct Failure {
     pub outcome: Outcome,
     pub error: Error,
@@ -50,6 +50,7 @@ impl Attempt<'_> {
             offline_for: None,
             body: Value::Null,
         };
+
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| self.transport_failure(error))? {
             if body.len() + chunk.len() > ANSWER_BYTES_MAX {
@@ -57,11 +58,12 @@ impl Attempt<'_> {
             }
             body.extend_from_slice(&chunk);
         }
+
         let good = self.any_status || (200..300).contains(&status);
         match parse(body.into()) {
             Ok(value) => answer.body = value,
             Err(()) if good => return Err(self.unusable(status, "it is not JSON")),
-            // An error page of a proxy, for example: the status is enough.
+            // An error's body need not be JSON, such as a proxy's error page. The status is enough.
             Err(()) => {}
         }
         if good { Ok(answer) } else { Err(self.refused(answer, retry_after)) }
@@ -87,6 +89,8 @@ impl Attempt<'_> {
         }
     }
 
+    /// Classifies an error of the connection. The outcome is unknown only for a change that may have been
+    /// sent.
     pub fn transport_failure(&self, error: reqwest::Error) -> Failure {
         let not_sent = error.is_connect() || error.is_builder();
         let address = self.address.to_owned();
@@ -103,7 +107,7 @@ impl Attempt<'_> {
     }
 }
 
-/// The root cause of a transport error, without the URL, which contains the path.
+/// Returns the root cause of a transport error. The URL is left out, because it contains the path.
 pub(crate) fn reason_of(error: reqwest::Error) -> String {
     if error.is_timeout() {
         let doing = if error.is_connect() { "the connection" } else { "the response" };
@@ -112,6 +116,7 @@ pub(crate) fn reason_of(error: reqwest::Error) -> String {
     if let Some(reason) = conclave_tls::explain(&error) {
         return reason;
     }
+
     let error = error.without_url();
     let mut reason = error.to_string();
     let mut source = error.source();
@@ -130,7 +135,7 @@ fn header(headers: &HeaderMap, name: &str) -> Option<String> {
     Some(headers.get(name)?.to_str().ok()?.to_owned())
 }
 
-/// Supports only seconds: Conclave's servers send no dates.
+/// Parses `Retry-After`. Only seconds are supported, because Conclave's servers send no dates.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     header(headers, RETRY_AFTER.as_str())?.parse().ok().map(Duration::from_secs)
 }

@@ -158,8 +158,8 @@ impl Builder {
         self
     }
 
-    /// Verifies nodes' certificates as if they were new: for unsealing a cluster that was off until they expired. It has no
-    /// effect together with a server name.
+    /// Ignores the validity dates of nodes' certificates, for unsealing a cluster that was off until they
+    /// expired. Has no effect together with a server name.
     #[must_use]
     pub fn ignore_certificate_dates(mut self, ignore: bool) -> Self {
         self.ignore_dates = ignore;
@@ -239,7 +239,7 @@ impl Builder {
         self
     }
 
-    /// Takes all settings that are not set from the environment.
+    /// Fills in the settings that are still unset from the environment.
     #[must_use]
     pub fn environment(mut self, environment: Environment) -> Self {
         if self.addresses.is_empty() {
@@ -259,13 +259,14 @@ impl Builder {
         self
     }
 
-    /// Reads the certificates. Opens no connection.
+    /// Builds the client. Reads the certificate files, but opens no connection.
     ///
     /// # Errors
     /// [`Error::Configuration`]: an address, the token, a certificate or another setting is invalid.
     pub fn build(self) -> Result<Client, Error> {
         let texts = if self.addresses.is_empty() { vec![ADDRESS_DEFAULT.to_owned()] } else { self.addresses };
         let addresses = texts.iter().map(|text| Address::parse(text)).collect::<Result<Vec<_>, _>>()?;
+
         let secure = addresses.iter().any(|address| address.as_str().starts_with("https://"));
         let local = addresses.iter().all(Address::is_loopback);
         let skip_verify = self.skip_verify || (self.trust_this_machine && local);
@@ -285,6 +286,7 @@ impl Builder {
             None if self.ignore_dates => Verify::Undated(roots),
             None => Verify::Full(roots),
         };
+
         let identity = match (&self.client_cert, &self.client_key) {
             (Some(certificate), Some(key)) if secure => {
                 Some(Identity::read(certificate, key).map_err(unusable("the client certificate"))?)
@@ -295,6 +297,7 @@ impl Builder {
             }
             _ => None,
         };
+
         Ok(Client {
             http: http_client(verify, identity.as_ref(), local)?,
             headers: headers(self.token.as_ref(), self.stale, self.wrap_ttl.as_deref(), &self.codes)?,
@@ -318,10 +321,12 @@ fn unusable(setting: &'static str) -> impl Fn(conclave_tls::Error) -> Error {
 }
 
 fn http_client(verify: Verify, identity: Option<&Identity>, local: bool) -> Result<reqwest::Client, Error> {
-    // Programs that link this library may rely on it for their own connections.
+    // Install the process-wide TLS provider. Programs that link this library may rely on it for their own
+    // connections.
     conclave_tls::install();
     let mut tls = conclave_tls::client_config(verify, identity);
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("conclave-client/", env!("CARGO_PKG_VERSION")))
         // A redirect would send the token to another host.
@@ -335,6 +340,7 @@ fn http_client(verify: Verify, identity: Option<&Identity>, local: bool) -> Resu
     builder.build().map_err(|error| Error::Configuration(format!("cannot set up HTTP: {error}")))
 }
 
+/// Builds the headers that the client sends with every request.
 fn headers(
     token: Option<&Secret<String>>,
     stale: Option<Staleness>,

@@ -24,7 +24,8 @@ use crate::waiting::{Listener, report_while};
 
 /// Time limit for one node, if another node can answer the request instead.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a read waits, and then how long a health query does, before the offline cache answers.
+/// How long a read waits before the nodes' health is queried, and the time limit for that query. If no node
+/// serves by then, the offline cache answers.
 const OFFLINE_DELAY: Duration = Duration::from_secs(1);
 const LINEARIZABLE: &str = "linearizable";
 
@@ -43,6 +44,7 @@ pub struct Client {
     pub(crate) interceptor: Option<Interceptor>,
     pub(crate) is_offline: bool,
     pub(crate) has_fast_failover: bool,
+    /// Whether a stale refusal counts as an outage. See `with_stale_fallback`.
     pub(crate) doubts_stale_refusals: bool,
 }
 
@@ -95,8 +97,11 @@ impl Client {
         client
     }
 
-    /// Undoes [`Client::without_stale_fallback`], for a cache. A stale refusal counts as an outage: the token or the secret may be newer
-    /// than that node's state. `None`: there is nothing to undo.
+    /// Returns a copy of this client that undoes [`Client::without_stale_fallback`], for use by a cache.
+    /// Returns `None` if there is nothing to undo.
+    ///
+    /// The copy treats a stale refusal as an outage, because the token or the secret may be newer than the
+    /// refusing node's state.
     pub fn with_stale_fallback(&self) -> Option<Self> {
         let mut client = Self { doubts_stale_refusals: true, ..self.clone() };
         (client.headers.remove(HEADER_CONSISTENCY)? == LINEARIZABLE).then_some(client)
@@ -124,8 +129,9 @@ impl Client {
         Ok(client)
     }
 
-    /// A copy of this client that first shows each request and transfer to `holds_back`. If that returns true, it is not sent, and
-    /// fails with [`Error::Configuration`]. Watches and forwarded requests are not shown.
+    /// A copy of this client that first shows each request and transfer to `holds_back`. If that returns
+    /// true, the request is not sent, and fails with [`Error::Configuration`]. Watches and forwarded requests
+    /// are not shown.
     #[must_use]
     pub fn with_interceptor(&self, holds_back: impl Fn(Outgoing) -> bool + Send + Sync + 'static) -> Self {
         Self { interceptor: Some(Arc::new(holds_back)), ..self.clone() }
@@ -149,6 +155,7 @@ impl Client {
             let body = request.body.as_ref().map(ToString::to_string);
             self.intercept(Outgoing { body, ..Outgoing::new(request.method, &request.path, &url) })?;
         }
+
         let request = self.prepare(request)?;
         let is_cacheable = !request.method.changes() && !request.any_status;
         let Some(cache) =
@@ -156,10 +163,12 @@ impl Client {
         else {
             return self.reporting_waits(self.send_prepared(request)).await;
         };
+
         let cache_key = self.cache_key(&request);
         if self.is_offline {
             return cached_answer(&cache, &cache_key).ok_or(Error::Unreachable { failures: Vec::new() });
         }
+
         // Nodes that hang would hold the read for its whole time limit, so ask for their health meanwhile.
         let last = async {
             tokio::time::sleep(OFFLINE_DELAY).await;
@@ -170,13 +179,16 @@ impl Client {
             answer = self.reporting_waits(self.send_prepared(request)) => answer,
             Some(last) = last => return Ok(last),
         };
+
+        // If the node's answer is stale, the cached answer may be newer.
         let age = self.fallback_age(&answer);
         let last = age.and_then(|_| cached_answer(&cache, &cache_key));
         if let Some(newer) = last.filter(|last| last.offline_for < age) {
             return Ok(newer);
         }
+
         match &answer {
-            // Not kept: it would pass for new.
+            // A stale answer is not cached, because it would later look newer than it is.
             Ok(_) if age.is_some() => {}
             // A failure to write the cache only matters in an outage, so it does not fail this read.
             Ok(answer) => drop(cache.keep(&cache_key, answer.body.to_string().as_bytes())),
@@ -187,13 +199,15 @@ impl Client {
         answer
     }
 
-    /// A copy of this client that answers only from its offline cache, and sends nothing.
+    /// A copy of this client that answers reads only from its offline cache, without asking a node. Requests
+    /// that cannot be cached, such as changes, are still sent.
     #[must_use]
     pub fn offline(&self) -> Self {
         Self { is_offline: true, ..self.clone() }
     }
 
-    /// The part of the cache that belongs to its owner, or else to this client's token.
+    /// Returns the part of the cache that belongs to the cache's owner or, if it has none, to this client's
+    /// token.
     fn own_cache(&self, cache: &OfflineCache) -> Option<OfflineCache> {
         cache.for_token(self.headers.get(HEADER_TOKEN).and_then(|token| token.to_str().ok()))
     }
@@ -207,7 +221,7 @@ impl Client {
         }
     }
 
-    /// Identifies a read in the cache. The addresses stand for the cluster, in any order.
+    /// Returns the key of a read in the cache. The sorted addresses identify the cluster.
     fn cache_key(&self, request: &Prepared) -> Vec<u8> {
         let mut nodes = self.addresses();
         nodes.sort_unstable();
@@ -219,10 +233,13 @@ impl Client {
         let repeatable = !request.method.changes() || request.idempotency_key.is_some();
         let send = || self.send_with_retries(&request, repeatable);
         let mut answer = self.hedged(repeatable, send).await;
+
+        // After a stale answer that the client did not ask for, try a node that is not cut off.
         let is_answered = !answer.as_ref().is_err_and(Error::is_outage);
         if is_answered && self.leaves_cut_off_node(self.fallback_age(&answer).is_some()).await {
             answer = Box::pin(self.hedged(repeatable, send)).await;
         }
+
         if let Err(error @ Error::Refused(refusal)) = &answer
             && self.doubts_stale_refusals
             && self.fallback_age(&answer).is_some()
@@ -234,7 +251,8 @@ impl Client {
         answer
     }
 
-    /// The age of an answer or a refusal that is stale, although this client has not asked for that.
+    /// Returns the age of a stale answer or refusal that a node sent as a fallback, although this client did
+    /// not ask for stale answers.
     fn fallback_age(&self, result: &Result<Answer, Error>) -> Option<Duration> {
         let answer = match result {
             Ok(answer) => answer,
@@ -268,6 +286,7 @@ impl Client {
         report_while(self.listener.as_ref(), &self.http, &self.addresses, work)
     }
 
+    /// Validates a request, and chooses its idempotency key, which all its retries share.
     fn prepare(&self, request: Request) -> Result<Prepared, Error> {
         let idempotency_key = match request.repeat {
             Repeat::WithKey(key) => Some(key),
@@ -285,6 +304,7 @@ impl Client {
                 )));
             }
         }
+
         Ok(Prepared {
             method: request.method,
             path: EncodedPath::parse(&request.path)?,
@@ -298,6 +318,7 @@ impl Client {
         })
     }
 
+    /// Sends the request once to `node`. `left` is the time that remains for the whole request.
     async fn attempt(
         &self,
         node: usize,
@@ -314,6 +335,7 @@ impl Client {
             idempotency_key: request.idempotency_key.as_deref(),
             timeout: if others { left.min(ATTEMPT_TIMEOUT) } else { left },
         };
+
         let mut headers = self.headers.clone();
         if request.unwrapped {
             headers.remove(HEADER_WRAP_TTL);
@@ -331,23 +353,27 @@ impl Client {
         if let Some(body) = &request.body {
             http = http.header(CONTENT_TYPE, content_type(request.method)).body(body.clone());
         }
+
         attempt.run(http).await
     }
 }
 
-/// The cached answer with its age, unless its lease or its timed access has ended.
+/// Returns the cached answer with its age, unless its lease or its time-limited access has ended.
 fn cached_answer(cache: &OfflineCache, cache_key: &[u8]) -> Option<Answer> {
     let entry = cache.find(cache_key)?;
     let body: serde_json::Value = serde_json::from_slice(&entry.content).ok()?;
+
     // Ages are counted in whole seconds, so one may be almost a second too low.
     if access_ttl(&body).is_some_and(|ttl| entry.age + Duration::from_secs(1) >= ttl) {
         cache.forget(cache_key);
         return None;
     }
+
     let has_lease = body["lease_id"].as_str().is_some_and(|id| !id.is_empty());
     if has_lease && body["lease_duration"].as_u64().is_some_and(|lasts_s| entry.age.as_secs() >= lasts_s) {
         return None;
     }
+
     Some(Answer { status: 200, index: None, node: None, stale_for: None, offline_for: Some(entry.age), body })
 }
 

@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::request::Request;
 
-/// The stored fields. The first one marks a secret as encrypted by its client.
+/// The names of the stored fields. `VERSION` marks a secret as encrypted by its client.
 const VERSION: &str = "conclave_encrypted";
 const KEY: &str = "transit_key";
 const DATA_KEY: &str = "data_key";
@@ -49,6 +49,7 @@ impl Client {
         let data_key = self.send(Request::post(path(&key, "datakey/plaintext")?, json!({}))).await?;
         let text = |field: &str| data_key.data()[field].as_str().unwrap_or_default();
         let cipher = cipher(text("plaintext"))?;
+
         let mut nonce = [0; NONCE_LEN];
         let failed = |_| {
             Error::Configuration(
@@ -66,6 +67,7 @@ impl Client {
             &mut sealed,
         );
         let ciphertext = [&nonce[..], &sealed, tag.map_err(failed)?.as_ref()].concat();
+
         let stored = [
             (VERSION, VERSION_1.to_owned()),
             (KEY, key),
@@ -88,11 +90,13 @@ impl Client {
         if !is_encrypted(data) {
             return Ok(data.clone());
         }
+
         let text = |field: &str| data.get(field).and_then(Value::as_str).unwrap_or_default();
         if text(VERSION) != VERSION_1 {
             let message = "the secret was encrypted by a later release of the client: upgrade this one";
             return Err(Error::Configuration(message.to_owned()));
         }
+
         let key = text(KEY);
         let body = json!({ "ciphertext": text(DATA_KEY) });
         let opened = self.send(Request::post(path(key, "decrypt")?, body)).await?;

@@ -53,12 +53,14 @@ impl Environment {
                 (!value.is_empty()).then_some((name, value))
             })
         };
+
         let skip_verify = match first("SKIP_VERIFY") {
             None => false,
             Some((name, value)) => {
                 truth(&value).ok_or_else(|| Error::Configuration(format!("{name} must be true or false")))?
             }
         };
+
         if let Some((name, namespace)) = first("NAMESPACE")
             && !matches!(namespace.trim_matches('/'), "" | "root")
         {
@@ -68,12 +70,14 @@ impl Environment {
         if let Some((name, _)) = UNSUPPORTED.iter().find_map(|suffix| first(suffix)) {
             return Err(Error::Configuration(format!("{name} is not supported: unset it")));
         }
+
         let timeout = match first("CLIENT_TIMEOUT") {
             None => None,
             Some((name, value)) => Some(timeout_of(&value).ok_or_else(|| {
                 Error::Configuration(format!("{name} must be a number of seconds, or a duration such as 90s"))
             })?),
         };
+
         Ok(Self {
             addresses: first("ADDR").map(|(_, list)| split_addresses(&list)).unwrap_or_default(),
             token: first("TOKEN").map(|(_, token)| Secret::new(token.trim().to_owned())),
@@ -98,7 +102,7 @@ fn truth(text: &str) -> Option<bool> {
     }
 }
 
-/// A time limit of 0 would let no request through.
+/// Parses a time limit. 0 is refused, because it would let no request through.
 fn timeout_of(text: &str) -> Option<Duration> {
     duration::parse(text).ok().filter(|timeout| !timeout.is_zero())
 }

@@ -27,7 +27,7 @@ impl Client {
     /// Asks nodes for their health, without a token. Later requests begin at a node that serves.
     ///
     /// # Errors
-    /// [`Error::Unreachable`]: none serves.
+    /// [`Error::Unreachable`]: no node serves.
     pub async fn find_serving_node(&self) -> Result<(), Error> {
         self.survey_if_due();
         let preferred = self.preferred_node();
@@ -36,11 +36,15 @@ impl Client {
             let (http, address) = (self.http.clone(), self.addresses[node].clone());
             queries.spawn(async move { (node, health_problem(&http, &address, HEALTH_TIMEOUT).await) });
         };
+
+        // Ask the node in use first, so that the client stays with it while it works.
         query(&mut queries, preferred);
         let mut result = tokio::time::timeout(HEAD_START, queries.join_next()).await.ok().flatten();
         if matches!(result, Some(Ok((_, None)))) {
             return Ok(());
         }
+
+        // Ask all other nodes too, and prefer the first that serves.
         (0..self.addresses.len())
             .filter(|node| *node != preferred)
             .for_each(|node| query(&mut queries, node));
@@ -82,11 +86,13 @@ impl Client {
         }
     }
 
-    /// Sends a request, and once more after a failover. The first answer counts: the first node may only be slow.
+    /// Sends a request, and sends it a second time if the client fails over meanwhile. Returns the result
+    /// that comes first, because the first node may only be slow.
     pub(crate) async fn hedged<F: Future>(&self, is_repeatable: bool, send: impl Fn() -> F) -> F::Output {
         if !is_repeatable || !self.has_fast_failover {
             return send().await;
         }
+
         let node = self.preferred_node();
         let second = async {
             self.failed_over(node).await;

@@ -29,10 +29,11 @@ impl Client {
     /// refusal. Retries as [`Client::send`] does.
     ///
     /// # Errors
-    /// As [`Client::send`]. [`Error::Refused`]: no node could serve it (5xx).
+    /// As [`Client::send`]. [`Error::Refused`]: no node could serve the request (5xx).
     pub async fn forward(&self, request: http::Request<Bytes>) -> Result<http::Response<Body>, Error> {
         let (head, body) = request.into_parts();
         let changes = !matches!(head.method.as_str(), "GET" | "HEAD" | "LIST" | "SCAN" | "OPTIONS");
+
         let mut headers = head.headers;
         HOP_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
         if changes && self.idempotency && !headers.contains_key(HEADER_IDEMPOTENCY_KEY) {
@@ -40,6 +41,7 @@ impl Client {
             headers.insert(HeaderName::from_static(HEADER_IDEMPOTENCY_KEY), key);
         }
         headers.insert(HeaderName::from_static(HEADER_REQUEST), HeaderValue::from_static("true"));
+
         let key = headers.get(HEADER_IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok()).map(str::to_owned);
         let repeatable = !changes || key.is_some();
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
@@ -64,6 +66,7 @@ impl Client {
                 }
             }
         };
+
         let answer = self.hedged(repeatable, send).await?;
         let is_fallback =
             answer.headers().contains_key(HEADER_STALE_FOR) && !headers.contains_key(HEADER_CONSISTENCY);
@@ -87,6 +90,7 @@ impl Client {
                 Error::Configuration("the path has parts that URLs do not keep, such as ..".to_owned());
             return Err(Failure { outcome: Outcome::Status { status: 400, retry_after: None }, error });
         };
+
         let mut request = self.http.request(method, url).headers(headers.clone()).timeout(ANSWER_TIMEOUT);
         if !body.is_empty() {
             request = request.body(body);
@@ -95,6 +99,8 @@ impl Client {
             Ok(sent) => sent.map_err(|error| attempt.transport_failure(error))?,
             Err(_) => return Err(timed_out(attempt)),
         };
+
+        // Only a server error may be retried. Any other response goes to the caller as it is.
         if response.status().is_server_error() {
             return Err(attempt.read(response).await.err().unwrap_or_else(|| timed_out(attempt)));
         }

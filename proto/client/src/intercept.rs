@@ -10,11 +10,11 @@ use crate::request::Method;
 #[derive(Clone)]
 pub struct Outgoing {
     pub method: Method,
-    /// Below `/v1/`, not escaped.
+    /// The path below `/v1/`, not escaped.
     pub path: String,
-    /// At the first node, with the query.
+    /// The request's URL at the first node, with the query.
     pub url: String,
-    /// JSON. `None` also for the upload of a file.
+    /// The JSON body. `None` if there is no body, and for the upload of a file.
     pub body: Option<String>,
     pub is_upload: bool,
 }

@@ -14,11 +14,11 @@ pub struct Kv {
     mount: String,
 }
 
-/// A secret, and which version it is. It has no `Debug`.
+/// A secret's data and its version. It has no `Debug`, so that the data cannot end up in a log.
 pub struct Versioned<T> {
     pub data: T,
     pub version: u64,
-    /// The log index that it was read at: [`Watch::since`](crate::Watch::since) takes it.
+    /// The log index at which the secret was read, to pass to [`Watch::since`](crate::Watch::since).
     pub index: u64,
 }
 
@@ -30,7 +30,8 @@ impl Client {
 }
 
 impl Kv {
-    /// The newest version of a secret; `None`: there is none, or it was deleted. Client-side encryption is undone.
+    /// Reads the newest version of a secret, and decrypts it if a client has encrypted it. Returns `None` if
+    /// the secret does not exist or was deleted.
     ///
     /// # Errors
     /// As [`Client::send`]. [`Error::Answer`]: the secret has other fields than `T`.
@@ -39,6 +40,7 @@ impl Kv {
             Err(error) if error.status() == Some(404) => return Ok(None),
             answer => answer?,
         };
+
         let fields = answer.data()["data"].as_object().cloned().unwrap_or_default();
         let fields = self.client.decrypt_data(name, &fields).await?;
         // Serde's message is dropped because it may quote a secret value.
@@ -61,10 +63,11 @@ impl Kv {
         self.write(name, data, json!({})).await
     }
 
-    /// As [`Kv::put`], if `version` is still the current one; 0: if there is no secret yet.
+    /// Like [`Kv::put`], but writes only if `version` is still the current version. With 0, writes only if
+    /// the secret does not exist yet.
     ///
     /// # Errors
-    /// Also status 400 if there is another version.
+    /// As [`Kv::put`], and a refusal with status 400 if the current version is another.
     pub async fn put_if(&self, name: &str, data: &impl Serialize, version: u64) -> Result<u64, Error> {
         self.write(name, data, json!({ "cas": version })).await
     }
@@ -85,7 +88,8 @@ impl Kv {
         self.client.send(Request::delete(self.path("data", name))).await.map(drop)
     }
 
-    /// The names in a folder; those of folders end in a slash. Empty: there is nothing.
+    /// Lists the names in a folder. The names of subfolders end in a slash. A folder that does not exist
+    /// gives an empty list.
     pub async fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
         match self.client.send(Request::list(self.path("metadata", folder))).await {
             Err(error) if error.status() == Some(404) => Ok(Vec::new()),

@@ -1,6 +1,8 @@
-//! Which node a client asks first: one that serves, and that is not much further away than the nearest.
+//! Chooses the node that a client asks first: one that serves, and that is not much further away than the
+//! nearest.
 //!
-//! A client begins with the first address. While it is in use, it times health queries now and then, beside its requests.
+//! A client begins with the first address. While the client is in use, it now and then runs a *survey* in the
+//! background, which times health queries to the nodes.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,11 +15,12 @@ use crate::client::Client;
 use crate::waiting::health;
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Health queries to each node, of which the quickest counts: the first may have to connect.
+/// The number of health queries to each node. The quickest counts, because the first may have to connect.
 const QUERIES: usize = 3;
 /// A node that answers within this time is near, and no other is looked for.
 const NEAR: Duration = Duration::from_millis(10);
-/// How long a stale answer is held back in search of a node that serves. Less than the agent's proxy waits in an outage.
+/// How long a stale answer is held back while the client looks for a node that serves. This is less than the
+/// agent's proxy waits in an outage.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(800);
 
 impl Client {
@@ -28,18 +31,22 @@ impl Client {
         }
     }
 
+    /// Switches to another node if that is much nearer than the preferred node, or if the preferred node does
+    /// not serve.
     async fn survey(self) {
         let present = self.preferred_node();
         let own = round_trip(&self.http, &self.addresses[present]).await;
         if own.is_some_and(|own| own <= NEAR) {
             return;
         }
+
         let mut queries = JoinSet::new();
         for node in (0..self.addresses.len()).filter(|node| *node != present) {
             let (http, address) = (self.http.clone(), self.addresses[node].clone());
             queries.spawn(async move { Some((round_trip(&http, &address).await?, node)) });
         }
-        // The nearest is done first.
+
+        // The nearest node finishes first.
         while let Some(measured) = queries.join_next().await {
             if let Ok(Some((other, node))) = measured
                 && own.is_none_or(|own| is_much_nearer(other, own))
@@ -49,11 +56,14 @@ impl Client {
         }
     }
 
-    /// To be called with each answer. `is_fallback`: it is stale, which was not asked for. Returns whether a node that serves is
-    /// preferred now, where the request can be repeated: a stale answer has changed nothing.
+    /// Tries to move away from a node that is cut off from its cluster. Call it with each answer.
+    /// `is_fallback` says that the answer is stale although the client did not ask for that.
+    ///
+    /// Returns whether a node that serves is preferred now. The request can then be repeated there, because a
+    /// request with a stale answer has changed nothing.
     pub(crate) async fn leaves_cut_off_node(&self, is_fallback: bool) -> bool {
         let is_cut_off = &self.preferred.is_cut_off;
-        // Only one request waits for the search. If that is in vain, the surveys go on with it.
+        // Only one request waits for the search. If it finds no node, the surveys keep looking.
         let searches = is_fallback && self.addresses.len() > 1 && !is_cut_off.swap(true, Ordering::Relaxed);
         let has_left = searches
             && matches!(timeout(SEARCH_TIMEOUT, Box::pin(self.find_serving_node())).await, Ok(Ok(())));
@@ -62,12 +72,15 @@ impl Client {
     }
 }
 
-/// Nodes of one site are equally good, so clients do not gather at one of them, nor move back and forth.
+/// Whether the round trip `other` is so much shorter than `own` that the client should switch. The margin
+/// makes the nodes of one site count as equal, so that clients neither gather at one of them nor move back
+/// and forth.
 fn is_much_nearer(other: Duration, own: Duration) -> bool {
     other * 2 < own && other + NEAR < own
 }
 
-/// `None`: the node does not say that it serves. A gateway's quick refusal must not attract requests.
+/// Measures the quickest round trip of a health query. Returns `None` unless the node says that it serves,
+/// because a gateway's quick refusal must not attract requests.
 async fn round_trip(http: &reqwest::Client, address: &Address) -> Option<Duration> {
     let mut quickest = Duration::MAX;
     for _ in 0..QUERIES {

@@ -28,12 +28,13 @@ pub struct Kept {
 }
 
 impl OfflineCache {
-    /// Answers that are older than `age_max` are not used.
+    /// Creates a cache in `folder`. Answers that are older than `age_max` are not used.
     pub fn new(folder: impl Into<PathBuf>, age_max: Duration) -> Self {
         Self { folder: Arc::new(folder.into()), age_max, owner: None }
     }
 
-    /// The same cache for programs that know this secret, whatever their token is.
+    /// Returns a cache in the same folder whose answers belong to the programs that know `secret`, whatever
+    /// their tokens are.
     #[must_use]
     pub fn for_owner(&self, secret: Secret<String>) -> Self {
         Self { owner: Some(secret), ..self.clone() }
@@ -45,7 +46,8 @@ impl OfflineCache {
         Self { age_max, ..self.clone() }
     }
 
-    /// This cache if it has an owner, and otherwise the one that `token` owns.
+    /// Returns this cache if it has an owner, and otherwise the cache that `token` owns. Returns `None` if
+    /// there is neither an owner nor a token.
     pub(crate) fn for_token(&self, token: Option<&str>) -> Option<Self> {
         if self.owner.is_some() {
             return Some(self.clone());
@@ -59,7 +61,7 @@ impl OfflineCache {
         file.write(&[&now_s().to_be_bytes()[..], content].concat())
     }
 
-    /// The answer under `question`, unless it is too old.
+    /// Returns the answer that is stored under `question`, unless it is too old.
     pub fn find(&self, question: &[u8]) -> Option<Kept> {
         let stored = self.file(question)?.read()?;
         let (stored_at, content) = stored.split_first_chunk()?;

@@ -6,19 +6,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A client that lives shorter would gain nothing by measuring.
+/// The delay before the first survey of the nodes. A client that lives for a shorter time would gain nothing
+/// from measuring.
 const FIRST_SURVEY: Duration = Duration::from_secs(2);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
-/// While only stale answers are to be had.
+/// The interval between surveys while the client gets only stale answers.
 const CUT_OFF_SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Shared by the clones of a client.
+/// The preferred node and the schedule of surveys, which the clones of a client share.
 pub(crate) struct Preference {
     pub node: AtomicUsize,
     created: Instant,
-    /// When the last survey began, after `created`. 0: none has.
+    /// When the last survey began, in milliseconds after `created`, or 0 if there was none yet.
     surveyed_ms: AtomicU64,
-    /// The last answer was stale, and no other node was found.
+    /// Whether the last answer was stale, and no node that serves was found.
     pub is_cut_off: AtomicBool,
 }
 
@@ -37,7 +38,7 @@ impl Preference {
         let _was_chosen = self.node.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed).is_ok();
     }
 
-    /// True for one caller, when a survey is due.
+    /// Returns true if a survey is due, but only to one caller, which must then run it.
     pub fn claim_survey(&self) -> bool {
         let (last_ms, now) = (self.surveyed_ms.load(Ordering::Relaxed), self.created.elapsed());
         let pause = match last_ms {

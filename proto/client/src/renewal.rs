@@ -26,7 +26,8 @@ impl Client {
         self.keep(ttl, || Request::post("auth/token/renew-self", json!({})), |body| &body["auth"]).await
     }
 
-    /// As [`Client::keep_token`], for the lease of a secret such as a database user; `lasts`: its `lease_duration`.
+    /// Like [`Client::keep_token`], for the lease of a secret such as a database user. `lasts` is the lease's
+    /// `lease_duration`.
     ///
     /// # Errors
     /// [`Error::Refused`]: the lease has ended, or cannot be renewed.
@@ -35,6 +36,8 @@ impl Client {
         self.keep(lasts, renew, |body| body).await
     }
 
+    /// Renews a token or a lease that is valid for `lasts`, until renewals no longer extend it. `renew`
+    /// builds the request, and `lease_in` finds the part of the response that has `lease_duration`.
     async fn keep(
         &self,
         mut lasts: Duration,
@@ -44,9 +47,10 @@ impl Client {
         if lasts.is_zero() {
             return std::future::pending().await;
         }
+
         let (mut since, mut pause) = (Instant::now(), PAUSE_MIN);
         loop {
-            // Leaves a third of the time for an outage.
+            // Renew after two thirds of the lifetime, which leaves a third for an outage.
             tokio::time::sleep((lasts * 2 / 3).saturating_sub(since.elapsed())).await;
             let answer = match self.send(renew()).await {
                 Err(Error::Refused(refusal)) if refusal.status() < 500 => {
@@ -60,6 +64,7 @@ impl Client {
                 }
                 Ok(answer) => answer,
             };
+
             pause = PAUSE_MIN;
             let left = lasts.saturating_sub(since.elapsed());
             (lasts, since) = (seconds(&lease_in(answer.body())["lease_duration"]), Instant::now());

@@ -52,10 +52,11 @@ pub struct Request {
 /// Whether a change may be retried.
 #[derive(Clone)]
 pub(crate) enum Repeat {
-    /// With a new idempotency key for this request.
+    /// Retry with an idempotency key that the client generates for this request.
     WithNewKey,
+    /// Retry with the caller's idempotency key.
     WithKey(String),
-    /// Not once a node may have received it.
+    /// Never retry once a node may have received the request.
     Never,
 }
 

@@ -35,7 +35,8 @@ pub(crate) enum Verdict {
     Again { after: Duration },
 }
 
-/// `repeatable`: a read, or a change with an idempotency key.
+/// Decides what to do after a failed attempt. `repeatable` is true for a read, and for a change with an
+/// idempotency key.
 pub(crate) fn classify(outcome: &Outcome, repeatable: bool) -> Verdict {
     match outcome {
         Outcome::NotSent => Verdict::Again { after: Duration::ZERO },
@@ -53,7 +54,7 @@ pub(crate) fn classify(outcome: &Outcome, repeatable: bool) -> Verdict {
     }
 }
 
-/// The waits between the rounds. After the last one the error is returned.
+/// Returns the waits between the rounds of attempts. When they are used up, the request fails.
 pub(crate) fn waits(rounds_max: usize) -> impl Iterator<Item = Duration> + Send {
     ExponentialBuilder::default()
         .with_min_delay(WAIT_MIN)

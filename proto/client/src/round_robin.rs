@@ -18,6 +18,7 @@ pub(crate) struct RoundRobin<'c> {
     deadline: Instant,
     history: History,
     waits: Box<dyn Iterator<Item = Duration> + Send>,
+    /// For each node, whether this request skips it, because the node is sealed or was removed.
     sealed: Vec<bool>,
     /// The node that this round began with, and how many nodes it has visited.
     first: usize,
@@ -47,7 +48,8 @@ impl<'c> RoundRobin<'c> {
         }
     }
 
-    /// The next node to try, and the time that is left for the request.
+    /// Returns the next node to try, and the time that is left for the request. Waits first if a new round
+    /// begins.
     ///
     /// # Errors
     /// The limits are reached: the error that results from all attempts.
@@ -62,6 +64,8 @@ impl<'c> RoundRobin<'c> {
                     return Ok((node, left));
                 }
             }
+
+            // The round is over. Begin another only if a failure allows a retry, and the limits do.
             let Some((after, backoff)) = self.retry_after.take().zip(self.waits.next()) else {
                 return Err(std::mem::take(&mut self.history).conclude());
             };
@@ -74,21 +78,24 @@ impl<'c> RoundRobin<'c> {
         }
     }
 
-    /// The next request begins with this node, unless a better one was found meanwhile.
+    /// Makes the next request begin with `node`, unless a better node was found meanwhile.
     pub fn succeeded(&self, node: usize) {
         self.preferred.replace(self.first, node);
     }
 
+    /// Records a failed attempt at `node`.
+    ///
     /// # Errors
-    /// No other attempt can help.
+    /// The request's final error, if no other attempt can help.
     pub fn failed(&mut self, node: usize, failure: Failure) -> Result<(), Error> {
         // An idempotency key does not cover what another system has done.
         let may_have_acted = failure.error.refusal().is_some_and(|refusal| {
             refusal.errors().iter().any(|error| error.contains(MAY_HAVE_TAKEN_EFFECT))
         });
+
         match retry::classify(&failure.outcome, self.repeatable && !may_have_acted) {
             Verdict::Final => {
-                // A "not found" also shows which node answers.
+                // A "not found" is a normal answer, so it too shows that this node works.
                 if matches!(failure.outcome, Outcome::Status { status: 404, .. }) {
                     self.succeeded(node);
                 }
@@ -127,7 +134,8 @@ impl History {
         }
     }
 
-    /// A final refusal decides the outcome of the change, unless it is uncertain itself.
+    /// Returns the request's error after a failure that allows no retry. A final refusal decides the outcome
+    /// of the change, unless it is uncertain itself.
     fn conclude_with(mut self, failure: Failure) -> Error {
         match failure.outcome {
             Outcome::Status { .. } => failure.error,
@@ -138,7 +146,8 @@ impl History {
         }
     }
 
-    /// An unknown outcome takes precedence: a change that may have been made must not be reported as refused.
+    /// Returns the error that sums up all failures. An unknown outcome takes precedence, because a change
+    /// that may have been made must not be reported as refused.
     fn conclude(self) -> Error {
         match (self.unknown, self.refused) {
             (Some(unknown), _) => unknown,

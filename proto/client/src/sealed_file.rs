@@ -23,7 +23,8 @@ pub struct SealedFile {
 }
 
 impl SealedFile {
-    /// The file can be read only with the `key` and the `place` that it was written with.
+    /// Describes the file at `path`. Its content can be read only with the same `key` and `place` that it was
+    /// written with. `place` is the associated data of the encryption.
     pub fn new(path: impl Into<PathBuf>, key: &[u8; 32], place: impl Into<Vec<u8>>) -> Self {
         let key = UnboundKey::new(&AES_256_GCM, key).expect("the key has 32 bytes");
         Self { path: path.into(), key: LessSafeKey::new(key), associated_data: place.into() }
@@ -36,7 +37,7 @@ impl SealedFile {
     /// Writes the content, and creates the folder if needed.
     ///
     /// # Errors
-    /// It cannot be written; then the earlier content stays.
+    /// The file cannot be written. Its earlier content then stays.
     pub fn write(&self, content: &[u8]) -> io::Result<()> {
         let failed = |_| io::Error::other("it cannot be encrypted");
         let mut nonce = [0; NONCE_LEN];
@@ -46,6 +47,7 @@ impl SealedFile {
         self.key
             .seal_in_place_append_tag(nonce_used, Aad::from(&self.associated_data), &mut sealed)
             .map_err(failed)?;
+
         let folder = self.path.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(folder)?;
         let mut fresh = NamedTempFile::new_in(folder)?;
@@ -54,7 +56,8 @@ impl SealedFile {
         Ok(())
     }
 
-    /// `None`: there is none, or it was damaged, or belongs elsewhere.
+    /// Returns the decrypted content, or `None` if the file is missing, damaged, or was written with another
+    /// key or place.
     pub fn read(&self) -> Option<Vec<u8>> {
         let mut content = fs::read(&self.path).ok()?;
         let (header, sealed) = content.split_at_mut_checked(1 + NONCE_LEN)?;

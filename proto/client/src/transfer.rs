@@ -37,6 +37,7 @@ impl Client {
         let attempt = self.transfer_attempt(false);
         let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, query);
         self.intercept(Outgoing::new(Method::Get, path, &url))?;
+
         let request = self.http.get(url).headers(self.headers.clone()).timeout(attempt.timeout);
         let mut response = self
             .reporting_waits(request.send())
@@ -45,6 +46,7 @@ impl Client {
         if !response.status().is_success() {
             return Err(refusal(&attempt, response).await);
         }
+
         let mut length_bytes = 0;
         while let Some(chunk) =
             response.chunk().await.map_err(|error| attempt.transport_failure(error).error)?

@@ -35,6 +35,7 @@ pub(crate) async fn report_while<T>(
     work: impl Future<Output = T>,
 ) -> T {
     let Some(Listener(callback)) = listener else { return work.await };
+
     tokio::pin!(work);
     let mut reported = String::new();
     let mut pause = FIRST_DELAY;
@@ -53,8 +54,8 @@ pub(crate) async fn report_while<T>(
     }
 }
 
-/// The reasons why nodes cannot serve, in the order of their addresses. Empty: all can, and the
-/// request is only slow.
+/// Returns the reasons why nodes cannot serve, in the order of their addresses. The result is empty if all
+/// nodes can serve, and the request is only slow.
 async fn health_problems(http: &reqwest::Client, addresses: &[Address]) -> String {
     let mut queries = JoinSet::new();
     for (node, address) in addresses.iter().enumerate() {
@@ -64,6 +65,7 @@ async fn health_problems(http: &reqwest::Client, addresses: &[Address]) -> Strin
             (node, problem.map(|why| format!("{}: {why}", address.as_str())))
         });
     }
+
     let mut problems = queries.join_all().await;
     problems.sort_unstable();
     problems.into_iter().filter_map(|(_, problem)| problem).collect::<Vec<_>>().join("; ")
@@ -81,7 +83,7 @@ pub(crate) async fn health(
     Ok((status, serde_json::from_slice(&response.bytes().await.map_err(reason_of)?).unwrap_or_default()))
 }
 
-/// The reason why a node cannot serve; `None`: it can.
+/// Returns the reason why a node cannot serve, or `None` if it can.
 pub(crate) async fn health_problem(
     http: &reqwest::Client,
     address: &Address,
@@ -91,6 +93,7 @@ pub(crate) async fn health_problem(
         Ok(answered) => answered,
         Err(reason) => return Some(reason),
     };
+
     let reasons = health["reasons"].as_array().into_iter().flatten();
     let reasons: Vec<_> = reasons.filter_map(|reason| reason["message"].as_str()).collect();
     match (health["serving"].as_bool(), status) {
@@ -99,7 +102,7 @@ pub(crate) async fn health_problem(
         (None, 401 | 403 | 404 | 412) => None,
         _ if !reasons.is_empty() => Some(reasons.join(", ")),
         _ if health["stale_for_ms"].is_u64() => Some("it is cut off from its cluster".to_owned()),
-        // Vault, OpenBao or an older release.
+        // Vault, OpenBao and older releases send no `reasons`.
         _ if health["sealed"] == true => Some("it is sealed".to_owned()),
         _ => Some(format!("it cannot serve (health status {status})")),
     }

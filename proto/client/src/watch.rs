@@ -17,7 +17,7 @@ use crate::retry::{self, Outcome, Verdict};
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 /// How long a stream may last; then it is resumed.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
-/// Events are much smaller.
+/// Maximum length of a line of the stream. Real events are much smaller.
 const LINE_BYTES_MAX: usize = 1024 * 1024;
 /// A stream that ends sooner than this is reopened after a pause, which grows up to this length.
 const STREAM_MIN: Duration = Duration::from_secs(2);
@@ -92,7 +92,8 @@ impl Client {
 }
 
 impl Watch {
-    /// Only events of these types; `*` stands for any text, as in `kv-v2/data-*`.
+    /// Limits the watch to the event types that match `pattern`. `*` stands for any text, as in
+    /// `kv-v2/data-*`.
     #[must_use]
     pub fn event_types(self, pattern: impl Into<String>) -> Self {
         Self { pattern: pattern.into(), ..self }
@@ -112,6 +113,7 @@ impl Watch {
             if client.has_fast_failover {
                 self.node = client.preferred_node();
             }
+
             let node = self.node;
             self.stream = tokio::select! {
                 stream = self.find_node() => Some(stream?),
@@ -141,6 +143,7 @@ impl Watch {
     pub async fn progress(&mut self) -> Result<Progress, Error> {
         self.begin().await?;
         let Some(stream) = &mut self.stream else { return Ok(Progress::Interrupted) };
+
         let (client, node) = (&self.client, self.node);
         let failed_over = async {
             while client.preferred_node() == node {
@@ -152,6 +155,7 @@ impl Watch {
             next = stream.next() => next,
             () = failed_over, if client.has_fast_failover => None,
         };
+
         let Some((id, text)) = next else {
             let was_short = stream.begun.elapsed() < STREAM_MIN;
             self.pause =
@@ -181,6 +185,8 @@ impl Watch {
                     Verdict::Again { after } => pause = pause.max(after),
                     Verdict::OtherNodes => {}
                 }
+
+                // Keep only the last failure of each node.
                 let reason = match error {
                     Error::Unreachable { failures: mut one } => one.pop(),
                     Error::Refused(refusal) => {
@@ -192,11 +198,13 @@ impl Watch {
                 failures.retain(|known| reason.as_ref().is_none_or(|new| new.address != known.address));
                 failures.extend(reason);
             }
+
             let Some(wait) = waits.next() else { return Err(Error::Unreachable { failures }) };
             tokio::time::sleep(wait.max(pause)).await;
         }
     }
 
+    /// Opens a stream at the current node.
     async fn subscribe(&mut self, path: &EncodedPath) -> Result<Stream, Failure> {
         let address = &self.client.addresses[self.node];
         let attempt = Attempt {
@@ -206,6 +214,7 @@ impl Watch {
             idempotency_key: None,
             timeout: STREAM_TIMEOUT,
         };
+
         let named = |name: &str, value: &Option<String>| value.clone().map(|value| (name.to_owned(), value));
         let query: Vec<_> =
             named("path", &self.path).into_iter().chain(named("since", &self.last_event_id)).collect();
@@ -221,6 +230,7 @@ impl Watch {
         if !response.status().is_success() {
             return Err(attempt.read(response).await.expect_err("an error status is a failure"));
         }
+
         let index = response.headers().get(conclave_proto::wire::HEADER_INDEX);
         // A stream that breaks before its first event resumes at the index where it began.
         self.last_event_id = self.last_event_id.take().or_else(|| Some(index?.to_str().ok()?.to_owned()));
@@ -235,7 +245,8 @@ impl Watch {
 }
 
 impl Stream {
-    /// The id and the text of the next event, or an id alone: nothing has happened up to there. `None`: the stream has ended.
+    /// Returns the ID and the text of the next event, or `None` if the stream has ended. An ID with an empty
+    /// text means that nothing has happened up to that ID.
     async fn next(&mut self) -> Option<(String, String)> {
         loop {
             while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
@@ -250,6 +261,7 @@ impl Stream {
                     _ => {}
                 }
             }
+
             if self.buffer.len() > LINE_BYTES_MAX {
                 return None;
             }
@@ -259,6 +271,7 @@ impl Stream {
     }
 }
 
+/// Parses an event. Returns `None` for a text that is not an event, such as the empty text of a heartbeat.
 fn event(text: &str) -> Option<Event> {
     let body: Value = serde_json::from_str(text).ok()?;
     let event_type = body["data"]["event_type"].as_str()?.to_owned();
