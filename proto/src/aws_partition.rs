@@ -1,12 +1,13 @@
 //! AWS's public partitions, and the hosts of their services.
 
-/// STS outside all regions. It serves the partition `aws`, and takes signatures for `us-east-1`.
+/// The host of STS that belongs to no region. It serves the partition `aws`, and takes signatures for
+/// `us-east-1`.
 pub const GLOBAL_STS_HOST: &str = "sts.amazonaws.com";
 
 /// A group of regions with accounts and a domain of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Partition {
-    /// As in an ARN.
+    /// The partition's name, as it appears in an ARN.
     pub name: &'static str,
     /// The suffix of its services' hosts.
     pub domain: &'static str,
@@ -17,7 +18,7 @@ pub struct Partition {
     region_prefix: &'static str,
 }
 
-/// The last one has all regions that no other has.
+/// All partitions. The last one has all regions that belong to no other.
 pub const PARTITIONS: [Partition; 4] = [
     Partition {
         name: "aws-cn",
@@ -50,7 +51,7 @@ pub const PARTITIONS: [Partition; 4] = [
 ];
 
 impl Partition {
-    /// By its name in an ARN.
+    /// Finds a partition by its name in an ARN.
     pub fn from_name(name: &str) -> Option<Self> {
         PARTITIONS.into_iter().find(|partition| partition.name == name)
     }
@@ -75,7 +76,7 @@ pub fn host(service: &str, region: &str) -> String {
 pub fn fips_host(service: &str, region: &str) -> String {
     let partition = Partition::from_region(region);
     match (service, partition.name) {
-        // There, the usual hosts are validated.
+        // In GovCloud, the usual hosts of IAM and STS are validated already.
         ("iam" | "sts", "aws-us-gov") => host(service, region),
         ("iam", _) => format!("iam-fips.{}", partition.domain),
         _ => host(&format!("{service}-fips"), region),

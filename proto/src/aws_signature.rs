@@ -31,7 +31,7 @@ impl fmt::Debug for Key<'_> {
 pub struct Scope<'a> {
     pub service: &'a str,
     pub region: &'a str,
-    /// With a port, if it is not the usual one.
+    /// The host, with a port if that is not the default port.
     pub host: &'a str,
 }
 
@@ -39,11 +39,12 @@ pub struct Scope<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct Unsigned<'a> {
     pub method: &'a str,
-    /// As it is sent: encoded by [`encode`].
+    /// The path as it is sent, encoded by [`encode`].
     pub path: &'a str,
-    /// As [`query`] writes it.
+    /// The query as [`query`] writes it.
     pub query: &'a str,
-    /// Sent and signed beside `host` and `x-amz-date`; names in lower case.
+    /// The headers to send and sign in addition to `host` and `x-amz-date`. Their names must be in lower
+    /// case.
     pub headers: &'a [(&'a str, &'a str)],
     /// SHA-256 of the body, in hex.
     pub body_sha256: &'a str,
@@ -57,27 +58,29 @@ pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
-/// A query in the order in which it is signed.
+/// Encodes a query, with its parameters in the order in which they are signed.
 pub fn query(parameters: &[(&str, &str)]) -> String {
     let mut encoded: Vec<_> = parameters.iter().map(|(name, value)| (encode(name), encode(value))).collect();
     encoded.sort_unstable();
     encoded.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
 }
 
-/// The headers with which `form` is posted to the root of the service at `now_ms`, Unix
-/// milliseconds. `None`: there is no such time.
+/// Returns the signed headers for posting `form` to the root of the service at `now_ms`, in Unix
+/// milliseconds. Returns `None` if the time is out of range.
 pub fn headers(key: &Key<'_>, scope: Scope<'_>, form: &str, now_ms: u64) -> Option<Vec<Header>> {
     let headers = &[("content-type", FORM)];
     let body_sha256 = &hash(form.as_bytes());
     sign(key, scope, Unsigned { method: "POST", path: "/", query: "", headers, body_sha256 }, now_ms)
 }
 
-/// All headers of the request, with its signature, at `now_ms`, Unix milliseconds. `None`: there is
-/// no such time.
+/// Signs a request at `now_ms`, in Unix milliseconds, and returns all its headers, including `authorization`.
+/// Returns `None` if the time is out of range.
 pub fn sign(key: &Key<'_>, scope: Scope<'_>, request: Unsigned<'_>, now_ms: u64) -> Option<Vec<Header>> {
     let Scope { service, region, host } = scope;
     let now = Timestamp::from_millisecond(i64::try_from(now_ms).ok()?).ok()?;
     let (day, time) = (now.strftime("%Y%m%d").to_string(), now.strftime("%Y%m%dT%H%M%SZ").to_string());
+
+    // Build the canonical request, and from its hash the string to sign.
     let mut headers = request.headers.to_vec();
     headers.extend([("host", host), ("x-amz-date", &time)]);
     headers.sort_unstable();
@@ -89,10 +92,13 @@ pub fn sign(key: &Key<'_>, scope: Scope<'_>, request: Unsigned<'_>, now_ms: u64)
     text.push_str(&format!("\n{signed}\n{}", request.body_sha256));
     let scope = format!("{day}/{region}/{service}/{SCOPE_END}");
     let text = format!("{ALGORITHM}\n{time}\n{scope}\n{}", hash(text.as_bytes()));
+
+    // Derive the signing key for this day, region and service, and sign.
     let secret = Zeroizing::new(format!("AWS4{}", key.secret).into_bytes());
     let of_scope =
         [day.as_str(), region, service, SCOPE_END].iter().fold(secret, |key, part| mac(&key, part));
     let signature = hex::encode(mac(&of_scope, &text));
+
     let authorization =
         format!("{ALGORITHM} Credential={}/{scope}, SignedHeaders={signed}, Signature={signature}", key.id);
     headers.push(("authorization", &authorization));

@@ -18,9 +18,9 @@ const KIND_BYTES: usize = 1;
 const SEGMENT_BYTES: usize = 16;
 /// Maximum number of segments of a prefix that is counted.
 pub const LEVELS_MAX: usize = 4;
-/// Precedes the segments of records in the second slot. A restore fills one slot while the other is in use.
-/// The second slot has counts of its own, `[kind + 2][this][segments]`, and none at `[kind + 2]`. No segment
-/// has this value.
+/// The marker that precedes the segments of records in the second slot. A restore fills one slot while the
+/// other is in use. The second slot has counts of its own, at `[kind + 2][marker][segments]`, and its records
+/// are not counted at `[kind + 2]`. No real segment has this value.
 pub const SECOND_SLOT: [u8; SEGMENT_BYTES] = [0xff; SEGMENT_BYTES];
 
 /// Whether records at this key are counted.
@@ -33,7 +33,8 @@ pub fn is_count(key: &[u8]) -> bool {
     key.first().is_some_and(|kind| COUNTED.iter().any(|counted| counted + TO_COUNT == *kind))
 }
 
-/// The key of the count for this prefix; `None`: its records are not counted, or it has too many segments.
+/// Returns the key of the count for `prefix`, or `None` if its records are not counted or it has too many
+/// segments.
 pub fn count_key(prefix: &[u8]) -> Option<Vec<u8>> {
     let (kind, whole) = prefix.split_first()?;
     let segments = whole.strip_prefix(&SECOND_SLOT).unwrap_or(whole);
@@ -51,7 +52,7 @@ pub fn counts_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
         .filter_map(|level| count_key(&key[..KIND_BYTES + level * SEGMENT_BYTES]))
 }
 
-/// The number in a count's record; 0 if there is none.
+/// Returns the number in a count's record, or 0 if there is no record.
 pub fn number(record: Option<&[u8]>) -> u64 {
     record.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes)
 }

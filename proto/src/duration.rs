@@ -9,7 +9,8 @@ use serde_json::Value;
 /// Longest duration, in seconds: what fits into Go's 64-bit nanoseconds, about 292 years.
 const DURATION_S_MAX: u128 = (i64::MAX / 1_000_000_000) as u128;
 const NANOSECONDS_PER_S: u128 = 1_000_000_000;
-/// Digits before or after a decimal point; more cannot change a whole number of seconds that fits.
+/// Maximum number of digits before, and after, a decimal point. More digits cannot change a whole number of
+/// seconds that is within range.
 const DIGITS_MAX: usize = 18;
 
 /// The text or value is not a duration. The message does not repeat the value, which may be secret.
@@ -17,7 +18,7 @@ const DIGITS_MAX: usize = 18;
 #[error("a duration is written as 90, \"90\", \"90s\" or \"1h30m\"")]
 pub struct DurationError;
 
-/// Seconds of a JSON value: a whole number, or text for [`parse_s`].
+/// Parses a JSON value into seconds. The value is a whole number, or a text for [`parse_s`].
 pub fn from_json_s(value: &Value) -> Result<i64, DurationError> {
     match value {
         Value::Number(number) => within(number.as_i64().ok_or(DurationError)?),
@@ -26,7 +27,8 @@ pub fn from_json_s(value: &Value) -> Result<i64, DurationError> {
     }
 }
 
-/// Seconds of Go's notation with the further unit `d`, or of a whole number. Empty text is 0, as for Vault.
+/// Parses a duration into whole seconds. Accepts Go's notation with the additional unit `d`, or a whole
+/// number. An empty text is 0, as in Vault.
 pub fn parse_s(text: &str) -> Result<i64, DurationError> {
     if text.is_empty() {
         return Ok(0);
@@ -34,6 +36,7 @@ pub fn parse_s(text: &str) -> Result<i64, DurationError> {
     if let Ok(seconds) = text.parse::<i64>() {
         return within(seconds);
     }
+
     let (negative, unsigned) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -42,7 +45,7 @@ pub fn parse_s(text: &str) -> Result<i64, DurationError> {
     Ok(if negative { -seconds } else { seconds })
 }
 
-/// Go's notation, or a whole number of seconds, with its fractions.
+/// Parses Go's notation or a whole number of seconds, and keeps fractions of a second.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     if let Ok(seconds) = text.parse::<u64>() {
         return Ok(Duration::from_secs(seconds));
@@ -50,7 +53,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     u64::try_from(nanoseconds(text)?).map(Duration::from_nanos).map_err(|_| DurationError)
 }
 
-/// The sum of all numbers with their units.
+/// Parses a sequence of numbers with units, such as `1h30m`, and returns their sum in nanoseconds.
 fn nanoseconds(text: &str) -> Result<u128, DurationError> {
     let mut total_ns: u128 = 0;
     let mut rest = text;
@@ -67,7 +70,8 @@ fn within(seconds: i64) -> Result<i64, DurationError> {
     if u128::from(seconds.unsigned_abs()) > DURATION_S_MAX { Err(DurationError) } else { Ok(seconds) }
 }
 
-/// The first number with its unit, such as `1.5h`, in nanoseconds, and what follows it.
+/// Parses the first number with its unit, such as `1.5h`. Returns it in nanoseconds, and the rest of the
+/// text.
 fn leading_part_ns(text: &str) -> Result<(u128, &str), DurationError> {
     let number_end = text.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(DurationError)?;
     let (number, rest) = text.split_at(number_end);
@@ -83,6 +87,7 @@ fn leading_part_ns(text: &str) -> Result<(u128, &str), DurationError> {
         "d" => 86_400 * NANOSECONDS_PER_S,
         _ => return Err(DurationError),
     };
+
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits = whole.len() + fraction.len();
     if digits == 0 || whole.len() > DIGITS_MAX || fraction.len() > DIGITS_MAX {
@@ -97,7 +102,7 @@ fn leading_part_ns(text: &str) -> Result<(u128, &str), DurationError> {
     Ok((value_of(whole)? * unit_ns + value_of(fraction)? * unit_ns / scale, after))
 }
 
-/// As Go prints a duration of whole seconds: `0s`, `1m30s`, `24h0m0s`, `-1s`.
+/// Formats whole seconds as Go prints a duration: `0s`, `1m30s`, `24h0m0s`, `-1s`.
 pub fn format_s(seconds: i64) -> String {
     let sign = if seconds < 0 { "-" } else { "" };
     let total = seconds.unsigned_abs();
@@ -109,7 +114,8 @@ pub fn format_s(seconds: i64) -> String {
     }
 }
 
-/// OpenBao's short form, without units that are zero: `768h`, `1h30m`, `1h1s`. Negative durations: `0s`.
+/// Formats seconds in OpenBao's short form, without units that are zero: `768h`, `1h30m`, `1h1s`. A negative
+/// duration gives `0s`.
 pub fn format_short_s(seconds: i64) -> String {
     let total = u64::try_from(seconds).unwrap_or(0);
     if total == 0 {

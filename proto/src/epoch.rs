@@ -1,14 +1,15 @@
-//! Reads the messages about epochs, in which an absent epoch is the cluster's first.
+//! Accessors for the messages about epochs. In these messages, an absent epoch means the cluster's first
+//! epoch.
 
 use crate::peer::{Departure, Epoch, EpochRecord, Promotion, Standing};
 
 impl Promotion {
-    /// The epoch that it begins.
+    /// The epoch that this promotion begins.
     pub fn epoch(&self) -> Epoch {
         self.epoch.unwrap_or_default()
     }
 
-    /// The index of the last log entry that it takes over.
+    /// The index of the last log entry that the promoted site takes over from the old one.
     pub fn cut_index(&self) -> u64 {
         self.cut.map_or(0, |cut| cut.index)
     }
@@ -22,7 +23,7 @@ impl Standing {
 }
 
 impl EpochRecord {
-    /// The latest epoch that the node knows to be committed. It must never go back to an earlier one.
+    /// The latest epoch that the node knows to be committed. The node must never go back to an earlier epoch.
     pub fn last_committed(&self) -> Epoch {
         let history = self.promotion.as_ref().and_then(|promotion| promotion.history.as_ref());
         let earlier = history.and_then(|history| history.committed.last()?.epoch);

@@ -1,4 +1,4 @@
-//! Patterns with `*`, as roles, events and the agent have them.
+//! Matches patterns with `*`, which roles, events and the agent use.
 
 /// Whether all of `text` matches `pattern`, in which each `*` matches any text.
 pub fn matches_glob(pattern: &str, text: &str) -> bool {

@@ -48,6 +48,7 @@ impl SecretPath {
         if path.len() > PATH_BYTES_MAX {
             return Err(PathError::TooLong);
         }
+
         let mut segments = 0;
         for segment in path.split('/') {
             check_segment(segment)?;
@@ -104,6 +105,7 @@ pub fn decode_percent(raw: &str) -> Result<String, PathError> {
     if !raw.contains('%') {
         return Ok(raw.to_owned());
     }
+
     let mut decoded = Vec::with_capacity(raw.len());
     let mut bytes = raw.bytes();
     while let Some(byte) = bytes.next() {

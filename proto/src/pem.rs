@@ -4,10 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use zeroize::Zeroizing;
 
-/// Characters of a line.
+/// The number of base64 characters in one line.
 const LINE: usize = 64;
 
-/// One block, with a final newline.
+/// Encodes `der` as one PEM block, with a final newline.
 pub fn write(label: &str, der: &[u8]) -> String {
     let text = Zeroizing::new(BASE64.encode(der));
     let mut pem = format!("-----BEGIN {label}-----\n");

@@ -1,13 +1,15 @@
-//! Finds the references in a text: `${MOUNT/PATH#FIELD}`, and `${#FIELD}` for the same secret. One more `$` before either makes it text.
+//! Finds the references in a text: `${MOUNT/PATH#FIELD}`, and `${#FIELD}` for a field of the same secret. An
+//! extra `$` before either form escapes it, so that it is plain text.
 //!
-//! `${HOME}` and `${PORT:-80}` are text anyway. What begins like a reference and is none is an error, so that no typo reaches a reader.
+//! `${HOME}` and `${PORT:-80}` are plain text without an escape. Text that begins like a reference but is
+//! malformed is an error, so that no typo reaches a reader.
 
 use serde_json::Value as Json;
 use zeroize::Zeroize as _;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Reference<'t> {
-    /// Empty: the secret that has the reference.
+    /// The path of the target secret. It is empty for the secret that contains the reference.
     pub path: &'t str,
     pub field: &'t str,
 }
@@ -16,7 +18,7 @@ pub struct Reference<'t> {
 pub enum Piece<'t> {
     Text(&'t str),
     Reference(Reference<'t>),
-    /// The rest begins like a reference, and is none.
+    /// The rest of the text begins like a reference, but is not a valid one.
     Malformed,
 }
 
@@ -26,7 +28,8 @@ impl Reference<'_> {
     }
 }
 
-/// The position of the first `${` that a `#`, or a word and a slash, follow.
+/// Returns the position of the first `${` that opens a reference: one that is followed by `#`, or by a word
+/// and a slash.
 pub fn next_opening(text: &str) -> Option<usize> {
     text.match_indices('$').map(|(at, _)| at).find(|at| {
         let [b'{', rest @ ..] = &text.as_bytes()[at + 1..] else { return false };
@@ -35,15 +38,17 @@ pub fn next_opening(text: &str) -> Option<usize> {
     })
 }
 
+/// Splits a text into plain text and references, and removes escapes. Nothing follows a `Malformed` piece.
 pub fn pieces(mut rest: &str) -> impl Iterator<Item = Piece<'_>> {
     std::iter::from_fn(move || {
         let text = std::mem::take(&mut rest);
         let Some(at) = next_opening(text) else { return (!text.is_empty()).then_some(Piece::Text(text)) };
         if at > 0 {
-            // Of an escape, the first `$` stays and the second goes.
+            // In an escape, keep the first `$` and skip the second.
             rest = &text[at + usize::from(text[..at].ends_with('$'))..];
             return Some(Piece::Text(&text[..at]));
         }
+
         let (inner, after) = text[2..].split_once('}').unwrap_or_default();
         let (path, field) = inner.rsplit_once('#').unwrap_or_default();
         if field.is_empty() || inner.contains(|sign: char| sign == '{' || sign.is_control()) {
@@ -54,11 +59,13 @@ pub fn pieces(mut rest: &str) -> impl Iterator<Item = Piece<'_>> {
     })
 }
 
-/// Rewrites all texts so that their expansion is what they were.
+/// Escapes everything that looks like a reference in all strings of `value`, so that expanding them gives
+/// back the original strings.
 pub fn escape(value: &mut Json) {
     match value {
         Json::String(text) if next_opening(text).is_some() => {
-            // Large enough not to grow, which would leave a copy behind.
+            // Reserve enough that the string never grows, because growing would leave a copy of the secret in
+            // freed memory.
             let (mut escaped, mut rest) = (String::with_capacity(2 * text.len()), text.as_str());
             while let Some(at) = next_opening(rest) {
                 escaped.extend([&rest[..at], "$$"]);

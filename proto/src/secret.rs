@@ -22,7 +22,7 @@ impl<T: Zeroize> Secret<T> {
 }
 
 impl<T: Zeroize + AsRef<[u8]>> Secret<T> {
-    /// Compares in constant time: it depends only on the length.
+    /// Compares in constant time: the time depends only on the length.
     pub fn matches(&self, other: &[u8]) -> bool {
         self.0.as_ref().ct_eq(other).into()
     }
@@ -103,7 +103,7 @@ impl fmt::Debug for crate::csi::File {
     }
 }
 
-/// Accessors are sensitive, and paths stand in no log.
+/// Shows only a count, because accessors are sensitive and paths must not appear in logs.
 impl fmt::Debug for crate::peer::Activity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Activity({} requests)", self.requests)

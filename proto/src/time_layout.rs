@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 
-/// The elements of a layout, with their `strftime` formats in UTC. Each stands before those that are a prefix of it.
+/// The elements of a layout, with their `strftime` formats in UTC. Each element comes before the elements
+/// that are a prefix of it, so that the longest one matches.
 const ELEMENTS: [(&str, &str); 33] = [
     ("January", "%B"),
     ("Jan", "%b"),
@@ -57,7 +58,7 @@ pub fn format_with(time: Timestamp, mut layout: &str, map: impl Fn(String) -> St
     text
 }
 
-/// The length and the value of the element that `layout` begins with.
+/// Returns the length and the formatted value of the element that `layout` begins with, if there is one.
 fn element(time: Timestamp, layout: &str) -> Option<(usize, String)> {
     let (name, format) = ELEMENTS.iter().find(|(name, _)| layout.starts_with(name))?;
     let rest = &layout[name.len()..];
@@ -71,7 +72,8 @@ fn element(time: Timestamp, layout: &str) -> Option<(usize, String)> {
     (!is_literal).then(|| (name.len(), time.strftime(format).to_string()))
 }
 
-/// The same for a fraction of a second: `.000` has so many digits, and `.999` drops trailing zeros. A comma may stand for the point.
+/// Like `element`, for a fraction of a second. `.000` gives as many digits as it has zeros, and `.999` drops
+/// trailing zeros. A comma may replace the point.
 fn fraction(time: Timestamp, layout: &str) -> Option<(usize, String)> {
     let digits = layout.strip_prefix(['.', ','])?;
     let digit = digits.chars().next().filter(|digit| matches!(digit, '0' | '9'))?;
@@ -79,6 +81,7 @@ fn fraction(time: Timestamp, layout: &str) -> Option<(usize, String)> {
     if rest.starts_with(|next: char| next.is_ascii_digit()) {
         return None;
     }
+
     let length = layout.len() - rest.len();
     let mut text = format!("{}{}", &layout[..1], time.strftime("%9f"));
     text.truncate(length);

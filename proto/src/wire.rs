@@ -1,6 +1,6 @@
 //! Header names and limits that clients and servers share.
 
-/// The version of the OpenBao whose API this one is.
+/// The version of OpenBao whose API this server implements.
 pub const API_VERSION: &str = "2.7.2";
 
 /// Token of the caller, as Vault's clients send it.
@@ -15,32 +15,38 @@ pub const HEADER_REQUEST: &str = "x-vault-request";
 pub const HEADER_INDEX: &str = "x-conclave-index";
 /// The node that responded.
 pub const HEADER_NODE: &str = "x-conclave-node";
-/// `stale`: answer from this node's own state if it is cut off. `linearizable`: never.
+/// With `stale`, a node that is cut off answers from its own state. With `linearizable`, it never does.
 pub const HEADER_CONSISTENCY: &str = "x-conclave-consistency";
 /// The maximum age of a stale response that the client accepts, as a duration (`30s`).
 pub const HEADER_MAX_STALE: &str = "x-conclave-max-stale";
 /// The maximum age of this stale response, in milliseconds with the unit (`120ms`).
 pub const HEADER_STALE_FOR: &str = "x-conclave-stale-for";
-/// The warning of a stale response is this, its maximum age in milliseconds, and ` ms old`.
+/// Begins the warning of a stale response. The maximum age in milliseconds and ` ms old` follow.
 pub const WARNING_STALE: &str = "this answer is stale: it may be up to ";
-/// The status of a node that is no part of its cluster any more. It has done nothing.
+/// The status with which a node responds that is no longer part of its cluster. The node has not acted on the
+/// request.
 pub const STATUS_REMOVED: u16 = 530;
 /// Identifies a change, so that a retry is safe: it is applied once, and a retry gets the first response.
 pub const HEADER_IDEMPOTENCY_KEY: &str = "x-conclave-idempotency-key";
-/// With [`WARNINGS_ALL`]: answer a change with its warnings also where Vault answers without a body.
+/// With the value [`WARNINGS_ALL`], asks for the warnings of a change even where Vault responds without a
+/// body.
 pub const HEADER_WARNINGS: &str = "x-conclave-warnings";
 pub const WARNINGS_ALL: &str = "all";
-/// One of these warnings: everything was as requested already, or there was nothing to act on.
+/// One of the warnings that `HEADER_WARNINGS` asks for: everything was as requested already, or there was
+/// nothing to act on.
 pub const WARNING_NOTHING_CHANGED: &str = "The request changed nothing";
-/// Another of them. It is also the value of [`HEADER_WARNING`], and of a refusal for [`REFUSE_LOCK_OUT`].
+/// One of the warnings that `HEADER_WARNINGS` asks for: the change locks out the last administrator. This
+/// text is also the value of [`HEADER_WARNING`], and the message of a refusal for [`REFUSE_LOCK_OUT`].
 pub const WARNING_LOCK_OUT: &str = "This change takes away the last administrator: afterwards no login and no lasting \
     token may write policies. The ways back in are 'conclave operator recover-root' beside a node with an automatic \
     seal, and 'conclave operator generate-root' with key shares";
-/// Beside `data`, in an answer that was read with access for a time: the milliseconds after which no cache may serve it.
+/// A field next to `data` in a response that was read with time-limited access. It has the milliseconds after
+/// which no cache may serve the response.
 pub const FIELD_ACCESS_TTL: &str = "access_ttl_ms";
-/// The same number, at all APIs.
+/// The same number as `FIELD_ACCESS_TTL`, as a header, which all APIs send.
 pub const HEADER_ACCESS_TTL: &str = "x-conclave-access-ttl-ms";
-/// Begins the warning of such an answer, and a duration follows. Servers and agents of release 0.4 have only this.
+/// Begins the warning of a response that was read with time-limited access. A duration follows. Servers and
+/// agents of release 0.4 have only this warning, and not the field.
 pub const WARNING_ACCESS_ENDS: &str = "This read is recorded in your access request. The access ends in ";
 /// Begins the warning of a deletion that has ended a secret's rotation.
 pub const WARNING_ROTATION_ENDED: &str = "The rotation has ended, and the trash does not keep it. ";
@@ -49,15 +55,17 @@ pub const WARNING_TRASH_OFF: &str = "The trash is off, so only a backup can brin
     deletions: conclave trash retention 7d";
 /// Begins the warning of a copy that more people can read than its source in production.
 pub const WARNING_WIDER_AUDIENCE: &str = "This gives production values to a wider audience: ";
-/// A warning that must not be lost where the answer has no body.
+/// Carries a warning that must not be lost when the response has no body.
 pub const HEADER_WARNING: &str = "x-conclave-warning";
-/// The change brings another server's state, so it must undo no withdrawal. Its value does not matter.
+/// Marks a change that brings in another server's state, and so must not undo any withdrawal of a grant. The
+/// header's value does not matter.
 pub const HEADER_IMPORT: &str = "x-conclave-import";
 /// Begins the warnings that belong into an import's report.
 pub const WARNING_IMPORT: &str = "Import: ";
-/// In an error about a call to another system that was sent and not answered. Our client does not repeat the request.
+/// Part of the error message about a call to another system that was sent and not answered. Conclave's client
+/// does not retry a request that fails with it.
 pub const MAY_HAVE_TAKEN_EFFECT: &str = "It may have taken effect there";
-/// Refuse the change, instead of making it with this kind of warning.
+/// Names a kind of warning. A change that would cause such a warning is refused instead.
 pub const HEADER_REFUSE: &str = "x-conclave-refuse";
 pub const REFUSE_LOCK_OUT: &str = "lock-out";
 pub const REFUSE_UNKNOWN_FIELDS: &str = "unknown-fields";
@@ -71,7 +79,7 @@ pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 
-/// [`FIELD_ACCESS_TTL`], for an answer that has only [`WARNING_ACCESS_ENDS`].
+/// Derives the value of [`FIELD_ACCESS_TTL`] for a response that has only [`WARNING_ACCESS_ENDS`].
 pub fn warned_access_ttl_ms<'w>(warnings: impl IntoIterator<Item = &'w str>) -> Option<u64> {
     let left = warnings.into_iter().find_map(|warning| warning.strip_prefix(WARNING_ACCESS_ENDS))?;
     Some(crate::duration::parse(left).map_or(0, |left| left.as_secs().saturating_mul(1_000)))

@@ -22,7 +22,7 @@ pub fn parse_entries(text: &str) -> Result<Vec<Entry>, Error> {
     if parser.next_is("{") { parser.json_document() } else { parser.document() }
 }
 
-/// Adds a value to those that its key has already.
+/// Adds `value` under `name`. If the name has a value already, both are combined into one list.
 pub fn append(fields: &mut Map<String, Value>, name: String, value: Value) {
     let list = |value| if let Value::Array(items) = value { items } else { vec![value] };
     let value = match fields.remove(&name) {
@@ -36,7 +36,7 @@ fn to_map(entries: Vec<Entry>, is_json: bool) -> Map<String, Value> {
     let mut fields = Map::new();
     for Entry { name, node, .. } in entries {
         let value = to_value(node, is_json);
-        // In JSON only blocks add up. Of other values, the last one counts.
+        // In JSON, only repeated blocks are collected. For any other repeated key, the last value wins.
         let is_block = value.is_object() || value.get(0).is_some_and(Value::is_object);
         if is_json && !is_block {
             fields.remove(&name);

@@ -9,13 +9,14 @@ const INDENT: &str = "  ";
 /// Formats a policy in HCL. Its meaning does not change.
 ///
 /// # Errors
-/// The syntax is wrong, or the text is in JSON. Its rules are not checked.
+/// The syntax is wrong, or the text is in JSON. The policy's rules are not checked.
 pub fn format(text: &str) -> Result<String, Error> {
     let text = &*with_line_ends(text.to_owned());
     let tree = Node::Map(parse(text)?);
     if as_json(text).is_some() {
         return Err(Error::whole("policies in JSON are not formatted: use a JSON formatter"));
     }
+
     let pieces = pieces(text)?;
     let spread = spread(&pieces);
     let mut writer = Writer { open: vec![Frame::new(false, true)], ..Writer::default() };
@@ -26,6 +27,7 @@ pub fn format(text: &str) -> Result<String, Error> {
     if !formatted.is_empty() {
         formatted.push('\n');
     }
+
     // The result will replace the author's text, so it is checked.
     match parse(&formatted).map(Node::Map) {
         Ok(again) if is_same(&tree, &again) => Ok(formatted),
@@ -33,7 +35,7 @@ pub fn format(text: &str) -> Result<String, Error> {
     }
 }
 
-/// Equality, whatever the line numbers are.
+/// Whether two trees are equal, apart from their line numbers.
 fn is_same(one: &Node, other: &Node) -> bool {
     match (one, other) {
         (Node::List(a), Node::List(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b)),
@@ -48,7 +50,7 @@ fn is_same(one: &Node, other: &Node) -> bool {
 struct Piece<'a> {
     text: &'a str,
     is_comment: bool,
-    /// Line breaks between it and what stands before it.
+    /// The number of line breaks between this piece and the previous one.
     breaks: usize,
 }
 
@@ -63,7 +65,8 @@ fn pieces(text: &str) -> Result<Vec<Piece<'_>>, Error> {
     }
 }
 
-/// Adds the comments of what stands between two tokens; returns the line breaks behind the last one.
+/// Adds the comments in `blank`, the text between two tokens, to `pieces`. Returns the number of line breaks
+/// after the last comment.
 fn comments<'a>(mut blank: &'a str, pieces: &mut Vec<Piece<'a>>) -> usize {
     let mut breaks = 0;
     loop {
@@ -82,8 +85,8 @@ fn comments<'a>(mut blank: &'a str, pieces: &mut Vec<Piece<'a>>) -> usize {
     }
 }
 
-/// For each piece that opens a list, whether its items get a line each: if they had, or if one
-/// needs more than one.
+/// Returns for each piece whether it opens a list that is *spread*, with one item on each line. A list is
+/// spread if it contains a line break, a comment or a map.
 fn spread(pieces: &[Piece<'_>]) -> Vec<bool> {
     let mut spread = vec![false; pieces.len()];
     let mut open: Vec<usize> = Vec::new();
@@ -104,6 +107,7 @@ fn spread(pieces: &[Piece<'_>]) -> Vec<bool> {
     spread
 }
 
+/// What the writer expects next in a map.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Awaiting {
     Item,
@@ -112,11 +116,12 @@ enum Awaiting {
     Value,
 }
 
-/// A map, or a list; the first one is the document.
+/// A map or a list that is still open. The outermost frame is the document.
 struct Frame {
     is_list: bool,
-    /// An item a line.
+    /// Whether each item gets its own line.
     is_spread: bool,
+    /// Whether an item or a comment has been written into the frame.
     is_filled: bool,
     expects: Awaiting,
 }
@@ -131,13 +136,14 @@ impl Frame {
 struct Writer {
     text: String,
     open: Vec<Frame>,
-    /// A comment goes to the end of its line: nothing can follow it there.
+    /// Whether the current line ends in a line comment, so that nothing can follow on it.
     is_ended: bool,
-    /// A rule has ended: a blank line sets the next apart.
+    /// Whether a top-level block has just ended, so that a blank line must come before the next item.
     sets_apart: bool,
 }
 
 impl Writer {
+    /// Writes one piece. If the piece opens a list, `spread` says whether each item gets its own line.
     fn take(&mut self, piece: &Piece<'_>, spread: bool) {
         match piece.text {
             text if piece.is_comment => self.comment(text, piece.breaks),
@@ -176,7 +182,7 @@ impl Writer {
         self.top().is_filled = true;
     }
 
-    /// Goes to where the next name, label, value or element stands.
+    /// Writes the line break, comma or space that comes before the next name, label, value or element.
     fn begin(&mut self, breaks: usize) {
         let top = self.top();
         match (top.is_list, top.is_spread, top.expects) {
@@ -199,6 +205,7 @@ impl Writer {
         self.end_element();
     }
 
+    /// Writes the comma after an element of a spread list.
     fn end_element(&mut self) {
         let top = self.top();
         if top.is_list && top.is_spread {
@@ -206,7 +213,8 @@ impl Writer {
         }
     }
 
-    /// Begins a line, after a blank one if there was one or a rule has ended.
+    /// Begins a new line. A blank line comes first if the source had one, or if a top-level block has just
+    /// ended.
     fn line(&mut self, breaks: usize) {
         let is_blank = (breaks > 1 || self.sets_apart) && self.top().is_filled;
         if !self.text.is_empty() {
@@ -216,6 +224,7 @@ impl Writer {
         self.sets_apart = false;
     }
 
+    /// Writes a space, or begins a new line after a line comment.
     fn gap(&mut self) {
         if self.is_ended {
             self.text.push('\n');

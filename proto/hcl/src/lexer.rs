@@ -12,7 +12,8 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// An error whose `hint` only configurations get: it may quote the input.
+    /// Builds an error. `hint` is appended only for configurations, because it may quote the input, which the
+    /// errors of policies never do.
     pub fn error(self, line: u32, message: &str, hint: &str) -> Error {
         Error::at(line, if self == Self::Policy { message.to_owned() } else { format!("{message}: {hint}") })
     }
@@ -29,7 +30,7 @@ pub enum Kind {
 }
 
 pub struct Token<'a> {
-    /// As it stands in the source.
+    /// The token's text as it is written in the source.
     pub text: &'a str,
     pub(crate) kind: Kind,
     pub(crate) line: u32,
@@ -50,7 +51,8 @@ impl<'a> Lexer<'a> {
         Self { skipped: "", dialect, line: 1, may_quote: true, rest: source }
     }
 
-    /// A part of an error message: `quoted`, or `instead` if that might show a secret.
+    /// Returns a part of an error message: `quoted`, or `instead` if the input must not be quoted because it
+    /// might be a secret.
     pub(crate) fn quote(&self, quoted: String, instead: &str) -> String {
         if self.may_quote { quoted } else { instead.to_owned() }
     }
@@ -60,6 +62,7 @@ impl<'a> Lexer<'a> {
         self.skip_trivia()?;
         let (start, line) = (self.rest, self.line);
         self.skipped = &before[..before.len() - start.len()];
+
         let Some(first) = start.chars().next() else { return Ok(None) };
         let kind = match first {
             '"' if self.dialect == Dialect::ConfigJson => Kind::String(self.json_string()?),
@@ -124,6 +127,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// Consumes a string in double quotes, and returns its decoded text.
     fn string(&mut self) -> Result<String, Error> {
         let (mut chars, mut text) = (self.rest[1..].chars(), String::new());
         // Inside `${...}`, quotes, backslashes and line ends are ordinary characters.
@@ -161,6 +165,7 @@ impl<'a> Lexer<'a> {
                 (0..digits).try_fold(start, |code, _| Some(code * radix + chars.next()?.to_digit(radix)?));
             char::from_u32(code?)
         };
+
         let decoded = match letter {
             '\\' | '"' => Some(letter),
             'b' => Some('\x08'),
@@ -195,13 +200,15 @@ impl<'a> Lexer<'a> {
         Ok(text)
     }
 
-    /// `<<EOT`, or `<<-EOT`, whose lines lose the indentation of the closing marker.
+    /// Consumes a heredoc, and returns its text. It begins with `<<EOT`, or with `<<-EOT`, whose lines lose
+    /// the indentation of the closing marker.
     fn heredoc(&mut self) -> Result<String, Error> {
         let opening = self.take_line()[2..].trim_end();
         let marker = opening.strip_prefix('-').unwrap_or(opening);
         if marker.is_empty() {
             return Err(self.error("<< needs a marker, such as <<EOT"));
         }
+
         let mut lines: Vec<&str> = Vec::new();
         while !self.rest.is_empty() {
             let line = self.take_line();
@@ -209,6 +216,7 @@ impl<'a> Lexer<'a> {
                 lines.push(line);
                 continue;
             }
+
             let indent = &line[..line.len() - line.trim_start().len()];
             if marker == opening {
                 // Vault keeps the indentation of the closing marker as the end of the text.
@@ -217,6 +225,7 @@ impl<'a> Lexer<'a> {
             let cut = if lines.iter().all(|line| line.starts_with(indent)) { indent.len() } else { 0 };
             return Ok(lines.into_iter().map(|line| &line[cut..]).collect());
         }
+
         let marker = self.quote(marker.to_owned(), "the marker that follows <<");
         Err(self.error(format!("{marker} is missing at the end, alone on its line")))
     }

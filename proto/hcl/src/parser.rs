@@ -10,9 +10,10 @@ use crate::tree::{Entry, Error, Node};
 /// Deepest nesting of braces and brackets.
 pub const POLICY_DEPTH_MAX: usize = 8;
 const CONFIG_DEPTH_MAX: usize = 50;
-/// Names with a value, at all depths together.
+/// Maximum number of names with a value in a policy, at all depths together.
 pub const POLICY_ITEMS_MAX: usize = 20_000;
-/// Labels of one block. Each is a level of the tree, which is walked and dropped recursively.
+/// Maximum number of labels of one block. Each label is a level of the tree, which is walked and dropped
+/// recursively.
 const LABELS_MAX: usize = 8;
 
 const TOO_DEEP: &str = "the document is nested too deeply";
@@ -23,7 +24,7 @@ enum Context {
     Document,
     /// The body of a block with labels.
     Block,
-    /// Any other braces. In a policy, only here may a name be any text.
+    /// Any other braces. In a policy, a quoted name may be arbitrary text only here.
     Map,
 }
 
@@ -46,7 +47,7 @@ impl<'a> Parser<'a> {
         self.entries(Context::Document)
     }
 
-    /// A configuration whose next token is the opening brace.
+    /// Parses a configuration in JSON. The next token must be its opening brace.
     pub fn json_document(&mut self) -> Result<Vec<Entry>, Error> {
         self.lexer.dialect = Dialect::ConfigJson;
         self.advance()?;
@@ -76,7 +77,7 @@ impl<'a> Parser<'a> {
         Error::at(self.line, message)
     }
 
-    /// Names with their values, up to the end of the context.
+    /// Parses names with their values, up to the closing brace or the end of the document.
     fn entries(&mut self, context: Context) -> Result<Vec<Entry>, Error> {
         let (mut entries, mut names) = (Vec::new(), BTreeSet::new());
         while let Some(Token { kind, text, line }) = self.advance()? {
@@ -88,6 +89,7 @@ impl<'a> Parser<'a> {
                 (_, "}") => return Err(self.error("a closing brace has no opening brace")),
                 _ => return Err(self.error("a name is missing")),
             };
+
             self.items += 1;
             if self.is_policy() && self.items > POLICY_ITEMS_MAX {
                 return Err(self.error("the document has too many items"));
@@ -95,24 +97,29 @@ impl<'a> Parser<'a> {
             if self.is_policy() && !(is_identifier(&name) || (context == Context::Map && is_quoted)) {
                 return Err(self.error("a name may contain letters, digits, `_` and `-`"));
             }
+
             let labels = self.labels(context)?;
             let mut node = self.definition(&name, !labels.is_empty())?;
-            // Otherwise a second `capabilities` could hide the one that a reviewer has read.
+            // A policy must not repeat a name: a second `capabilities` could hide the one that a reviewer has
+            // read.
             if self.is_policy() && labels.is_empty() && !names.insert(name.clone()) {
                 return Err(Error::at(line, "a name occurs twice"));
             }
+
+            // Each label becomes one more level of the tree.
             for (name, line) in labels.into_iter().rev() {
                 node = Node::Map(vec![Entry { name, line, node }]);
             }
             entries.push(Entry { name, line, node });
         }
+
         match context {
             Context::Document => Ok(entries),
             _ => Err(self.lexer.dialect.error(self.line, UNCLOSED, "a } is missing at the end")),
         }
     }
 
-    /// The labels after a name, each with its line.
+    /// Parses the labels after a name, and returns each with its line.
     fn labels(&mut self, context: Context) -> Result<Vec<(String, u32)>, Error> {
         let mut labels = Vec::new();
         let is_hcl = self.lexer.dialect != Dialect::ConfigJson;
@@ -130,7 +137,7 @@ impl<'a> Parser<'a> {
         Ok(labels)
     }
 
-    /// What follows a name and its labels: an assignment, or the body of a block.
+    /// Parses what follows a name and its labels: an assignment, or the body of a block.
     fn definition(&mut self, name: &str, has_labels: bool) -> Result<Node, Error> {
         let dialect = self.lexer.dialect;
         let is_assignment = match dialect {
@@ -142,6 +149,7 @@ impl<'a> Parser<'a> {
             self.advance()?;
             return self.value();
         }
+
         if dialect == Dialect::ConfigJson || !self.next_is("{") {
             let name = self.lexer.quote(format!("{name:?}"), "a name");
             return Err(match dialect {
@@ -188,6 +196,7 @@ impl<'a> Parser<'a> {
         Ok(values)
     }
 
+    /// Runs `parse` one level deeper, unless that exceeds the dialect's limit.
     fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         let depth_max = if self.is_policy() { POLICY_DEPTH_MAX } else { CONFIG_DEPTH_MAX };
         if self.depth == depth_max {
@@ -234,7 +243,7 @@ pub fn normalize(number: f64) -> Option<Value> {
     Number::from_f64(number).map(Value::Number)
 }
 
-/// As in Go, `0640` is octal and `0x1a0` hexadecimal.
+/// Parses a number as Go does: `0640` is octal, and `0x1a0` is hexadecimal.
 fn go_number(word: &str) -> Option<Number> {
     let (sign, digits) = word.strip_prefix('-').map_or((1, word), |digits| (-1, digits));
     let integer = match digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {

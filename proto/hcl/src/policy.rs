@@ -18,17 +18,18 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, Error> {
     }
 }
 
-/// The text without its byte order mark, if it is in JSON.
+/// Returns the text without its byte order mark if the text is in JSON, and otherwise `None`.
 pub(crate) fn as_json(text: &str) -> Option<&str> {
     Some(text.trim_start_matches('\u{feff}')).filter(|text| text.trim_start().starts_with('{'))
 }
 
-/// Gives line feeds to a text whose lines end with carriage returns alone. Otherwise its first comment would hide all rules.
+/// Converts carriage returns into line feeds, if the text has no line feed at all. Otherwise the first
+/// comment of such a text would hide all its rules.
 pub fn with_line_ends(text: String) -> String {
     if text.contains('\n') { text } else { text.replace('\r', "\n") }
 }
 
-/// The tokens of a policy in HCL, for a formatter.
+/// Returns a lexer for a policy in HCL. The formatter uses it too.
 pub(crate) fn lexer(text: &str) -> Lexer<'_> {
     Lexer::new(text, Dialect::Policy)
 }
@@ -38,6 +39,7 @@ fn parse_json(text: &str) -> Result<Vec<Entry>, Error> {
     if too_deep {
         return Err(Error::whole("the document is nested too deeply"));
     }
+
     match serde_json::from_str(text) {
         Ok(Node::Map(entries)) => Ok(entries),
         Ok(_) => Err(Error::whole("the document is not an object")),
@@ -52,7 +54,7 @@ fn parse_json(text: &str) -> Result<Vec<Entry>, Error> {
     }
 }
 
-/// Deepest nesting outside of strings.
+/// Returns the deepest nesting of braces and brackets outside of strings.
 fn json_depth(text: &str) -> usize {
     let (mut depth, mut deepest, mut quoted, mut escaped) = (0_usize, 0, false, false);
     for byte in text.bytes() {

@@ -7,16 +7,18 @@ use serde_json::Value;
 /// Why a document is invalid, with the line if that is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub line: Option<u32>,
     pub message: String,
 }
 
 impl Error {
+    /// Creates an error at a line. The line 0 means that the line is not known.
     pub fn at(line: u32, message: impl Into<String>) -> Self {
         Self { line: (line > 0).then_some(line), message: message.into() }
     }
 
+    /// Creates an error about the document as a whole.
     pub fn whole(message: impl Into<String>) -> Self {
         Self { line: None, message: message.into() }
     }
@@ -39,14 +41,15 @@ pub enum Node {
     /// Text, number, boolean or null.
     Scalar(Value),
     List(Vec<Node>),
-    /// In the order of the document. A label is one more level: `path "a" {...}` is `path { a {...} }`.
+    /// The entries, in the order of the document. A label is one more level: `path "a" {...}` is `path { a
+    /// {...} }`.
     Map(Vec<Entry>),
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     pub name: String,
-    /// Counted from 1; 0 in the JSON of a policy, where it is not known.
+    /// The line number, counted from 1. It is 0 in a policy in JSON, where lines are not known.
     pub line: u32,
     pub node: Node,
 }
