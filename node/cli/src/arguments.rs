@@ -215,9 +215,11 @@ pub enum Command {
     VersionHistory,
 }
 
+/// The long flags that take no value, such as `--force`, of all commands.
 static SWITCHES: LazyLock<BTreeSet<String>> = LazyLock::new(|| switches(&Arguments::command()));
 
-/// In the command `ssh`, the place of the first word that is no flag: all from there on is for ssh, such as `ls -la`.
+/// Returns the index of the first argument of the command `ssh` that is not a flag, or `None` for any other
+/// command. The arguments from there on, such as `ls -la`, are passed to the ssh program.
 fn destination_of_ssh(args: &[OsString]) -> Option<usize> {
     let mut at = 1;
     let mut is_ssh = false;
@@ -225,6 +227,7 @@ fn destination_of_ssh(args: &[OsString]) -> Option<usize> {
         match args.get(at)?.to_str()? {
             "--" => return None,
             flag if flag.starts_with('-') => {
+                // Skip the flag's value too, unless the flag includes it or takes none.
                 let is_whole =
                     flag.contains('=') || SWITCHES.contains(&format!("--{}", flag.trim_start_matches('-')));
                 at += usize::from(!is_whole);
@@ -237,12 +240,13 @@ fn destination_of_ssh(args: &[OsString]) -> Option<usize> {
     }
 }
 
-/// Also accepts Vault's own spelling: long flags with one dash (`-mount=secret`), and switches with a
-/// value (`-force=false`).
+/// Rewrites Vault's spellings of flags into those that clap parses: long flags with one dash
+/// (`-mount=secret`), and switches with a value (`-force=false`). Arguments after `--` stay as they are.
 pub fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
     if let Some(at) = destination_of_ssh(&args) {
         args.insert(at, "--".into());
     }
+
     let mut plain = false;
     args.into_iter()
         .filter_map(|argument| {
@@ -262,7 +266,7 @@ pub fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
         .collect()
 }
 
-/// The flags that take no value, of all commands.
+/// Collects the long flags that take no value, from `command` and all its subcommands.
 fn switches(command: &clap::Command) -> BTreeSet<String> {
     let own = command.get_arguments().filter(|argument| matches!(argument.get_action(), ArgAction::SetTrue));
     let own = own.filter_map(|argument| Some(format!("--{}", argument.get_long()?)));

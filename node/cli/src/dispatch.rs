@@ -24,15 +24,17 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
     if session.wraps() && !can_be_wrapped(&command) {
         return Err(Failure::usage("the output of this command cannot be wrapped: omit --wrap-ttl"));
     }
-    // An import's namespace is one of its source.
+
+    // Namespaces are not supported, except in an import, where the flag names a namespace of the source.
     let namespace = session.flags().namespace.as_deref().filter(|_| !matches!(command, Command::Import(_)));
     if namespace.is_some_and(|name| !matches!(name.trim_matches('/'), "" | "root")) {
         return Err(Failure::usage("namespaces are not supported: omit -namespace"));
     }
+
     match command {
         Command::Server { .. } => Err(Failure::usage("flags of the server must follow the word \"server\"")),
         Command::Dev(dev) => {
-            // It starts this program again as its nodes.
+            // `dev` starts its nodes by running this program again, so the program must include the server.
             local.require_server()?;
             dev::run(dev, session.format).await
         }
@@ -116,7 +118,8 @@ pub fn has_fields(command: &Command) -> bool {
     matches!(command, Command::Kv(kv::Kv::Get(_)) | Command::AccessKey(access_key::AccessKey::Create(_)))
 }
 
-/// Under another name it begins as that program's line does, with the version of the API: scripts read the second word.
+/// Returns the line that the command `version` prints. If the program is called as `vault` or `bao`, the line
+/// begins as that program's does, with the version of the API, because scripts read the second word.
 fn version(local: &Local) -> String {
     let own = local.version;
     let api = API_VERSION;

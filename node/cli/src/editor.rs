@@ -1,7 +1,8 @@
 //! Lets a person edit a secret text in their editor, without writing it to a disk.
 //!
-//! The file lies in a private folder in memory (tmpfs), and only while the editor runs. A folder, because editors put their swap and
-//! backup files beside the file, and many save by renaming.
+//! The file is in a private folder in memory (tmpfs), and exists only while the editor runs. It needs a
+//! folder of its own because editors put their swap and backup files beside the file, and many save by
+//! renaming.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,26 +14,33 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::input;
 
-/// Turns off what Vim and Neovim keep elsewhere: swap, undo and backup files, and the history of registers.
+/// Flags that stop Vim and Neovim from saving the text elsewhere: in swap, undo and backup files, and in the
+/// history of registers.
 const VIM_FLAGS: [&str; 5] = ["-n", "-i", "NONE", "-c", "set nobackup nowritebackup noundofile"];
 
 pub struct Editor {
-    /// A line for the shell, as Git takes it.
+    /// The editor's command, as a line for the shell. Git takes its editor in the same form.
     command: String,
+    /// A folder in memory, in which the private folder is created.
     memory: PathBuf,
-    /// The keyboard sends these to the editor and to this process alike.
+    /// SIGINT and SIGQUIT. The keyboard sends them to the editor and to this process alike, so they are
+    /// ignored while the editor runs.
     keyboard: [Signal; 2],
+    /// SIGTERM and SIGHUP.
     termination: [Signal; 2],
 }
 
 impl Editor {
-    /// From now on no signal ends the process, since that would leave the file. So all other waiting belongs into [`Editor::unless_interrupted`].
+    /// Chooses the editor and the folder, and catches the signals that would end the process and leave the
+    /// file behind. Those signals have no effect by themselves from now on, so the caller must do all other
+    /// waiting in [`Editor::unless_interrupted`].
     pub fn new() -> Result<Self, Failure> {
         let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
         let memory =
             folder_in_memory(variable("XDG_RUNTIME_DIR").map(PathBuf::from)).map_err(Failure::local)?;
         let catch =
             |kind| signal(kind).map_err(|error| Failure::local(format!("cannot catch signals: {error}")));
+
         Ok(Self {
             command: variable("VISUAL").or_else(|| variable("EDITOR")).unwrap_or_else(|| "vi".to_owned()),
             memory,
@@ -41,7 +49,7 @@ impl Editor {
         })
     }
 
-    /// Returns the text as the editor has saved it.
+    /// Opens `text` in the editor, and returns the text that the editor has saved.
     pub async fn edit(&mut self, text: &str) -> Result<String, Failure> {
         let unwritable =
             |error| Failure::local(format!("cannot write to {}: {error}", self.memory.display()));
@@ -50,6 +58,7 @@ impl Editor {
         let folder = private.tempdir_in(&self.memory).map_err(unwritable)?;
         let file = folder.path().join("secret.json");
         std::fs::write(&file, text).map_err(unwritable)?;
+
         let failed = |error| Failure::local(format!("cannot run the editor: {error}"));
         let mut editor = Command::new("/bin/sh")
             .args(["-c", &format!("exec {} \"$@\"", self.command), "sh"])
@@ -58,6 +67,7 @@ impl Editor {
             .kill_on_drop(true)
             .spawn()
             .map_err(failed)?;
+
         let status = loop {
             tokio::select! {
                 biased;
@@ -72,6 +82,7 @@ impl Editor {
                 self.command
             )));
         }
+
         input::read_file(&file.to_string_lossy())
     }
 
@@ -86,6 +97,7 @@ impl Editor {
     }
 }
 
+/// Waits until either signal arrives.
 async fn any([first, second]: &mut [Signal; 2]) {
     tokio::select! {
         _ = first.recv() => {}
@@ -93,14 +105,16 @@ async fn any([first, second]: &mut [Signal; 2]) {
     }
 }
 
+/// Finds a writable folder in memory. `chosen` is the user's `XDG_RUNTIME_DIR`, which is tried first.
 fn folder_in_memory(chosen: Option<PathBuf>) -> Result<PathBuf, &'static str> {
-    // macOS mounts no tmpfs, and a RAM disk looks like any other disk. So the user's word counts.
+    // macOS mounts no tmpfs, and a RAM disk looks like any other disk. So the user's choice is trusted.
     if cfg!(target_os = "macos") {
         return chosen.ok_or(
             "macOS has no folder in memory for the editor's file: set XDG_RUNTIME_DIR to a RAM disk, or to $TMPDIR \
              if the secret may touch this disk",
         );
     }
+
     let mut folders = chosen.into_iter().chain(["/dev/shm".into(), std::env::temp_dir()]);
     folders
         .find(|folder| is_in_memory(folder))
@@ -113,7 +127,7 @@ fn is_in_memory(folder: &Path) -> bool {
     is_tmpfs && rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok()
 }
 
-/// Also under another name: `vi` and `editor` are usually links.
+/// Whether `command` runs Vim or Neovim. Links are followed, because `vi` and `editor` usually are links.
 fn is_vim(command: &str) -> bool {
     let program = Path::new(command.split_whitespace().next().unwrap_or_default());
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -8,12 +8,13 @@ use conclave_toolkit::failure::Failure;
 
 pub fn command(folder: &Path) -> Command {
     let mut git = Command::new("git");
-    // An unpacked archive can name any program as its monitor.
+    // The monitor is turned off because the configuration of a repository from an unpacked archive can name
+    // any program as its monitor, which git would run.
     git.args(["-c", "core.fsmonitor=false", "--no-replace-objects"]).current_dir(folder).stdin(Stdio::null());
     git
 }
 
-/// Its standard output, without the last line end.
+/// Runs git in `folder`, and returns its standard output without the last newline.
 pub fn output(folder: &Path, args: &[impl AsRef<OsStr>]) -> Result<Vec<u8>, Failure> {
     let mut output = command(folder).args(args).output().map_err(failed)?;
     if !output.status.success() {

@@ -73,19 +73,21 @@ fn is_credential(key: &str) -> bool {
     CREDENTIALS.iter().any(|name| key.ends_with(name))
 }
 
-/// The contents of a file or of standard input; for a credential, without the trailing newline.
+/// Removes the trailing newline from the contents of a file or of standard input, if `key` names a
+/// credential.
 fn trim_credential(key: &str, text: String) -> String {
     if is_credential(key) { trim_single_line(text) } else { text }
 }
 
-/// A text of several lines, such as a certificate, stays as it is.
+/// Removes the trailing newline and the byte order mark from a single line. A text of several lines, such as
+/// a certificate, stays as it is.
 fn trim_single_line(text: String) -> String {
     let line = text.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
     let line = line.unwrap_or(&text);
     if line.contains('\n') { text } else { without_bom(line).to_owned() }
 }
 
-/// Without the byte order mark that editors on Windows put first.
+/// Removes the byte order mark that editors on Windows put at the start of a file.
 fn without_bom(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
@@ -96,8 +98,8 @@ fn prompt_for(key: &str) -> Result<String, Failure> {
         .map_err(|error| Failure::local(format!("cannot read the {key}: {error}")))
 }
 
-/// A value from standard input, or at a terminal from a prompt that hides it.
-/// Bytes that are no text come in base64, as Vault's API has them.
+/// Reads a value from standard input, or at a terminal from a prompt that hides it. Input that is not UTF-8
+/// is returned in base64, which is how Vault's API represents such bytes.
 pub fn hidden_value() -> Result<String, Failure> {
     let stdin = std::io::stdin();
     let text = if stdin.is_terminal() {
@@ -106,18 +108,20 @@ pub fn hidden_value() -> Result<String, Failure> {
         String::from_utf8(read_bytes(stdin, "standard input")?)
             .unwrap_or_else(|error| STANDARD.encode(error.as_bytes()))
     };
+
     match without_bom(&text).trim() {
         "" => Err(Failure::usage("the value is empty: give it on standard input")),
         value => Ok(value.to_owned()),
     }
 }
 
-/// The value of a key: from standard input, or at a terminal from a prompt that hides it.
+/// Reads the value for `key` from standard input, or at a terminal from a prompt that hides it.
 pub fn value_of(key: &str) -> Result<String, Failure> {
     let stdin = std::io::stdin();
     let value =
         if stdin.is_terminal() { prompt_for(key)? } else { trim_single_line(read(stdin, "standard input")?) };
-    // Most likely the command before the pipe has failed.
+
+    // An empty value most likely means that the command before the pipe has failed.
     if value.is_empty() {
         return Err(Failure::usage(
             "no value was given, so nothing was changed. For an empty value, write KEY=",
@@ -135,7 +139,7 @@ pub fn pairs(arguments: &[String]) -> Result<BTreeMap<String, String>, Failure> 
     arguments.iter().map(pair).collect::<Option<_>>().ok_or_else(|| Failure::usage("expected key=value"))
 }
 
-/// The first line of a source, without the spaces around it: a key or a token.
+/// Reads the first line of `source`, such as a key or a token, and trims the white space around it.
 pub fn line(source: impl std::io::BufRead) -> Result<String, Failure> {
     let mut text = String::new();
     source
@@ -189,7 +193,7 @@ fn read(source: impl Read, name: &str) -> Result<String, Failure> {
 
 /// Parses a JSON object. `name` says in an error where the text is from.
 pub fn object(text: &str, name: &str) -> Result<Map<String, Value>, Failure> {
-    // Without the parser's own message, which may quote the input.
+    // The error omits the parser's own message, which may quote the input.
     serde_json::from_str(without_bom(text)).map_err(|error| {
         Failure::usage(format!(
             "{name} is not a JSON object (line {}, column {})",
@@ -205,6 +209,7 @@ fn merge(data: &mut Map<String, Value>, more: Map<String, Value>) {
     }
 }
 
+/// Inserts `value` at `key`. If the key is present already, its values are collected in a list.
 fn add(data: &mut Map<String, Value>, key: &str, value: Value) {
     match data.get_mut(key) {
         None => {

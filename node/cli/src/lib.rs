@@ -57,10 +57,12 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     {
         *word = "version".into();
     }
-    // Before clap parses them: the server parses its own flags.
+
+    // The server parses its own flags, so it gets them before clap does.
     if args.get(1).is_some_and(|word| word == "server") {
         return run_server(args.into_iter().skip(2).collect(), local);
     }
+
     let args = arguments::with_two_dashes(args);
     let parsed = help::grouped(help::command())
         .version(local.version)
@@ -75,6 +77,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
             return ExitCode::from(if error.use_stderr() { failure::CODE_LOCAL } else { 0 });
         }
     };
+
     let Arguments { global, command } = arguments;
     if let Command::Server { args } = command {
         return run_server(args, local);
@@ -82,6 +85,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     if let Command::Operator(Operator::Diagnose(diagnose)) = command {
         return run_server(diagnose.server_flags(global.format), local);
     }
+
     if global.non_interactive || global.previews() {
         terminal::never_ask();
     }
@@ -129,6 +133,7 @@ fn print(report: &Report, session: &Session) -> Result<(), Failure> {
     }
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
+
     for warning in
         report.warnings().iter().chain(&report.format_warning(session.format, session.field.as_deref()))
     {
@@ -137,8 +142,9 @@ fn print(report: &Report, session: &Session) -> Result<(), Failure> {
     for hint in report.hints() {
         eprintln!("{}", terminal::printable_lines(hint));
     }
+
     match written {
-        // The reader of a pipe has exited.
+        // A broken pipe is not an error: it means that the reader has exited.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(Failure::local(format!("cannot print: {error}")))
         }

@@ -1,4 +1,4 @@
-//! What the binary passes in, so that this crate need not depend on the server.
+//! The functions and settings that the binary passes in, so that this crate need not depend on the server.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use serde_json::Value;
 const NO_SERVER: &str = "This is the client-only program, and the command needs the full one, which runs on Linux.
   Install the package or archive named conclave instead of conclave-client, use the container image, or run `make build`.";
 
-/// What differs between the full program and the client-only one.
+/// The parts that differ between the full program and the client-only program.
 pub struct Local {
     /// The version of the binary.
     pub version: &'static str,
@@ -30,8 +30,9 @@ impl Local {
 pub struct Server {
     /// `conclave server ...`: receives the arguments after the word `server`, unparsed.
     pub main: fn(Vec<OsString>) -> ExitCode,
-    /// `conclave operator recover`: reports the effect of recovering the member in this data directory, perhaps from a
-    /// folder that it has set aside, and applies it if the flag is true. `Err` is an error message.
+    /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
+    /// applies it if the flag is true. The second argument may name a folder that the node has set aside, to
+    /// recover from. `Err` is an error message.
     pub recover: Recover,
     /// `conclave doctor -data-dir`: reports the data of stopped nodes. `Err` is an error message.
     pub examine_data: ExamineData,
@@ -45,20 +46,22 @@ pub struct Server {
     /// `conclave operator snapshot verify`: reports the contents of the backup at this path, and opens it with
     /// the seals of a server's configuration, if one is given. `Err` says why it is invalid or incomplete.
     pub backup_verify: BackupVerify,
-    /// `conclave import vault` from storage: the seals of one type in Vault's configuration. `Err` is an error message.
+    /// `conclave import vault` from storage: finds the seals of one type in Vault's configuration. `Err` is
+    /// an error message.
     pub vault_seal: VaultSeal,
 }
 
 /// A node that runs on this machine.
 pub struct OwnNode {
-    /// Its settings, as for `conclave server`.
+    /// The node's settings, as flags of `conclave server`.
     pub server_flags: Vec<OsString>,
-    /// Whether the listener of these settings is tried, before `addresses`.
+    /// Whether to try the listener that these settings configure, before `addresses`.
     pub tries_listener: bool,
     pub addresses: Vec<String>,
     pub client_cert: Option<PathBuf>,
     pub client_key: Option<PathBuf>,
-    /// The request to promote its zone, which is made in place of a root token.
+    /// A request to promote the node's zone. If it is set, it is sent instead of the request for a root
+    /// token.
     pub promotion: Option<serde_json::Map<String, Value>>,
 }
 

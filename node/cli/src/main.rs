@@ -6,7 +6,8 @@ fn main() -> ExitCode {
     let local = conclave_cli::Local {
         version: concat!(env!("CARGO_PKG_VERSION"), "+client"),
         server: None,
-        // Checks the syntax alone: the code that knows the rules would bring the server's cryptography along.
+        // Checks only the syntax, because the code that knows the rules of policies would link the server's
+        // cryptography.
         policy_format: |text| conclave_hcl::format_policy(text).map_err(|error| error.to_string()),
     };
     conclave_cli::run(std::env::args_os(), &local)

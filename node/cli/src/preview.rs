@@ -1,4 +1,5 @@
-//! `-output-curl-string` and `-output-policy`: print a command's first request, or the rule for it, instead of sending it.
+//! `-output-curl-string` and `-output-policy`: print a command's first request, or the policy rule that
+//! allows it, instead of sending it.
 
 use conclave_client::{Method, Outgoing, Request};
 use conclave_toolkit::failure::Failure;
@@ -17,6 +18,8 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
             "this command is more than a request: omit -output-curl-string and -output-policy",
         ));
     }
+
+    // The session's clients hold the request back. The command's own outcome counts only if it made none.
     let outcome = Box::pin(dispatch::run(command, session, local)).await;
     match session.held_back() {
         None => outcome,
@@ -25,7 +28,8 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
     }
 }
 
-/// Others would change this machine, or another server, although no request is sent.
+/// Whether the command does nothing but send requests to the cluster. Other commands cannot be previewed,
+/// because they would change this machine or another server although no request is sent.
 fn only_sends_requests(command: &Command) -> bool {
     use Command as C;
     match command {
@@ -43,7 +47,7 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// The token is not in it: people paste such lines into tickets.
+/// Formats `request` as a curl command. The token is left out, because people paste such lines into tickets.
 fn curl(request: &Outgoing, session: &Session) -> Result<String, Failure> {
     let (flags, environment) = (session.flags(), session.environment()?);
     let mut words = vec!["curl".to_owned()];
@@ -57,6 +61,7 @@ fn curl(request: &Outgoing, session: &Session) -> Result<String, Failure> {
     ] {
         words.extend(path.map(|path| format!("{flag} {}", quoted(&path.to_string_lossy()))));
     }
+
     let program = called_as().unwrap_or("conclave");
     words.push(format!("-H \"X-Vault-Request: true\" -H \"X-Vault-Token: $({program} print token)\""));
     let mut headers: Vec<_> = flags.header.iter().map(|header| header.replacen('=', ": ", 1)).collect();
@@ -66,12 +71,14 @@ fn curl(request: &Outgoing, session: &Session) -> Result<String, Failure> {
         (request.method == Method::Patch).then(|| "Content-Type: application/merge-patch+json".to_owned()),
     );
     words.extend(headers.iter().map(|header| format!("-H {}", quoted(header))));
+
     words.extend(request.body.iter().map(|body| format!("-d {}", quoted(body))));
     words.extend(request.is_upload.then(|| "--data-binary @FILE".to_owned()));
     words.push(crate::terminal::quoted(&request.url));
     Ok(words.join(" ") + "\n")
 }
 
+/// Returns the policy rule that allows `request`.
 async fn policy(request: &Outgoing, session: &Session) -> Result<Report, Failure> {
     let asks = |pair: &str| request.url.split(['?', '&']).any(|own| own == pair);
     let operation = match request.method {
@@ -82,12 +89,14 @@ async fn policy(request: &Outgoing, session: &Session) -> Result<Report, Failure
         Method::Patch => "patch",
         Method::Delete => "delete",
     };
+
     // Only the server knows which paths need `sudo`.
     let help =
         session.sending_client()?.send(Request::get(&request.path).query("help", "1").unwrapped()).await;
     let needs_sudo = help
         .ok()
         .and_then(|help| Some(help.body()["help"].as_str()?.contains(&format!("{operation} (sudo)"))));
+
     let capabilities = [
         (operation == "update").then_some("create"),
         Some(operation),

@@ -125,14 +125,14 @@ pub struct Session {
     pub format: Format,
     pub field: Option<String>,
     global: Global,
-    /// The first request that was not sent: see `preview.rs`.
+    /// The first request that a preview has kept from being sent: see `preview.rs`.
     held_back: Arc<OnceLock<Outgoing>>,
     project_files: OnceLock<Result<Nearest, String>>,
 }
 
 impl Session {
-    /// `can_be_wrapped`: the command can print a wrapping token. Other commands ignore the variable for
-    /// wrapping, but not the flag.
+    /// Completes the flags from the environment variables. `can_be_wrapped` says whether the command can
+    /// print a wrapping token. Other commands ignore the variable for wrapping, but not the flag.
     pub fn new(mut global: Global, can_be_wrapped: bool) -> Result<Self, Failure> {
         let variable = |name: &str| std::env::var(name).ok();
         if can_be_wrapped {
@@ -145,6 +145,7 @@ impl Session {
             Some(format) => format,
             None => format_from(variable)?,
         };
+
         let field = global.field.take().filter(|_| !global.previews());
         Ok(Self { format, field, global, held_back: Arc::default(), project_files: OnceLock::new() })
     }
@@ -176,7 +177,8 @@ impl Session {
         self.client_with(self.token()?)
     }
 
-    /// For commands that show one answer with its warnings. Others would pass a stale answer off as current.
+    /// Returns a client that accepts a node's fallback to stale answers. Use it only for commands that show
+    /// one answer with its warnings: other commands would pass a stale answer off as current.
     pub fn client_allowing_stale(&self) -> Result<Client, Failure> {
         self.lenient_client(self.token()?)
     }
@@ -189,7 +191,7 @@ impl Session {
         }
     }
 
-    /// Where a login stores its token.
+    /// Returns the path of the file in which a login stores its token.
     pub fn token_path(&self) -> Result<Option<PathBuf>, Failure> {
         match self.project_cluster()? {
             Some((_, cluster)) => trust::token_path(cluster).map(Some),
@@ -204,14 +206,15 @@ impl Session {
         }
     }
 
-    /// What the project files of the current folder say. They are read once, and only if needed.
+    /// Returns the settings of the project files that apply to the current folder. The files are read once,
+    /// and only if needed.
     pub fn project_files(&self) -> Result<&Nearest, Failure> {
         let find =
             || Nearest::find(std::env::current_dir().iter().flat_map(|here| project_file::folders(here)));
         self.project_files.get_or_init(find).as_ref().map_err(Failure::usage)
     }
 
-    /// `given`, or else the project of the project file.
+    /// Returns `given`, or else the project that the project file names.
     pub fn project_name(&self, given: Option<String>) -> Result<String, Failure> {
         if let Some(name) = given {
             return Ok(name);
@@ -228,7 +231,9 @@ impl Session {
         Ok(self.project_files()?.cluster.as_ref())
     }
 
-    /// Adds that cluster, or fails if the user has not agreed to it. Its CA never vouches for another address.
+    /// Adds the project file's cluster to `environment`, or fails if the user has not agreed to that cluster.
+    /// If a flag or a variable names an address, nothing is added, so the file's CA never vouches for another
+    /// address.
     pub fn with_project_cluster(&self, mut environment: Environment) -> Result<Environment, Failure> {
         if let Some((file, cluster)) = self.project_cluster()? {
             trust::require(file, cluster)?;
@@ -254,7 +259,7 @@ impl Session {
         Ok(self.holding_back(self.build(self.builder()?, environment)?))
     }
 
-    /// As [`Session::client`], for one member, at the address that its cluster has named.
+    /// As [`Session::client`], but for the one member at `address`, which the cluster has reported.
     pub fn client_at(&self, address: &str) -> Result<Client, Failure> {
         let environment =
             self.with_project_cluster(Environment { token: self.token()?, ..Environment::read()? })?;
@@ -293,6 +298,7 @@ impl Session {
         Ok(client)
     }
 
+    /// During a preview, makes `client` record its first request and send none, except for lookups of mounts.
     fn holding_back(&self, client: Client) -> Client {
         if !self.global.previews() {
             return client;
@@ -309,7 +315,7 @@ impl Session {
         })
     }
 
-    /// The settings of the environment, with the flags for the connection in their place.
+    /// Returns the settings of the environment variables, overridden by the flags for the connection.
     pub fn environment(&self) -> Result<Environment, Failure> {
         let (global, mut environment) = (self.global.clone(), Environment::read()?);
         if !global.address.is_empty() {
@@ -321,6 +327,7 @@ impl Session {
             (environment.ca_cert, environment.ca_path) = (global.ca_cert, global.ca_path);
             environment.ca_cert_pem = None;
         }
+
         environment.server_name = global.tls_server_name.or(environment.server_name);
         environment.client_cert = global.client_cert.or(environment.client_cert);
         environment.client_key = global.client_key.or(environment.client_key);
@@ -336,6 +343,7 @@ impl Session {
             .addresses(&self.global.address)
             .skip_verify(self.global.tls_skip_verify)
             .when_waiting(announce);
+
         if let Some(path) = &self.global.ca_cert {
             builder = builder.ca_cert(path);
         }
@@ -354,6 +362,7 @@ impl Session {
         if let Some(seconds) = self.global.timeout {
             builder = builder.timeout(Duration::from_secs(seconds));
         }
+
         if let Some(ttl) = &self.global.wrap_ttl {
             builder = builder.wrap_ttl(ttl);
         }
@@ -363,6 +372,7 @@ impl Session {
         if let Some(age) = &self.global.stale {
             builder = builder.stale(staleness(age)?);
         }
+
         Ok(builder)
     }
 }
@@ -387,12 +397,13 @@ fn format_from(variable: impl Fn(&str) -> Option<String>) -> Result<Format, Fail
     }
 }
 
-/// `any`, or a number of `ms`, `s`, `m` or `h`.
+/// Parses the value of `--stale`: `any`, or a number with the unit `ms`, `s`, `m` or `h`.
 fn staleness(text: &str) -> Result<Staleness, Failure> {
     let fault = || Failure::usage("--stale takes \"any\" or an age such as 500ms, 30s or 5m");
     if text == "any" {
         return Ok(Staleness::Unbounded);
     }
+
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let count: u64 = digits.parse().map_err(|_| fault())?;
     let unit_ms = match &text[digits.len()..] {

@@ -1,4 +1,4 @@
-//! What commands need for a person at a terminal: names that are safe to print, confirmations, and progress.
+//! Helpers for a person at a terminal: names that are safe to print, confirmations, and progress.
 
 use std::io::{BufRead, IsTerminal as _, stderr, stdin, stdout};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use conclave_toolkit::failure::Failure;
 
-/// Work that ends sooner shows no progress.
+/// Progress is shown only for work that takes longer than this.
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-/// Characters of a line of progress: a line that wraps cannot be erased.
+/// Maximum length of the text in a line of progress, because a line that wraps cannot be erased.
 const PROGRESS_CHARS_MAX: usize = 68;
 const ERASE_LINE: &str = "\r\x1b[K";
 
 static IS_INTERACTIVE: AtomicBool = AtomicBool::new(true);
 
-/// The flag `-non-interactive`.
+/// Forbids all prompts for the rest of the process, as the flag `-non-interactive` asks.
 pub fn never_ask() {
     IS_INTERACTIVE.store(false, Ordering::Relaxed);
 }
@@ -31,7 +31,7 @@ pub fn has_keyboard() -> bool {
     is_interactive() && stdin().is_terminal()
 }
 
-/// Asks at the terminal for something that it must not show.
+/// Prompts at the terminal, without echoing the answer.
 pub fn prompt_hidden(prompt: &str) -> std::io::Result<String> {
     if !is_interactive() {
         return Err(std::io::Error::other("-non-interactive forbids asking for it"));
@@ -39,7 +39,8 @@ pub fn prompt_hidden(prompt: &str) -> std::io::Result<String> {
     rpassword::prompt_password(prompt)
 }
 
-/// `text` with escapes for the characters that control a terminal or reorder its text. Others choose the names that we print.
+/// Escapes the characters that control a terminal or reorder its text. The names that commands print are
+/// chosen by other people, and may contain such characters.
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
@@ -60,7 +61,7 @@ pub fn printable_lines(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// `word` for a command that people paste into a shell.
+/// Quotes `word` if necessary, for a command that people paste into a shell.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-@:+,=".contains(c);
     if word.chars().all(is_plain) {
@@ -75,7 +76,8 @@ pub fn asks(yes: bool) -> bool {
     !yes && has_keyboard() && stdout().is_terminal() && stderr().is_terminal()
 }
 
-/// Asks a person at a terminal, and fails unless they agree. `yes`: the flag `-yes`.
+/// Asks a person at a terminal, and fails unless they agree. Succeeds without asking in a script, or if `yes`
+/// (the flag `-yes`) is set.
 pub fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     if !asks(yes) {
         return Ok(());
@@ -96,18 +98,21 @@ pub fn ask(question: &str, mut keyboard: impl BufRead) -> Result<(), Failure> {
     }
 }
 
-/// A line on standard error that says what is being done and for how long, if that is a terminal. It is erased when dropped.
+/// A line on standard error that says what is being done and for how long. The line is shown only at a
+/// terminal, and is erased when this value is dropped.
 pub struct Progress(Option<(SyncSender<String>, JoinHandle<()>)>);
 
 impl Progress {
-    /// `doing`: such as "Searching".
+    /// Starts to show progress with the text `doing`, such as "Searching".
     pub fn start(doing: &str) -> Self {
         if !stderr().is_terminal() {
             return Self(None);
         }
+
         let (sender, updates) = sync_channel::<String>(1);
         let (mut doing, started) = (doing.to_owned(), Instant::now());
-        // A thread, so that the seconds go on while the command waits or computes.
+
+        // A thread draws the line, so that the seconds keep counting while the command waits or computes.
         let draw = move || {
             let mut drawn: Option<Instant> = None;
             loop {
@@ -126,13 +131,14 @@ impl Progress {
                 eprint!("{ERASE_LINE}");
             }
         };
+
         Self(std::thread::Builder::new().spawn(draw).ok().map(|thread| (sender, thread)))
     }
 
     /// Replaces the text, such as with "Moved 200 secrets".
     pub fn set(&self, doing: impl Into<String>) {
         if let Some((sender, _)) = &self.0 {
-            // The thread only ends with the sender.
+            // Sending cannot fail, because the thread ends only when the sender is dropped.
             let _ = sender.send(doing.into());
         }
     }

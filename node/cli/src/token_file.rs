@@ -48,13 +48,15 @@ fn read_at(path: &Path) -> Result<Option<Secret<String>>, Failure> {
     Ok(if token.is_empty() { None } else { Some(Secret::new(token.to_owned())) })
 }
 
-/// Replaces the old file atomically: no other command reads half a token.
+/// Writes the token to `path`. The old file is replaced atomically, so that no other command reads half a
+/// token.
 pub fn store_at(path: &Path, token: &str) -> Result<(), Failure> {
     if token.is_empty() {
         return Err(Failure::local("there is no token to store: the old one was kept"));
     }
+
     let fault = |error: std::io::Error| Failure::local(format!("cannot write {}: {error}", path.display()));
-    // Readable by its owner alone, and gone with the process if that ends before it is in place.
+    // The temporary file is readable only by its owner, and is removed if it cannot be put in place.
     let folder = path.parent().unwrap_or(Path::new("."));
     let mut fresh = NamedTempFile::with_prefix_in(NAME, folder).map_err(fault)?;
     fresh.write_all(token.as_bytes()).map_err(fault)?;

@@ -1,7 +1,9 @@
-//! Which clusters of project files the user has agreed to. Until then, nothing is sent to one.
+//! Records which of the clusters that project files name the user has agreed to. Nothing is sent to such a
+//! cluster before the user agrees.
 //!
-//! Each has a folder below `~/.config/conclave/clusters`, with the token of its login. Its name is a hash of all that decides who
-//! answers. So a file with another address or CA names another cluster, which has no token.
+//! Each trusted cluster has a folder below `~/.config/conclave/clusters`, with the token of its login. The
+//! folder's name is a hash of all settings that decide which server answers. So a project file with another
+//! address or CA names another cluster, which has no token.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -14,11 +16,13 @@ use serde_json::json;
 
 use crate::terminal;
 
+/// Returns the cluster's folder, which exists only if the user has agreed to the cluster.
 fn folder(cluster: &Cluster) -> Result<PathBuf, Failure> {
-    // A relative path would lead into the clone.
+    // Relative paths are ignored, because they would lead into the cloned repository.
     let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let base = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
     let base = base.ok_or_else(|| Failure::local("HOME is not set: set it, or CONCLAVE_ADDR"))?;
+
     let mut addresses = cluster.addresses.clone();
     addresses.sort();
     let identity = json!([addresses, cluster.tls_server_name, cluster.ca_cert]).to_string();
@@ -29,13 +33,14 @@ pub fn token_path(cluster: &Cluster) -> Result<PathBuf, Failure> {
     Ok(folder(cluster)?.join("token"))
 }
 
+/// Records that the user has agreed to `cluster`.
 pub fn grant(cluster: &Cluster) -> Result<(), Failure> {
     let folder = folder(cluster)?;
     let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
     made.map_err(|error| Failure::local(format!("cannot create {}: {error}", folder.display())))
 }
 
-/// `file` is the one that names the cluster.
+/// Fails unless the user has agreed to `cluster`. `file` is the project file that names the cluster.
 pub fn require(file: &Path, cluster: &Cluster) -> Result<(), Failure> {
     if folder(cluster)?.is_dir() {
         return Ok(());
@@ -46,7 +51,8 @@ pub fn require(file: &Path, cluster: &Cluster) -> Result<(), Failure> {
     )))
 }
 
-/// Asks a person at a terminal, if the cluster is new. `agreed`: the flag `-trust`.
+/// Asks a person at a terminal whether they trust `cluster`, if it is new, and records their agreement.
+/// `agreed` is the flag `-trust`, which agrees without a question.
 pub fn ask(file: &Path, cluster: &Cluster, agreed: bool) -> Result<(), Failure> {
     if !agreed {
         if !terminal::has_keyboard() || folder(cluster)?.is_dir() {
