@@ -35,7 +35,8 @@ pub fn client(node: &Node, ca_cert: &Path, token: Option<&str>) -> Result<Client
         Client::builder().address(&node.api_addr).ca_cert(ca_cert).timeout(REQUEST_TIMEOUT).rounds_max(1);
     builder = match token {
         Some(token) => builder.token(token),
-        // After weeks of rest, a node gets a valid certificate only once it is unsealed.
+        // A node that was stopped for weeks may have an expired certificate, and gets a valid one only once
+        // it is unsealed.
         None => builder.ignore_certificate_dates(certificate_has_expired(node)),
     };
     builder.build()
@@ -75,6 +76,7 @@ pub async fn wait_until(
         if done().await {
             return Ok(());
         }
+
         if Instant::now() >= deadline {
             let logs: Vec<_> = nodes.iter().map(|node| node.log.display().to_string()).collect();
             let seconds = STEP_TIMEOUT.as_secs();
@@ -99,7 +101,8 @@ pub async fn unseal(client: &Client, keys: &[String]) -> Result<(), Failure> {
     Err(Failure::refused("the node is still sealed after all unseal keys"))
 }
 
-/// How many members vote or do not, as they are meant to.
+/// Counts the members that vote if they are meant to, and are learners otherwise. Returns 0 if the request
+/// fails.
 pub async fn settled_members(client: &Client) -> usize {
     let Ok(answer) = client.send(Request::get("sys/cluster/members")).await else { return 0 };
     let Ok(cluster) = ClusterMembers::from_json(answer.data()) else { return 0 };

@@ -17,12 +17,14 @@ use super::cluster_file::{AwsKey, ClusterFile, Node};
 use super::process::{FirstStart, Servers};
 use super::{Dev, NODES_MAX, cluster_file};
 
+/// The default number of nodes.
 const NODES: u16 = 3;
 /// Distance between the API ports of two nodes.
 const PORT_STEP: u16 = 10;
-/// A copy of the CA certificate, which stays if the first node's data is deleted.
+/// Name of a copy of the CA certificate. The copy remains if the first node's data is deleted.
 const CA_FILE: &str = "ca.pem";
 
+/// Creates and starts a cluster in `folder`. `created` collects the folders to delete if the start fails.
 pub async fn run(
     dev: &Dev,
     folder: &Path,
@@ -42,6 +44,7 @@ pub async fn run(
         cluster_file::make_private_folder(&node.data_dir)?;
         created.push(node.data_dir.clone());
     }
+
     servers.start(
         &mut nodes[0],
         &FirstStart { root_token: dev.root_token.as_deref(), ..FirstStart::default() },
@@ -61,13 +64,15 @@ pub async fn run(
             &FirstStart { join: Some((&first.api_addr, &token)), non_voter, ..FirstStart::default() },
         )?;
     }
+
     await_members(&nodes, &ca_path, &client, servers).await?;
     enable_secrets(&client).await?;
     let aws = Some(create_access_key(&client).await?);
     Ok(ClusterFile { ca_cert, root_token, unseal_keys, nodes, aws })
 }
 
-/// Initialises and unseals a node that was just started. `shares`: their number, and the threshold.
+/// Initialises and unseals a node that was just started. `shares` is the number of key shares and their
+/// threshold.
 pub async fn open_first(
     first: &Node,
     shares: (u32, u32),
@@ -89,6 +94,7 @@ pub async fn open_first(
         api::health(first, &ca_path).await == Health::Sealed
     })
     .await?;
+
     api::unseal(&api::client(first, &ca_path, None)?, &unseal_keys).await?;
     api::wait_until("the first node serves", &nodes, servers, async || {
         api::health(first, &ca_path).await == Health::Serving
@@ -97,7 +103,7 @@ pub async fn open_first(
     Ok(ClusterFile { ca_cert, root_token, unseal_keys, nodes, aws: None })
 }
 
-/// Names, ports and folders of the nodes.
+/// Chooses the names, ports and folders of the nodes.
 fn plan_nodes(dev: &Dev, folder: &Path) -> Result<Vec<Node>, Failure> {
     let count = node_count(dev)?;
     let ports = if dev.base_port == 0 { unused_ports(count)? } else { ports_from(dev.base_port, count)? };
@@ -126,6 +132,7 @@ fn node_count(dev: &Dev) -> Result<u16, Failure> {
             "the first node begins the cluster: name a zone of voters first in --zones",
         ));
     }
+
     let count = u16::try_from(dev.zones.len()).ok();
     count.filter(|count| *count <= NODES_MAX && dev.nodes.is_none_or(|nodes| nodes == *count)).ok_or_else(
         || {
@@ -136,12 +143,13 @@ fn node_count(dev: &Dev) -> Result<u16, Failure> {
     )
 }
 
-/// API and cluster port of each node.
+/// Returns the API port and the cluster port of each node, counted from `base`. Fails if a port is in use.
 fn ports_from(base: u16, count: u16) -> Result<Vec<(u16, u16)>, Failure> {
     let last = base.checked_add((count - 1) * PORT_STEP).and_then(|api| api.checked_add(1));
     last.ok_or_else(|| {
         Failure::usage("--base-port is too high: the last node's ports would be above 65535")
     })?;
+
     let ports: Vec<_> = (0..count).map(|index| base + index * PORT_STEP).map(|api| (api, api + 1)).collect();
     for port in ports.iter().flat_map(|(api, cluster)| [*api, *cluster]) {
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
@@ -153,13 +161,14 @@ fn ports_from(base: u16, count: u16) -> Result<Vec<(u16, u16)>, Failure> {
     Ok(ports)
 }
 
-/// API and cluster port of each node, from unused ports.
+/// Returns an API port and a cluster port for each node, chosen from the unused ports.
 pub fn unused_ports(count: u16) -> Result<Vec<(u16, u16)>, Failure> {
     let ports = conclave_ports::unused(usize::from(count) * 2)
         .map_err(|error| Failure::local(format!("cannot find a free port: {error}")))?;
     Ok(ports.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect())
 }
 
+/// Initialises the cluster, and returns its unseal keys and its root token.
 async fn initialize(
     (shares, threshold): (u32, u32),
     first: &Node,
@@ -177,6 +186,8 @@ async fn initialize(
     Ok((keys, root_token))
 }
 
+/// Copies a node's CA certificate into `folder`, and returns the copy's path. Without TLS there may be no
+/// certificate, and the result is `None`.
 pub fn copy_authority(authority: &Path, folder: &Path, no_tls: bool) -> Result<Option<PathBuf>, Failure> {
     let copy = folder.join(CA_FILE);
     match std::fs::copy(authority, &copy) {
@@ -205,6 +216,7 @@ pub async fn await_members(
         })
         .await?;
     }
+
     api::wait_until("every voter has its vote", nodes, servers, async || {
         // Further nodes may have been joined by hand.
         api::settled_members(client).await >= nodes.len()
@@ -222,7 +234,8 @@ async fn enable_secrets(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// It is no second root credential: it ends with the root token.
+/// Creates an access key for AWS's clients. The key stands for the root token and ends with it, so it is not
+/// a second root credential.
 async fn create_access_key(client: &Client) -> Result<AwsKey, Failure> {
     let request = AccessKeyRequest {
         use_own_token: true,

@@ -1,6 +1,8 @@
-//! `DIR/cluster.json`: what other programs need to use the cluster, and `conclave dev` to restart it.
+//! `DIR/cluster.json`: the data that other programs need to use the cluster, and that `conclave dev` needs to
+//! restart it.
 //!
-//! It holds the unseal keys and the root token, so only its owner may read it. It is replaced as a whole.
+//! The file holds the unseal keys and the root token, so only its owner may read it. It is replaced as a
+//! whole.
 
 use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -15,13 +17,13 @@ const FILE_NAME: &str = "cluster.json";
 /// Mode of a directory that only its owner may enter.
 const MODE_PRIVATE_FOLDER: u32 = 0o700;
 
-/// It has no `Debug`: it holds secrets.
+/// The contents of `cluster.json`. The type has no `Debug`, because it holds secrets.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct ClusterFile {
     /// The CA certificate of the nodes (PEM); null without TLS.
     pub ca_cert: Option<PathBuf>,
     pub root_token: String,
-    /// Base64.
+    /// The key shares, in base64.
     pub unseal_keys: Vec<String>,
     pub nodes: Vec<Node>,
     /// Absent in the files of earlier releases.
@@ -54,7 +56,7 @@ pub struct Node {
 }
 
 impl ClusterFile {
-    /// `None` if the folder contains no cluster.
+    /// Reads the file in `folder`. Returns `None` if the folder contains no cluster.
     pub fn load(folder: &Path) -> Result<Option<Self>, Failure> {
         let path = folder.join(FILE_NAME);
         let text = match std::fs::read(&path) {
@@ -62,7 +64,8 @@ impl ClusterFile {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(Failure::local(format!("cannot read {}: {error}", path.display()))),
         };
-        // Without the parser's message, which may quote a key.
+
+        // The error omits the parser's message, which may quote a key.
         serde_json::from_slice(&text).map(Some).map_err(|error| {
             Failure::local(format!(
                 "{} is damaged (line {}, column {})",
@@ -76,7 +79,7 @@ impl ClusterFile {
     pub fn save(&self, folder: &Path) -> Result<(), Failure> {
         let path = folder.join(FILE_NAME);
         let write = || {
-            // Created with mode 0600.
+            // A temporary file is created with mode 0600.
             let mut file = tempfile::Builder::new().prefix(".cluster-").tempfile_in(folder)?;
             file.write_all(self.to_json().as_bytes())?;
             file.as_file().sync_all()?;

@@ -80,8 +80,10 @@ pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
     if let Some(dir) = &dev.stop {
         return if dev.zones.is_empty() { stop(dir).await } else { stop_zones(dir, &dev.zones).await };
     }
+
     let folder = Folder::of(&dev)?;
     let format = if dev.json { Format::Json } else { format };
+
     // Listen before anything runs: an interrupt must not leave servers behind.
     let mut interrupt = Interrupt::listen()?;
     let mut servers = Servers::default();
@@ -98,15 +100,18 @@ pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
             return Err(failure);
         }
     };
+
     let report = summary::report(folder.path(), &file, format);
     if dev.detach {
         servers.release();
         return Ok(report);
     }
+
     // If the reader of a pipe has exited, the cluster still runs on.
     let _ = print(&report.render(Format::Table, None)?);
     eprintln!("The cluster is running. Press Ctrl-C to stop it.");
     supervise(&folder, &mut servers, &mut interrupt).await?;
+
     servers.stop().await;
     folder.finish().await?;
     Ok(Report::silent())
@@ -139,6 +144,8 @@ async fn supervise(folder: &Folder, servers: &mut Servers, interrupt: &mut Inter
         for (name, status) in servers.ended() {
             eprintln!("{name} exited ({status})");
         }
+
+        // `--stop` clears the process IDs in the file, or removes the temporary folder.
         let stopped = servers.is_empty()
             && ClusterFile::load(folder.path())?
                 .is_none_or(|file| file.nodes.iter().all(|node| node.pid.is_none()));
@@ -162,7 +169,7 @@ async fn stop(dir: &Path) -> Result<Report, Failure> {
     }
 }
 
-/// The folder stays, so that `--dir` can start them again.
+/// Stops the nodes of these zones. The folder stays, so that `--dir` can start the nodes again.
 async fn stop_zones(dir: &Path, zones: &[String]) -> Result<Report, Failure> {
     let mut part = ClusterFile::load(dir)?.unwrap_or_default();
     let all = part.nodes.len();
@@ -171,6 +178,7 @@ async fn stop_zones(dir: &Path, zones: &[String]) -> Result<Report, Failure> {
     {
         return Err(Failure::usage(format!("no node in {} has the zone '{unknown}'", dir.display())));
     }
+
     part.nodes.retain(|node| node.zone.as_ref().is_some_and(|zone| zones.contains(zone)));
     let stopped = process::stop_all(&mut part).await;
     Ok(Report::done(format!("Stopped {stopped} of {all} nodes")))
@@ -179,11 +187,12 @@ async fn stop_zones(dir: &Path, zones: &[String]) -> Result<Report, Failure> {
 /// The folder of a cluster.
 struct Folder {
     path: PathBuf,
-    /// Created by this run, in the system's temporary folder.
+    /// Whether this run has created the folder, in the system's temporary folder.
     is_new: bool,
 }
 
 impl Folder {
+    /// Creates the folder that `--dir` names if it is missing, or a temporary folder without that flag.
     fn of(dev: &Dev) -> Result<Self, Failure> {
         let Some(dir) = &dev.dir else {
             let created = tempfile::Builder::new()
@@ -197,6 +206,7 @@ impl Folder {
                 .map_err(|error| Failure::local(format!("cannot write to {}: {error}", path.display())))?;
             return Ok(Self { path, is_new: true });
         };
+
         cluster_file::make_private_folder(dir)?;
         Self::existing(dir)
     }
@@ -211,8 +221,8 @@ impl Folder {
         &self.path
     }
 
-    /// Cleans up after a failed start: nobody has the keys of the new nodes. The logs stay, unless the folder
-    /// is temporary.
+    /// Cleans up after a failed start. The new nodes' data is deleted, because nobody has its keys. The logs
+    /// stay, unless the folder is temporary.
     fn discard(self, created: &[PathBuf]) {
         let temporary = self.is_new.then_some(&self.path);
         for path in created.iter().chain(temporary) {
@@ -226,6 +236,7 @@ impl Folder {
     async fn finish(self) -> Result<Option<(usize, usize)>, Failure> {
         let Some(mut file) = ClusterFile::load(&self.path)? else { return Ok(None) };
         let stopped = process::stop_all(&mut file).await;
+
         // `--stop` and the program in the foreground may both stop a cluster: the folder may be gone by now.
         if self.path.join(TEMPORARY_MARK).exists() {
             match std::fs::remove_dir_all(&self.path) {
@@ -241,7 +252,7 @@ impl Folder {
     }
 }
 
-/// SIGINT and SIGTERM.
+/// Listens for SIGINT and SIGTERM.
 struct Interrupt {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,

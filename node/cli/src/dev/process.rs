@@ -24,8 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much of a log is shown when a server exits during its start, in lines and in bytes.
 const LOG_TAIL_LINES: usize = 20;
 const LOG_TAIL_BYTES: usize = 16 * 1024;
-/// Environment variables that are not passed on: they configure other servers, and could make a node join
-/// another cluster or use another certificate. Others, such as the log level, are.
+/// Environment variables that the nodes do not inherit: they configure other servers, and could make a node
+/// join another cluster or use another certificate. All other variables, such as the log level, are
+/// inherited.
 const FOREIGN_SETTINGS: [&str; 15] = [
     "CONCLAVE_CONFIG",
     "CONCLAVE_NODE_NAME",
@@ -51,7 +52,7 @@ pub struct FirstStart<'a> {
     /// A member's address, and a join token of its cluster.
     pub join: Option<(&'a str, &'a str)>,
     pub non_voter: bool,
-    /// The folder of a rehearsal's node, which stands in for a pod's service account.
+    /// Set for the node of an import's rehearsal: a folder that stands in for a pod's service account.
     pub rehearsal: Option<&'a Path>,
 }
 
@@ -71,6 +72,7 @@ impl Servers {
         let mut command = Command::new(program);
         command.args(arguments(node, first)).process_group(0).stdin(Stdio::null());
         command.stdout(log.try_clone().map_err(fault)?).stderr(log);
+
         for name in FOREIGN_SETTINGS {
             command.env_remove(name);
         }
@@ -82,13 +84,15 @@ impl Servers {
                 .args(["--rehearsal=true", "--service-account-dir"])
                 .arg(folder);
         }
-        // In the environment, since everybody on the machine can read a command line.
+
+        // Tokens are passed in the environment, since everybody on the machine can read a command line.
         if let Some(token) = first.root_token {
             command.env("CONCLAVE_DEV_ROOT_TOKEN", token);
         }
         if let Some((_, token)) = first.join {
             command.env("CONCLAVE_JOIN_TOKEN", token);
         }
+
         let child = command.spawn().map_err(fault)?;
         node.pid = Some(child.id());
         self.running.push((node.id.clone(), child));
@@ -122,7 +126,7 @@ impl Servers {
         self.running.is_empty()
     }
 
-    /// Lets the processes run on.
+    /// Lets the processes keep running after this value is dropped.
     pub fn release(&mut self) {
         self.released = true;
     }
@@ -132,17 +136,19 @@ impl Servers {
         for (_, child) in &self.running {
             send(child.id(), Signal::TERM);
         }
+
         let deadline = Instant::now() + STOP_GRACE;
         while !self.running.is_empty() && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
             self.ended();
         }
+
         self.kill();
     }
 
     fn kill(&mut self) {
         for (_, child) in &mut self.running {
-            // Both fail only if the process has already exited.
+            // Both calls fail only if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -195,6 +201,7 @@ pub async fn stop_all(file: &mut ClusterFile) -> usize {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+
     for node in &mut file.nodes {
         node.pid = node.running_pid();
     }
@@ -208,11 +215,13 @@ pub fn is_server_of(pid: u32, data_dir: &Path) -> bool {
     if test_kill_process(process).is_err() {
         return false;
     }
+
     // The command line of a zombie process is empty.
     let Ok(line) = std::fs::read(format!("/proc/{pid}/cmdline")) else {
         // Without /proc, only the existence of the process can be checked.
         return !Path::new("/proc/self/cmdline").exists();
     };
+
     let data_dir = data_dir.as_os_str().as_encoded_bytes();
     let arguments: Vec<_> = line.split(|byte| *byte == 0).collect();
     arguments.windows(2).any(|pair| pair[0] == b"--data-dir" && pair[1] == data_dir)
@@ -224,7 +233,7 @@ fn as_pid(pid: u32) -> Option<Pid> {
 
 fn send(pid: u32, signal: Signal) {
     if let Some(pid) = as_pid(pid) {
-        // It fails only if the process has already exited.
+        // Sending fails only if the process has already exited.
         let _ = kill_process(pid, signal);
     }
 }

@@ -17,16 +17,18 @@ pub async fn run(
     servers: &mut Servers,
 ) -> Result<ClusterFile, Failure> {
     check_same(dev, &file)?;
+
     for node in &mut file.nodes {
         if node.running_pid().is_none() {
             servers.start(node, &FirstStart::default())?;
         }
     }
-    // Saved now, so that `--stop` finds the processes even if the rest fails.
+    // The file is saved now, so that `--stop` finds the processes even if the rest fails.
     file.save(folder)?;
+
     unseal(&mut file, &dev.unseal_keys, servers).await?;
     let first = file.nodes.first().ok_or_else(|| Failure::local("cluster.json lists no nodes"))?;
-    // The CA may have been renewed since it was copied, or be renewed now.
+    // Use the node's own CA certificate: the CA may have been renewed since it was copied, or be renewed now.
     let ca_cert = api::authority_of(first);
     api::wait_until(&format!("{} serves", first.id), &file.nodes, servers, async || {
         api::health(first, &ca_cert).await == Health::Serving
@@ -34,6 +36,7 @@ pub async fn run(
     .await
     .map_err(with_rekey_hint)?;
     copy_authority(&ca_cert, folder, file.ca_cert.is_none())?;
+
     let client = api::client(first, &ca_cert, Some(&file.root_token))?;
     await_members(&file.nodes, &ca_cert, &client, servers).await?;
     Ok(file)
@@ -46,6 +49,7 @@ fn check_same(dev: &Dev, file: &ClusterFile) -> Result<(), Failure> {
             "the folder contains a cluster with another {what}: omit the flag, or use another folder"
         )))
     };
+
     if dev.nodes.is_some_and(|nodes| usize::from(nodes) != file.nodes.len()) {
         return fault("number of nodes");
     }
@@ -58,9 +62,10 @@ fn check_same(dev: &Dev, file: &ClusterFile) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Unseals the nodes, unless a peer has done so. `new_keys` replace the stored ones if a node takes only them.
+/// Unseals the nodes, unless a peer has done so. If a node refuses the stored keys and accepts `new_keys`,
+/// those replace the stored keys in `file`.
 async fn unseal(file: &mut ClusterFile, new_keys: &[String], servers: &mut Servers) -> Result<(), Failure> {
-    // A node that has missed the rekey still needs these.
+    // A node that has missed the rekey still needs the old keys.
     let stored_keys = file.unseal_keys.clone();
     let mut refusals = Vec::new();
     for node in &file.nodes {
@@ -70,6 +75,7 @@ async fn unseal(file: &mut ClusterFile, new_keys: &[String], servers: &mut Serve
             matches!(health, Health::Serving | Health::Sealed)
         })
         .await?;
+
         if health == Health::Sealed {
             let client = api::client(node, &ca_cert, None)?;
             let mut unsealed = api::unseal(&client, &stored_keys).await;
@@ -80,7 +86,9 @@ async fn unseal(file: &mut ClusterFile, new_keys: &[String], servers: &mut Serve
             refusals.extend(unsealed.err());
         }
     }
-    // A node that waits to be readmitted takes no keys. The others unseal it afterwards.
+
+    // A node that waits to be readmitted accepts no keys, and its peers unseal it afterwards. So only a
+    // refusal by all nodes is an error.
     let is_any_unsealed = refusals.len() < file.nodes.len();
     refusals.pop().filter(|_| !is_any_unsealed).map(with_rekey_hint).map_or(Ok(()), Err)
 }

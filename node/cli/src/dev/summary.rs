@@ -27,6 +27,7 @@ fn summary(folder: &Path, file: &ClusterFile) -> String {
             node.log.display()
         ));
     }
+
     let first = file.nodes.first().map(|node| node.api_addr.as_str()).unwrap_or_default();
     text.push_str(&format!("\nIts console, where you log in with the token below: {first}/ui/\n"));
     text.push_str("\nTo use it from this terminal (conclave, bao or vault):\n\n");
@@ -37,17 +38,19 @@ fn summary(folder: &Path, file: &ClusterFile) -> String {
         text.push_str(&format!("  export VAULT_CACERT={ca_cert}\n"));
     }
     text.push_str(&format!("  export VAULT_TOKEN={}\n\n", quoted(&file.root_token)));
+
     if let Some(key) = &file.aws {
         text.push_str("To use it with the AWS CLI and SDKs (aws secretsmanager ...):\n\n");
         text.push_str(&format!("  export AWS_ENDPOINT_URL={}\n", quoted(first)));
         if let Some(ca_cert) = &ca_cert {
             text.push_str(&format!("  export AWS_CA_BUNDLE={ca_cert}\n"));
         }
-        // Python's clients read only the second.
+        // Python's clients read only `AWS_DEFAULT_REGION`.
         text.push_str(&format!("  export AWS_REGION={0} AWS_DEFAULT_REGION={0}\n", quoted(&key.region)));
         text.push_str(&format!("  export AWS_ACCESS_KEY_ID={}\n", quoted(&key.id)));
         text.push_str(&format!("  export AWS_SECRET_ACCESS_KEY={}\n\n", quoted(&key.secret)));
     }
+
     text.push_str(&format!("To stop it: conclave dev --stop {}\n", quoted(&folder.to_string_lossy())));
     text
 }

@@ -1,4 +1,5 @@
-//! A node for the time of one command. Its unseal key and root token never reach a disk, so nobody can open what a crash leaves behind.
+//! A node that runs for the duration of one command. Its unseal key and root token never reach a disk, so
+//! nobody can open the data that a crash leaves behind.
 
 use std::path::Path;
 
@@ -9,7 +10,8 @@ use super::cluster_file::{Node, make_private_folder};
 use super::process::{FirstStart, Servers};
 use super::{Interrupt, api, bootstrap};
 
-/// `work` gets a client with the root token of an empty node, which calls no other system.
+/// Starts an empty node, and runs `work` with a client that has the node's root token. The node calls no
+/// other system.
 pub async fn with_node<T>(work: impl AsyncFnOnce(Client) -> Result<T, Failure>) -> Result<T, Failure> {
     let mut interrupt = Interrupt::listen()?;
     let folder = tempfile::Builder::new().prefix("conclave-rehearsal-").tempdir().map_err(unwritable)?;
@@ -31,13 +33,17 @@ async fn start(folder: &Path, servers: &mut Servers) -> Result<Client, Failure> 
         log: folder.join("log"),
         zone: None,
     };
+
     make_private_folder(&node.data_dir)?;
     servers.start(&mut node, &FirstStart { rehearsal: Some(folder), ..FirstStart::default() })?;
     let token = bootstrap::open_first(&node, (1, 1), folder, servers).await?.root_token;
     let authority = api::authority_of(&node);
-    // A server in a pod leaves these out of the settings of its Kubernetes login.
+
+    // A server in a pod leaves the CA certificate and the token out of the settings of its Kubernetes login,
+    // and reads them from its service account. So this node needs such files too.
     std::fs::copy(&authority, folder.join("ca.crt")).map_err(unwritable)?;
     std::fs::write(folder.join("token"), "none").map_err(unwritable)?;
+
     let client = Client::builder().address(&node.api_addr).ca_cert(authority).token(token);
     Ok(client.environment(Environment::default()).build()?)
 }

@@ -22,7 +22,8 @@ pub struct Files {
 }
 
 impl Files {
-    /// An empty folder has no link that leads elsewhere, and no file of a secret that was deleted since.
+    /// Prepares `folder` for the export. The folder must be new or empty, so that it has no link that leads
+    /// elsewhere, and no file of a secret that was deleted since an earlier export.
     pub fn new(folder: PathBuf, is_dry_run: bool) -> Result<Self, Failure> {
         let unusable =
             |error: io::Error| Failure::local(format!("cannot export to {}: {error}", folder.display()));
@@ -32,15 +33,17 @@ impl Files {
             _ => Ok(()),
         };
         expect_empty()?;
+
         if !is_dry_run {
             create_folder(&folder).map_err(unusable)?;
             fs::set_permissions(&folder, Permissions::from_mode(FOLDER_MODE)).map_err(unusable)?;
-            // Until now, others may have been able to write there.
+            // Check again, because other users may have been able to write there until now.
             expect_empty()?;
         }
         Ok(Self { folder, is_dry_run })
     }
 
+    /// Exports the current version of one secret to its file.
     pub async fn secret(&self, client: &Client, secret: &Location) -> Result<Outcome, Failure> {
         // No name that a server lists may lead out of the folder.
         let name = SecretPath::parse(&secret.shown()).map_err(|error| Failure::refused(error.to_string()))?;
@@ -48,7 +51,8 @@ impl Files {
             return Ok(Outcome::Nothing);
         };
         let fields = if secret.version() == Version::Two { &data["data"] } else { &data };
-        // Else the folder `a.json` would have the name of the secret `a`.
+
+        // Without the escape, the folder `a.json` would collide with the file of the secret `a`.
         let file = self.folder.join(name.as_str().replace(".json/", "%2Ejson/") + ".json");
         if !self.is_dry_run {
             write(&file, &format!("{fields:#}\n")).map_err(|error| match error.kind() {
@@ -58,6 +62,7 @@ impl Files {
                 _ => Failure::local(format!("cannot write {}: {error}", file.display())),
             })?;
         }
+
         let note = has_references(&data)
             .then(|| "exported with the present values in place of its references".to_owned());
         Ok(Outcome::Written(Vec::from_iter(note)))
@@ -68,7 +73,7 @@ fn create_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
 }
 
-/// The file appears whole, and replaces none.
+/// Creates a file atomically. Fails if the file exists.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     create_folder(folder)?;

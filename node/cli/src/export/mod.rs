@@ -28,7 +28,7 @@ use crate::output::{Format, Report};
 use crate::session::Session;
 
 const CONCURRENCY: usize = 16;
-/// The mounts that a token has any right at.
+/// The endpoint that lists the mounts at which the token has any right.
 const VISIBLE_MOUNTS: &str = "sys/internal/ui/mounts";
 
 #[derive(Subcommand)]
@@ -87,8 +87,9 @@ pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
     let (Export::Vault { scope, .. } | Export::Files { scope, .. }) = &args;
     let paths = selected_paths(&scope.only)?;
     let is_dry_run = scope.dry_run;
+
     let mounts = if scope.only.is_empty() {
-        // With the visible ones, a part would pass for everything.
+        // Listing only the mounts that the token can see would pass a partial export off as complete.
         let hint = "To export everything, the token must read sys/mounts. Name a part with -only.";
         let answer = client.send(Request::get("sys/mounts")).await;
         let answer = answer.map_err(|error| Failure::with_permission_hint(error, hint))?;
@@ -96,6 +97,7 @@ pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
     } else {
         VisibleMounts::from_json(client.send(Request::get(VISIBLE_MOUNTS)).await?.data())?.secret
     };
+
     let (shown, target) = match args {
         Export::Files { to, .. } => (to.display().to_string(), Target::Files(Files::new(to, is_dry_run)?)),
         Export::Vault { to, to_token_file, to_ca_cert, overwrite, .. } => {
@@ -104,13 +106,14 @@ pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
             if let Some(file) = to_ca_cert {
                 builder = builder.ca_cert(file);
             }
-            // The environment's variables are those of this cluster.
+            // The environment variables configure this cluster, not the other server.
             let there = builder.environment(Environment::default()).build()?.without_stale_fallback();
             let vault = Vault { here: client.clone(), there, overwrites: overwrite, is_dry_run };
             vault.check().await?;
             (to, Target::Vault(Box::new(vault)))
         }
     };
+
     let mut exporter = Exporter { client, target, summary: Summary::new(is_dry_run) };
     for path in &paths {
         if let Err(failure) = exporter.all_at(path, &mounts).await {
@@ -124,7 +127,8 @@ pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
     Ok(exporter.summary.report(&shown))
 }
 
-/// None lies within another. The empty path has everything.
+/// Normalises the paths of `-only`, so that none lies within another. Without the flag, the result is the
+/// empty path, which selects everything.
 fn selected_paths(only: &[String]) -> Result<Vec<String>, Failure> {
     let mut paths: Vec<String> = Vec::new();
     for path in only.iter().map(|path| path.trim_end_matches('*').trim_matches('/')) {
@@ -143,12 +147,13 @@ fn below<'p>(path: &'p str, folder: &str) -> Option<&'p str> {
     if rest.is_empty() || folder.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
 }
 
-/// The part of `folder` that is selected; empty: all of it.
+/// Returns the selected part of `folder`, relative to it: empty if all of the folder is selected, and `None`
+/// if nothing in it is.
 fn part_of<'s>(folder: &str, selected: &'s str) -> Option<&'s str> {
     below(selected, folder).or(below(folder, selected).map(|_| ""))
 }
 
-/// The data of an answer; `None`: there is nothing.
+/// Sends `request`, and returns the data of the response, or `None` for the status 404.
 async fn read(client: &Client, request: Request) -> Result<Option<Value>, Failure> {
     match send(client, request).await {
         Ok(answer) => Ok(Some(answer.data().clone())),
@@ -158,8 +163,11 @@ async fn read(client: &Client, request: Request) -> Result<Option<Value>, Failur
 }
 
 impl Exporter {
+    /// Exports the policies and secrets at or below the path `selected`.
     async fn all_at(&mut self, selected: &str, mounts: &BTreeMap<String, MountInfo>) -> Result<(), Failure> {
         let before = self.summary.found();
+
+        // Policies are exported only to a server, not to files.
         for folder in ["sys/policies/acl", "sys/policies/password"] {
             let (Target::Vault(vault), Some(name)) = (&self.target, part_of(folder, selected)) else {
                 continue;
@@ -172,12 +180,14 @@ impl Exporter {
                 let path = format!("{folder}/{name}");
                 self.summary.record("policies", &path, vault.policy(&path).await)?;
             }
+
             if name.is_empty()
                 && let Some(note) = vault.policies_only_there(folder, &known).await
             {
                 self.summary.note(note);
             }
         }
+
         for (path, entry) in mounts {
             let Some(key) = part_of(path.trim_end_matches('/'), selected) else { continue };
             match entry.r#type.as_str() {
@@ -186,6 +196,7 @@ impl Exporter {
                 kind => self.summary.note(format!("{path}: only KV is exported, and this is {kind}")),
             }
         }
+
         if !selected.is_empty() && self.summary.found() == before {
             self.summary
                 .leave(selected, "nothing to export was found there (paths of secrets are without data/)");
@@ -193,6 +204,7 @@ impl Exporter {
         Ok(())
     }
 
+    /// Exports the secrets at or below `key` in the KV mount at `path`.
     async fn mount(&mut self, path: &str, entry: &MountInfo, key: &str) -> Result<(), Failure> {
         let mount = Location::find(&self.client, None, path).await;
         let Some(mount) = self.summary.or_left(path, mount)? else { return Ok(()) };
@@ -204,11 +216,14 @@ impl Exporter {
         if keys.is_empty() && !key.is_empty() {
             return Ok(());
         }
+
         if let Target::Vault(vault) = &self.target
             && !self.summary.record("mounts", path, vault.mount(&mount, entry).await)?
         {
             return Ok(());
         }
+
+        // Walk the tree depth first. Each round exports the secrets of one folder concurrently.
         let mut folders = Vec::new();
         loop {
             folders.extend(keys.extract_if(.., |key| key.ends_with('/')));
@@ -225,6 +240,7 @@ impl Exporter {
             while let Some((path, outcome)) = copies.next().await {
                 self.summary.record("secrets", &path, outcome)?;
             }
+
             let Some(folder) = folders.pop().map(|key| mount.at(key.trim_end_matches('/'))) else {
                 return Ok(());
             };
@@ -234,18 +250,20 @@ impl Exporter {
     }
 }
 
-/// Below the mount. Those of folders end in a slash.
+/// Lists the keys in `folder`, relative to the mount. The keys of folders end in a slash.
 async fn keys_in(client: &Client, folder: &Location) -> Result<Vec<String>, Failure> {
     let prefix = if folder.key().is_empty() { String::new() } else { format!("{}/", folder.key()) };
     Ok(names(folder, Request::list, client).await?.iter().map(|name| format!("{prefix}{name}")).collect())
 }
 
-/// A selected path may be a secret, a folder or both, and a policy seldom allows it as both.
+/// Returns the keys that a selected path stands for. The path may be a secret, a folder or both. A policy
+/// seldom allows it as both, so a refusal of one is ignored if the other is found.
 async fn keys_at(client: &Client, place: &Location) -> Result<Vec<String>, Failure> {
     let listed = keys_in(client, place).await;
     if place.key().is_empty() {
         return listed;
     }
+
     match (listed, read(client, Request::get(place.path(Kind::Data))).await) {
         (Err(failure), _) | (_, Err(failure)) if !failure.is_refusal() => Err(failure),
         (listed, Ok(Some(_))) => Ok([listed.unwrap_or_default(), vec![place.key().to_owned()]].concat()),

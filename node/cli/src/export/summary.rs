@@ -9,22 +9,25 @@ use crate::output::Report;
 use crate::terminal::{Progress, printable};
 
 pub enum Outcome {
-    /// With a note on each thing that is different at the target.
+    /// The item was written. Each note names something that is different at the target.
     Written(Vec<String>),
+    /// The target has the same item already.
     Same,
-    /// It is used as it is there, which the note says.
+    /// The target's item is used as it is, and the note says so.
     Kept(String),
-    /// It is deleted, or built in.
+    /// There is nothing to export, because the item is deleted or built in.
     Nothing,
 }
 
 #[derive(Default)]
 pub struct Summary {
     is_dry_run: bool,
-    /// How many of each kind.
+    /// The number of items of each kind.
     counts: BTreeMap<String, u64>,
+    /// The paths that a dry run would write.
     planned: Vec<String>,
     notes: Vec<String>,
+    /// The items that were not exported, each with the reason.
     left: Vec<String>,
     progress: Option<Progress>,
 }
@@ -34,6 +37,7 @@ impl Summary {
         Self { is_dry_run, progress: Some(Progress::start("Exporting")), ..Self::default() }
     }
 
+    /// Returns the number of items so far, whether they were exported or not.
     pub fn found(&self) -> u64 {
         self.counts.values().sum::<u64>() + self.left.len() as u64
     }
@@ -42,12 +46,14 @@ impl Summary {
         self.notes.push(message);
     }
 
+    /// Lists `path` as not exported, with the reason on one line.
     pub fn leave(&mut self, path: &str, why: &str) {
         let words: Vec<&str> = why.trim_start_matches("Error: ").split_whitespace().collect();
         self.left.push(format!("{path}: {}", words.join(" ")));
     }
 
-    /// Lists a refusal, so that the export goes on. A fault of a server or of this machine ends it.
+    /// Lists `path` as not exported if `result` is a refusal, and returns `None`, so that the export goes on.
+    /// A fault of a server or of this machine is returned as an error, and ends the export.
     pub fn or_left<T>(&mut self, path: &str, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
         match result {
             Ok(found) => Ok(Some(found)),
@@ -59,7 +65,7 @@ impl Summary {
         }
     }
 
-    /// Returns whether the target has the item.
+    /// Counts the outcome for one item, and returns whether the target has the item.
     pub fn record(
         &mut self,
         kind: &str,
@@ -79,6 +85,7 @@ impl Summary {
                 kind.to_owned()
             }
         };
+
         *self.counts.entry(kind).or_default() += 1;
         if let Some(progress) = &self.progress {
             progress.set(format!("Exporting: {} done", self.found()));
@@ -100,6 +107,7 @@ impl Summary {
                 text.extend(lines.iter().map(|line| format!("  {}\n", printable(line))));
             }
         }
+
         let mut data = json!({ "exported": self.counts, "notes": self.notes, "left": self.left });
         if self.is_dry_run {
             data["would_write"] = self.planned.into();

@@ -18,14 +18,16 @@ use super::summary::Outcome;
 use super::{VISIBLE_MOUNTS, read};
 use crate::command::common::folders::kv_version;
 
-/// A new mount with versions refuses requests until it has prepared itself.
+/// Pause between the checks of a new KV v2 mount, which refuses requests until it has prepared itself.
 const READY_PAUSE: Duration = Duration::from_millis(100);
 const READY_ATTEMPTS: u32 = 600;
-/// What a mount and a secret's metadata both have.
+/// The settings that both a mount's configuration and a secret's metadata have.
 pub const SETTINGS: [&str; 3] = ["max_versions", "cas_required", "delete_version_after"];
 
 pub struct Vault {
+    /// A client of this cluster, which is the source.
     pub here: Client,
+    /// A client of the Vault or OpenBao, which is the target.
     pub there: Client,
     pub overwrites: bool,
     pub is_dry_run: bool,
@@ -35,12 +37,13 @@ pub fn differs(what: &str) -> Failure {
     Failure::refused(format!("{what} differs there and was not changed: -overwrite replaces it"))
 }
 
-/// Only these members of an object.
+/// Returns a copy of `object` that has only the members in `names`.
 pub fn members(object: &Value, names: &[&str]) -> Value {
     names.iter().map(|name| (*name, object[*name].clone())).collect()
 }
 
 impl Vault {
+    /// Fails if the target is this cluster itself, or cannot be used with its token.
     pub async fn check(&self) -> Result<(), Failure> {
         let here = self.here.send(Request::get("sys/seal-status")).await?;
         let there = self.there.send(Request::get("sys/seal-status")).await?;
@@ -51,6 +54,7 @@ impl Vault {
                 "both addresses belong to the same cluster: -to must be the other server",
             ));
         }
+
         let mounts = self.there.send(Request::get(VISIBLE_MOUNTS)).await;
         mounts
             .map(drop)
@@ -64,7 +68,8 @@ impl Vault {
         Ok(())
     }
 
-    /// Fails unless the data at `path` there, which is null if there is none, `is_right`.
+    /// Reads `path` from the target, and fails unless `is_right` accepts its data. Missing data is passed as
+    /// null.
     pub async fn read_back(&self, path: &str, is_right: &dyn Fn(&Value) -> bool) -> Result<(), Failure> {
         if self.is_dry_run || is_right(&read(&self.there, Request::get(path)).await?.unwrap_or_default()) {
             return Ok(());
@@ -72,7 +77,7 @@ impl Vault {
         Err(Failure::refused("it was written, but the other server returns something else: compare them"))
     }
 
-    /// Writes an item without versions, unless what is there `is_same`.
+    /// Writes an item that has no versions, unless `is_same` accepts the item that the target has.
     async fn put(
         &self,
         path: &str,
@@ -87,13 +92,15 @@ impl Vault {
         self.read_back(path, is_same).await.map(|()| Outcome::Written(Vec::new()))
     }
 
+    /// Exports an ACL policy or a password policy.
     pub async fn policy(&self, path: &str) -> Result<Outcome, Failure> {
         let name = path.strip_prefix("sys/policies/acl/").unwrap_or_default();
         if ["root", "response-wrapping"].contains(&name) {
             return Ok(Outcome::Nothing);
         }
+
         let Some(policy) = read(&self.here, Request::get(path)).await? else { return Ok(Outcome::Nothing) };
-        // A password policy has its text under the same name.
+        // The response for a password policy has its text in the same field, so this parses both kinds.
         let AclPolicy { policy: text, info } = &AclPolicy::from_json(&policy)?;
         if name == "default" && info.modified.is_none() {
             return Ok(Outcome::Nothing);
@@ -108,8 +115,10 @@ impl Vault {
                 "it is in IAM's language: write it there with paths, above all if it denies",
             ));
         }
+
         let body = AclPolicyRequest { policy: Some(text.clone()) }.to_body();
         let mut outcome = self.put(path, &body, &|found| lenient::<AclPolicy>(found).policy == *text).await?;
+
         let has_ids = ["identity.entity.id", "identity.entity.aliases.", "identity.groups."];
         if let (Outcome::Written(notes), true) = (&mut outcome, has_ids.iter().any(|id| text.contains(id))) {
             notes.push("its templates may depend on IDs or accessors, which are different there".to_owned());
@@ -117,13 +126,15 @@ impl Vault {
         Ok(outcome)
     }
 
-    /// A note that names them: one that was deleted here stays in force there.
+    /// Returns a note that names the policies in `folder` that only the target has, because a policy that was
+    /// deleted here stays in force there.
     pub async fn policies_only_there(&self, folder: &str, known: &[String]) -> Option<String> {
         let Ok(listed) = read(&self.there, Request::list(folder)).await else {
             return Some(format!(
                 "{folder}: it cannot be listed there, so look for policies that you have deleted here"
             ));
         };
+
         let names = Keys::from_json(&listed?).ok()?.keys.into_iter();
         let names = Vec::from_iter(names.filter(|name| !known.contains(name) && *name != "default-ceiling"))
             .join(", ");
@@ -132,12 +143,14 @@ impl Vault {
         })
     }
 
+    /// Creates the KV mount at the target, or checks that the mount there has the same KV version.
     pub async fn mount(&self, mount: &Location, entry: &MountInfo) -> Result<Outcome, Failure> {
         let path = mount.shown();
         let is_versioned = mount.version() == Version::Two;
         let version = if is_versioned { "2" } else { "1" };
+
         let mounts = self.there.send(Request::get(VISIBLE_MOUNTS)).await?;
-        // The other mounts there may be of any plugin, so only this one is read.
+        // The target's other mounts may be of any plugin, so only the entry of this mount is parsed.
         if let Some(found) = VisibleMounts::<Value>::from_json(mounts.data())?.secret.get(&format!("{path}/"))
         {
             if kv_version(&MountInfo::from_json(found)?) == Some(mount.version()) {
@@ -147,6 +160,7 @@ impl Vault {
                 "the mount there is not KV version {version}, so no secret was written: move one of the two mounts"
             )));
         }
+
         let config_path = format!("{path}/config");
         let config = if is_versioned { read(&self.here, Request::get(&config_path)).await? } else { None };
         let request = MountRequest {
@@ -156,6 +170,8 @@ impl Vault {
             ..MountRequest::default()
         };
         self.write(&format!("sys/mounts/{path}"), request.to_body()).await?;
+
+        // Copy the mount's settings, once the new mount is ready.
         if let Some(config) = config.filter(|_| !self.is_dry_run).map(|config| members(&config, &SETTINGS)) {
             for _ in 0..READY_ATTEMPTS {
                 match self.there.send(Request::get(&config_path)).await {
@@ -170,7 +186,8 @@ impl Vault {
         Ok(Outcome::Written(Vec::new()))
     }
 
-    /// Those of a mount that exists there are not changed: it may have other secrets.
+    /// Compares the settings of a mount that exists at the target. They are not changed, because the mount
+    /// may hold other secrets.
     async fn compare_settings(&self, mount: &str) -> Outcome {
         let request = Request::get(format!("{mount}/config"));
         let found = [read(&self.here, request.clone()).await, read(&self.there, request).await];
@@ -187,6 +204,7 @@ impl Vault {
         if secret.version() == Version::Two {
             return self.versioned(secret).await;
         }
+
         let path = secret.path(Kind::Data);
         let Some(fields) = read(&self.here, Request::get(&path)).await? else { return Ok(Outcome::Nothing) };
         self.put(&path, &fields, &|found| *found == fields).await

@@ -1,4 +1,5 @@
-//! Exports a secret with versions. Vault takes one at a time and numbers them itself, so they are written in their order.
+//! Exports a secret with versions. Vault takes one version at a time and numbers them itself, so they are
+//! written in their order.
 
 use conclave_api::kv::{SecretMetadata, WriteOptions, WriteSecretRequest};
 use conclave_client::{Client, Request};
@@ -13,15 +14,17 @@ use super::read;
 use super::summary::Outcome;
 use super::vault::{SETTINGS, Vault, differs, members};
 
-/// Keeping the numbers of more versions is not worth the writes.
+/// Maximum number of versions of a secret that are written one by one. Beyond it, keeping the version numbers
+/// is not worth the writes.
 const REPLAYED_MAX: u64 = 10_000;
 
-/// Takes the number of a version that has no value here, and is destroyed at once.
+/// Returns the value that takes up the number of a version that has no value here. The placeholder is
+/// destroyed as soon as it is written.
 fn placeholder() -> Value {
     json!({ "conclave-export": "placeholder" })
 }
 
-/// Null if the version has no value.
+/// Reads the fields of version `number`. Returns null if the version has no value.
 async fn fields(
     client: &Client,
     secret: &Location,
@@ -31,9 +34,10 @@ async fn fields(
     if !metadata.versions.contains_key(&number.to_string()) {
         return Ok(Value::Null);
     }
+
     let request = Request::get(secret.path(Kind::Data)).query("version", number.to_string());
     match read(client, request).await {
-        // The target of an old version may be gone for good.
+        // The secret that an old version refers to may be gone for good.
         Err(failure)
             if metadata.current_version != number && failure.to_string().contains("the reference ${") =>
         {
@@ -43,7 +47,8 @@ async fn fields(
     }
 }
 
-/// What can be written of a secret's metadata. Vault refuses empty values, which the clouds' tags can have.
+/// Returns the part of a secret's metadata that can be written. Empty values of custom metadata, which the
+/// clouds' tags can have, are left out because Vault refuses them.
 fn settings(metadata: &Value) -> Value {
     let mut settings = members(metadata, &SETTINGS);
     let mut custom = object(&metadata["custom_metadata"]).clone();
@@ -53,6 +58,7 @@ fn settings(metadata: &Value) -> Value {
 }
 
 impl Vault {
+    /// Exports a KV v2 secret with its settings, and with the versions that the target lacks.
     pub async fn versioned(&self, secret: &Location) -> Result<Outcome, Failure> {
         let path = secret.path(Kind::Metadata);
         let Some(our_json) = read(&self.here, Request::get(&path)).await? else {
@@ -62,12 +68,16 @@ impl Vault {
         if ours.deleted_time.is_some() {
             return Ok(Outcome::Nothing);
         }
+
         let their_json = read(&self.there, Request::get(&path)).await?.unwrap_or_default();
         let theirs = SecretMetadata::from_json(&their_json)?;
         let current = ours.current_version;
         let written = theirs.current_version;
         let value = fields(&self.here, secret, &ours, current).await?;
         let last = fields(&self.there, secret, &theirs, written).await?;
+
+        // The target is behind if an earlier export stopped at a placeholder, or if its current version
+        // equals the older version with the same number here. Adding versions then needs no `-overwrite`.
         let is_interrupted = last == placeholder() && written <= current;
         let is_behind = is_interrupted
             || written < current && is_equal(&last, &fields(&self.here, secret, &ours, written).await?);
@@ -79,16 +89,22 @@ impl Vault {
         if !is_behind && has_value && has_settings {
             return Ok(Outcome::Same);
         }
-        // First, since they say how many versions are kept. If they are refused, the values are still written.
+
+        // The settings are written first, since they say how many versions are kept. If they are refused, the
+        // values are still written.
         let settled = match (has_settings, their_json.is_null() || self.overwrites) {
             (true, _) => Ok(()),
             (false, true) => self.write(&path, settings(&our_json)).await,
             (false, false) => Err(differs("its metadata")),
         };
+
         let mut notes = losses(&ours);
         if is_interrupted {
             self.destroy(secret, written).await?;
         }
+
+        // Write each missing version, so that the numbers stay the same. If that is impossible or too much,
+        // write only the current value, under the target's next number.
         if (is_behind || !has_value) && (written + 1..=written + REPLAYED_MAX).contains(&current) {
             for number in written + 1..=current {
                 let found = fields(&self.here, secret, &ours, number).await?;
@@ -106,10 +122,12 @@ impl Vault {
             self.add(secret, written + 1, &value).await?;
             notes.push(format!("version {current} is version {} there", written + 1));
         }
+
         self.read_back(&secret.path(Kind::Data), &|found| is_equal(&found["data"], &value)).await?;
         settled.map(|()| Outcome::Written(notes)).map_err(|failure| failure.with_hint("(its value is there)"))
     }
 
+    /// Writes version `number` to the target. If `fields` is null, a placeholder is written and destroyed.
     /// Fails if another client has written there meanwhile.
     async fn add(&self, secret: &Location, number: u64, fields: &Value) -> Result<(), Failure> {
         let data = if fields.is_null() { placeholder() } else { fields.clone() };
@@ -124,7 +142,7 @@ impl Vault {
     }
 }
 
-/// What a secret has here that Vault cannot keep.
+/// Returns a note for each property of the secret that Vault cannot keep.
 fn losses(metadata: &SecretMetadata) -> Vec<String> {
     let mut numbers = metadata.versions.keys().filter_map(|number| number.parse::<u64>().ok());
     let losses = [
