@@ -1,6 +1,7 @@
 //! Adds the scan to lefthook's configuration, as text, so that comments and layout stay.
 //!
-//! The scan is a script there. lefthook skips a command if it sees no changed file, as in a push of a tag or of another branch.
+//! The scan is added as a script and not as a command, because lefthook skips a command if it sees no changed
+//! file, as in a push of a tag or of another branch.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +16,7 @@ pub struct Config {
     text: String,
 }
 
-/// The files that exist, in lefthook's order of preference.
+/// Returns the configuration files that exist, in lefthook's order of preference.
 fn files(top: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for name in ["lefthook", "lefthook-local"] {
@@ -39,13 +40,14 @@ impl Config {
         Self { text: text_of(&file), file }
     }
 
-    /// Its path in the repository.
+    /// Returns the path of the scan's script for `hook`, relative to the top of the repository.
     pub fn script(&self, hook: Hook) -> PathBuf {
         let folder = self.text.lines().find(|line| key(line) == "source_dir").map_or(".lefthook", value);
         [folder, hook.name(), SCRIPT].iter().collect()
     }
 
-    /// In any of lefthook's formats: the script is named after this hook, and before the other.
+    /// Whether the configuration runs the scan in `hook`. To work for all of lefthook's formats, this only
+    /// checks that the script's name appears after this hook's name, and before the other hook's.
     pub fn has_script(&self, hook: Hook) -> bool {
         let mut section = None;
         self.text.lines().filter(|line| is_content(line)).any(|line| {
@@ -55,10 +57,12 @@ impl Config {
         })
     }
 
+    /// Returns the text of the configuration with the scan added to `hook`.
     pub fn with_script(&self, hook: Hook) -> Result<String, Failure> {
         if self.has_script(hook) {
             return Ok(self.text.clone());
         }
+
         let name = hook.name();
         let use_stdin = hook == Hook::Push;
         let entry = format!("{SCRIPT}: {{ runner: sh, use_stdin: {use_stdin} }}");
@@ -82,17 +86,21 @@ impl Config {
     }
 }
 
-/// Adds `entry` to the YAML mapping at `keys`, which are added if they are missing. `None`: a mapping is not a plain block.
+/// Adds `entry` to the YAML mapping at `keys`, and adds the keys that are missing. Returns `None` if a
+/// mapping on the way is not a plain block, and so cannot be edited as text.
 fn insert(text: &str, keys: [&str; 2], entry: &str) -> Option<String> {
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
     let mut block = 0..lines.len();
     let mut depth = 0;
+
+    // Each round narrows `block` to the lines below one key, and sets `depth` to their indentation.
     for wanted in keys {
         let members: Vec<_> =
             block.clone().filter(|at| is_content(&lines[*at]) && indentation(&lines[*at]) == depth).collect();
         if members.iter().any(|at| lines[*at].trim_start().starts_with(['<', '{'])) {
             return None;
         }
+
         let found = members.into_iter().find(|at| key(&lines[*at]) == wanted);
         let at = found.unwrap_or(if depth == 0 { block.end } else { block.start });
         if found.is_none() {
@@ -100,11 +108,13 @@ fn insert(text: &str, keys: [&str; 2], entry: &str) -> Option<String> {
         } else if !value(&lines[at]).is_empty() {
             return None;
         }
+
         let inner = lines[at + 1..].iter().take_while(|line| !is_content(line) || indentation(line) > depth);
         block = at + 1..at + 1 + inner.count();
         let first = lines[block.clone()].iter().find(|line| is_content(line));
         depth = first.map_or(depth + 2, |line| indentation(line));
     }
+
     lines.insert(block.start, format!("{:depth$}{entry}", ""));
     Some(lines.join("\n") + "\n")
 }

@@ -18,16 +18,17 @@ use self::site::Site;
 use crate::git;
 use crate::terminal::printable;
 
-/// In git's configuration of the clone: the command that installed the hooks.
+/// The key in the clone's git configuration that stores the command that installed the hooks.
 const INSTALLED_BY: &str = "conclave.hook";
-/// There too: the program's path. Graphical clients of git have a short PATH, and a hook's file may be committed.
+/// The key in the clone's git configuration that stores this program's path. Graphical clients of git have a
+/// short PATH, and the path cannot be in the hook's file, which may be committed.
 const PROGRAM: &str = "conclave.program";
 const INSTALL: &str = "conclave scan -install-hook";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Hook {
     Commit,
-    /// Git runs no `pre-commit` hook for messages, rebases and cherry-picks.
+    /// Pushes are scanned too, because git runs no `pre-commit` hook for messages, rebases and cherry-picks.
     Push,
 }
 
@@ -46,7 +47,7 @@ impl Hook {
 struct Repository {
     top: PathBuf,
     git_dir: PathBuf,
-    /// Shared by all worktrees.
+    /// The git directory that all worktrees share.
     common_dir: PathBuf,
     hooks: PathBuf,
 }
@@ -67,7 +68,8 @@ impl Repository {
     }
 }
 
-/// The top folder of the working tree. Git is not asked: in the hook of a linked worktree, it takes any folder for the top.
+/// Returns the top folder of the working tree. Git is not asked, because in the hook of a linked worktree it
+/// takes any folder for the top.
 pub fn top() -> Result<PathBuf, Failure> {
     let here =
         std::env::current_dir().map_err(|error| Failure::local(format!("the current folder: {error}")))?;
@@ -77,21 +79,23 @@ pub fn top() -> Result<PathBuf, Failure> {
 pub struct Installed {
     pub file: String,
     pub command: String,
-    /// What else has changed, and what is left to do.
+    /// Notes for the user on what else has changed, and what is left to do.
     pub notes: Vec<String>,
 }
 
-/// Installs and tests `pre-commit`, and then `pre-push`. `scope`: the flags that select secrets.
-/// `is_strict`: nothing passes while the cluster cannot be asked.
+/// Installs and tests `pre-commit`, and then `pre-push`. `scope` has the flags that select secrets. If
+/// `is_strict`, no commit or push passes while the cluster cannot be asked.
 pub fn install(scope: &str, is_strict: bool) -> Result<[Installed; 2], Failure> {
     let repository = Repository::current()?;
     let folder = git::lines(Path::new("."), &["rev-parse", "--show-prefix"])?.concat();
+
     let program = std::env::current_exe()
         .map_err(|error| Failure::local(format!("cannot find this program's path: {error}")))?;
     let repeat = format!("{INSTALL} {scope}{}", if is_strict { " -offline=fail" } else { "" });
     for (name, value) in [(PROGRAM, &*program.to_string_lossy()), (INSTALLED_BY, &repeat)] {
         git::output(&repository.top, &["config", "--local", name, value])?;
     }
+
     let install = |hook: Hook| -> Result<Installed, Failure> {
         let site = Site::find(&repository, hook);
         let hides_warnings = site.hides_warnings();
@@ -105,26 +109,30 @@ pub fn install(scope: &str, is_strict: bool) -> Result<[Installed; 2], Failure> 
                 hook.name()
             ));
         }
+
         proof::run(&site)?;
         Ok(Installed { file: repository.shown(&site.file), command: format!("conclave {arguments}"), notes })
     };
     Ok([install(Hook::Commit)?, install(Hook::Push)?])
 }
 
-/// A warning if the hooks were installed in this clone, and git no longer runs them. No hook is run to find that out.
+/// Returns a warning if the hooks were installed in this clone, and git no longer runs them. No hook is run
+/// to find that out.
 pub fn displaced() -> Option<String> {
     let repository = Repository::current().ok()?;
     let noted = git::lines(&repository.top, &["config", "--local", INSTALLED_BY]);
     let (hooks, repeat, dismiss) = match noted {
         Ok(command) => (&Hook::ALL[..], command.concat(), format!("run: git config --unset {INSTALLED_BY}")),
         Err(_) => {
-            // lefthook renames the hook that it replaces.
+            // Earlier releases left no entry in the configuration, so look for their file. lefthook renames
+            // the hook that it replaces to `.old`.
             let files =
                 ["hooks/pre-commit", "hooks/pre-commit.old"].map(|name| repository.common_dir.join(name));
             let file = files.iter().find(|file| script::is_standalone(&text_of(file)))?;
             (&[Hook::Commit][..], INSTALL.to_owned(), format!("delete {}", repository.shown(file)))
         }
     };
+
     let lost = hooks.iter().find(|hook| !Site::find(&repository, **hook).is_active())?;
     Some(format!(
         "git's {} hook does not scan for secrets any more. To repair it, run: {}\nIf that is intended, {dismiss}",
@@ -133,7 +141,7 @@ pub fn displaced() -> Option<String> {
     ))
 }
 
-/// Empty if the file is missing, or is no text.
+/// Reads a file. Returns an empty string if the file is missing or is not text.
 fn text_of(file: &Path) -> String {
     fs::read_to_string(file).unwrap_or_default()
 }

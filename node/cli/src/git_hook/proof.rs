@@ -1,6 +1,7 @@
 //! Runs a hook as git does, with a scan that fails on purpose: the hook must reach that scan, and fail too.
 //!
-//! The hook's other steps may format files or deploy, so they are kept from running. It also gets an index of its own.
+//! The hook's other steps may format files or deploy, so they are kept from running. The hook also gets a git
+//! index of its own.
 
 use std::fs::File;
 use std::io;
@@ -13,20 +14,24 @@ use super::lefthook::SCRIPT;
 use super::site::{Manager, Site, is_executable};
 use crate::git;
 
-/// Names a file that the scan creates. A message would not do, since a tool can hide it.
+/// The variable that names a file for the scan to create, as proof that it ran. A message would not do, since
+/// a tool can hide it.
 const PROBE: &str = "CONCLAVE_HOOK_PROBE";
 
-/// Fails if this scan was started by the test of a hook.
+/// If this scan was started by the test of a hook, creates the probe file and fails on purpose.
 pub fn answer_probe() -> Result<(), Failure> {
     let Some(file) = std::env::var_os(PROBE) else { return Ok(()) };
     File::create_new(file).map_err(cannot_test)?;
     Err(Failure::refused(format!("This scan fails to test the hook, since {PROBE} is set")))
 }
 
+/// Tests the hook of `site`, and fails with a remedy unless the hook runs the scan and fails with it.
 pub fn run(site: &Site<'_>) -> Result<(), Failure> {
     let scratch = tempfile::tempdir().map_err(cannot_test)?;
     let probe = scratch.path().join("probe");
-    // lefthook goes on after a failure, so its flags select the scan: first those of version 2, then those of version 1.
+
+    // lefthook goes on after a failure, so flags must select only the scan. Those of version 2 are tried
+    // first, then those of version 1.
     let attempts: &[&[&str]] = match site.manager {
         Manager::Lefthook(_) => &[
             &["--no-auto-install", "--job", SCRIPT],
@@ -34,6 +39,7 @@ pub fn run(site: &Site<'_>) -> Result<(), Failure> {
         ],
         _ => &[&[]],
     };
+
     let mut problem = "does not run the scan";
     let mut printed = None;
     for arguments in attempts.iter().filter(|_| is_executable(&site.entry)) {
@@ -46,6 +52,7 @@ pub fn run(site: &Site<'_>) -> Result<(), Failure> {
         }
         break;
     }
+
     let remedy = match site.manager {
         Manager::Husky => "Run 'npx husky' in this worktree, and check that HUSKY is not 0",
         Manager::PreCommit => "Run 'pre-commit install'",
@@ -68,12 +75,13 @@ fn run_hook(site: &Site<'_>, scratch: &Path, probe: &Path, arguments: &[&str]) -
     let index = scratch.join("index");
     // With nothing staged, no tool stashes anything. Before the first commit this fails, and the index is empty.
     git::command(&repository.top).args(["read-tree", "HEAD"]).env("GIT_INDEX_FILE", &index).output()?;
-    // Through a shell, which like git also runs a script without a shebang.
+
+    // The hook runs through a shell, which like git also runs a script without a shebang.
     let mut hook = Command::new("sh");
     hook.args(["-c", r#""$0" "$@""#]).arg(&site.entry).args(arguments);
     hook.current_dir(&repository.top).env("GIT_INDEX_FILE", &index).env(PROBE, probe);
     if matches!(site.manager, Manager::PreCommit) {
-        // It goes on after a failure too, unless the working tree has no configuration.
+        // pre-commit goes on after a failure too, so it gets a working tree without its configuration.
         hook.current_dir(scratch).env("GIT_WORK_TREE", scratch).env("GIT_DIR", &repository.git_dir);
         hook.env("PRE_COMMIT_ALLOW_NO_CONFIG", "1");
     }

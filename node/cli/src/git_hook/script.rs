@@ -6,17 +6,19 @@ use crate::terminal::quoted;
 pub const SHEBANG: &str = "#!/bin/sh\n";
 const BEGIN: &str = "# BEGIN conclave: written by 'conclave scan -install-hook'. Keep these lines first.\n";
 const END: &str = "# END conclave\n";
-/// Earlier releases install a whole file: this, and three lines.
+/// The first lines of the hook that earlier releases installed as a whole file. Three more lines follow them.
 const STANDALONE: &str =
     "#!/bin/sh\n# Written by 'conclave scan -install-hook'. To remove it, delete this file.\n";
 
-/// `folder`: in a monorepo, the project file may be there alone.
+/// Returns the lines of shell that run the scan in `folder`. The folder matters in a monorepo, where the
+/// project file may exist only there.
 pub fn scan(hook: Hook, folder: &str, arguments: &str) -> String {
     let program = format!(r#"conclave=$(git config {PROGRAM}) && [ -x "$conclave" ] || conclave=conclave"#);
     let mut command = format!(r#""$conclave" {arguments}"#);
     if !folder.is_empty() {
         command = format!("(cd {} 2>/dev/null || :; {command})", quoted(&format!("./{folder}")));
     }
+
     match hook {
         Hook::Commit => format!("{program}\n{command} || exit\n"),
         // The rest of the hook needs git's list of references on its standard input too.
@@ -32,7 +34,7 @@ REFS
     }
 }
 
-/// Runs the file of this name in the git directory, in those repositories that have one.
+/// Returns lines of shell that run the file `name` in the git directory, in the repositories that have one.
 pub fn include(name: &str) -> String {
     format!(
         r#"conclave_hook="$(git rev-parse --git-common-dir)/{name}"
@@ -41,11 +43,12 @@ pub fn include(name: &str) -> String {
     )
 }
 
-/// `text` with `lines` before its first command, where no `exec` or `exit` can skip them. They replace an earlier installation.
+/// Inserts `lines` before the first command of the hook `text`, where no `exec` or `exit` can skip them. They
+/// replace an earlier installation.
 pub fn insert(text: &str, lines: &str) -> String {
     let text = without_scan(text);
     let is_preamble = |line: &&str| {
-        // husky 8 starts the hook a second time from this file.
+        // husky 8 starts the hook a second time from `husky.sh`, so the scan goes after that line.
         line.starts_with("#!") || (line.starts_with(". ") && line.contains("/husky.sh"))
     };
     let (preamble, rest) =
@@ -54,6 +57,7 @@ pub fn insert(text: &str, lines: &str) -> String {
     format!("{preamble}{BEGIN}{lines}{END}{rest}")
 }
 
+/// Removes an earlier installation of the scan from a hook's text.
 fn without_scan(text: &str) -> String {
     if let Some(rest) = text.strip_prefix(STANDALONE) {
         let mut own = ["PATH=\"$PATH\":", "cd ", "exec conclave scan "].into_iter().peekable();
@@ -61,6 +65,7 @@ fn without_scan(text: &str) -> String {
             rest.split_inclusive('\n').filter(|line| own.next_if(|start| line.starts_with(*start)).is_none());
         return [SHEBANG].into_iter().chain(added).collect();
     }
+
     let around = text.split_once(BEGIN).and_then(|(before, rest)| Some([before, rest.split_once(END)?.1]));
     around.map_or_else(|| text.to_owned(), |parts| parts.concat())
 }
@@ -76,7 +81,7 @@ pub fn reaches_scan(text: &str) -> bool {
     is_standalone(text) || text.split_once(BEGIN).is_some_and(|(before, _)| !before.lines().any(ends))
 }
 
-/// Git gives a text without a shebang to `sh`.
+/// Whether the hook is a shell script. Git runs a text without a shebang with `sh`.
 pub fn is_shell(text: &str) -> bool {
     let Some(interpreter) = text.lines().next().and_then(|line| line.strip_prefix("#!")) else { return true };
     interpreter.split([' ', '/']).any(|word| matches!(word, "sh" | "bash" | "dash" | "ksh" | "zsh"))

@@ -10,15 +10,18 @@ use conclave_toolkit::failure::Failure;
 use super::{Hook, Repository, lefthook, script, text_of};
 use crate::git;
 
+/// The tool that manages a repository's hooks.
 pub enum Manager {
     None,
-    /// Its hooks in `.husky/_` are generated, and run those in `.husky`.
+    /// Husky generates the hooks in `.husky/_`, which run those in `.husky`.
     Husky,
-    /// It runs `NAME.legacy` first. Unlike an entry of its configuration, that file can show warnings, and gets all pushed references.
+    /// The tool pre-commit runs `NAME.legacy` first. Unlike an entry of its configuration, that file can show
+    /// warnings, and gets all pushed references.
     PreCommit,
     Lefthook(lefthook::Config),
 }
 
+/// The place at which the scan is installed for one hook.
 pub struct Site<'a> {
     pub repository: &'a Repository,
     pub hook: Hook,
@@ -51,6 +54,7 @@ impl<'a> Site<'a> {
         matches!(self.manager, Manager::Lefthook(_)) && lefthook::limits_output(&self.repository.top)
     }
 
+    /// Whether git runs the scan in this hook, as far as the files show.
     pub fn is_active(&self) -> bool {
         let is_called = match &self.manager {
             Manager::Lefthook(config) => config.has_script(self.hook),
@@ -60,16 +64,19 @@ impl<'a> Site<'a> {
         is_called && is_executable(&self.entry) && script::reaches_scan(&text_of(&self.file))
     }
 
-    /// Returns notes for the user.
+    /// Adds the lines `scan` to the hook, and returns notes for the user.
     pub fn install(&self, scan: &str) -> Result<Vec<String>, Failure> {
         let repository = self.repository;
         let mut notes = Vec::new();
         let mut changed = vec![&self.file];
+
         if let Manager::Lefthook(config) = &self.manager {
             let text = config.with_script(self.hook)?;
             fs::write(&config.file, text).map_err(cannot_write(&config.file))?;
             changed.push(&config.file);
         }
+
+        // A hook that other repositories share only includes the scan from this repository's git directory.
         let mut lines = scan.to_owned();
         if self.serves_other_repositories() {
             let name = format!("conclave-{}", self.hook.name());
@@ -83,6 +90,7 @@ impl<'a> Site<'a> {
         }
         let text = script::insert(&self.shell_text(&mut notes)?, &lines);
         write_program(&self.file, &text).map_err(cannot_write(&self.file))?;
+
         for file in changed.into_iter().map(|file| repository.shown(file)) {
             let status =
                 git::output(&repository.top, &["--no-optional-locks", "status", "--porcelain", "--", &file]);
@@ -101,12 +109,15 @@ impl<'a> Site<'a> {
             .any(|own| folder.starts_with(resolved(own)))
     }
 
-    /// The present hook as a shell script. Any other program is renamed, and the script calls it. So is a link, whose target may serve other hooks.
+    /// Returns the present hook as a shell script, to which the scan can be added. Any other program is
+    /// renamed, and the returned script calls it. A link is renamed too, because its target may serve other
+    /// hooks.
     fn shell_text(&self, notes: &mut Vec<String>) -> Result<String, Failure> {
         let Ok(metadata) = self.file.symlink_metadata() else { return Ok(script::SHEBANG.to_owned()) };
         let shown = self.repository.shown(&self.file);
         let refusal =
             |reason: &str| Failure::local(format!("{shown} was left as it is: {reason}, and run this again"));
+
         let text = fs::read_to_string(&self.file).ok();
         let has_scan = text.as_deref().is_some_and(script::reaches_scan);
         if !has_scan && !is_executable(&self.file) && !matches!(self.manager, Manager::Husky) {
@@ -121,6 +132,7 @@ impl<'a> Site<'a> {
             }
             _ => {}
         }
+
         let name = format!("{}.after-conclave", self.hook.name());
         let renamed = self.file.with_file_name(&name);
         if renamed.symlink_metadata().is_ok() && fs::read(&renamed).ok() != fs::read(&self.file).ok() {
@@ -128,6 +140,7 @@ impl<'a> Site<'a> {
         }
         fs::rename(&self.file, &renamed).map_err(cannot_write(&renamed))?;
         notes.push(format!("Your hook is now {}, and runs after the scan.", self.repository.shown(&renamed)));
+
         let interpreter = if matches!(self.manager, Manager::Husky) { "sh -e " } else { "" };
         Ok(format!("{}exec {interpreter}\"$(dirname \"$0\")/{name}\" \"$@\"\n", script::SHEBANG))
     }
@@ -137,7 +150,8 @@ pub fn is_executable(file: &Path) -> bool {
     file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o100 != 0)
 }
 
-/// By a rename, so that a full disk cannot truncate the user's hook.
+/// Writes an executable file. The file is replaced by a rename, so that a full disk cannot truncate the
+/// user's hook.
 fn write_program(file: &Path, text: &str) -> io::Result<()> {
     let mode = file.metadata().map_or(0o755, |metadata| metadata.permissions().mode() | 0o100);
     let folder = file.parent().unwrap_or(file);

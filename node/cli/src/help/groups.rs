@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-/// Each command is in one group.
+/// The readers of each group, and the names of its commands. Each command is in one group.
 const GROUPS: [(&str, &str); 6] = [
     ("developers", "login setup run get set unset keys key import scan access logout"),
     ("team leads", "project team invitation identity leaked trash history protect unprotect"),
@@ -15,11 +15,13 @@ const GROUPS: [(&str, &str); 6] = [
     ("scripts and the API", "read write patch delete list path-help unwrap print version"),
 ];
 
-/// It hides the commands from clap's own list, so the result is not for completions or manual pages.
+/// Gives `program` a help template with the grouped list of commands. The commands are hidden from clap's own
+/// list, so the result must not be used for completions or manual pages.
 pub fn grouped(program: Command) -> Command {
     let heading = *program.get_styles().get_header();
     let literal = *program.get_styles().get_literal();
     let width = program.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();
+
     let mut lines = vec!["{about-with-newline}\n{usage-heading} {usage}".to_owned()];
     for (readers, names) in GROUPS {
         lines.push(format!("\n{heading}Commands for {readers}:{heading:#}"));
@@ -29,6 +31,7 @@ pub fn grouped(program: Command) -> Command {
         }
     }
     lines.push("\n{all-args}{after-help}".to_owned());
+
     program
         .help_template(lines.join("\n"))
         .override_usage("conclave [OPTIONS] <COMMAND>")

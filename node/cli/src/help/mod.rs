@@ -1,4 +1,4 @@
-//! What `--help` and usage errors add to clap's own texts: examples, and pointers from the words that people try.
+//! Additions to clap's help and usage errors: examples, and suggestions for the words that people try.
 
 mod groups;
 
@@ -10,7 +10,7 @@ use clap::{Command, CommandFactory as _};
 pub use self::groups::grouped;
 use crate::arguments::Arguments;
 
-/// Each is shown by the command that its first words name.
+/// One example on each line. An example appears in the help of the command that its first words name.
 const EXAMPLES: &str = "\
 dev
 dev -detach -dir=cluster
@@ -170,16 +170,18 @@ const SYNONYMS: &[(&str, &str)] = &[
 const DESTRUCTIVE: &str = "delete destroy disable leave new-secret promote purge put recover release-name remove \
     remove-peer reset restore retire revoke rollback seal unprotect unset write";
 
-/// The whole command line, with its examples.
+/// Returns the definition of the whole command line, with its examples.
 pub fn command() -> Command {
     with_examples(Arguments::command(), &EXAMPLES.lines().collect::<Vec<_>>(), 0)
 }
 
-/// The first `depth` words of all `examples` name `command`.
+/// Adds each example to the help of `command`, or of the subcommand that it names. The first `depth` words of
+/// all `examples` name `command`.
 fn with_examples(command: Command, examples: &[&str], depth: usize) -> Command {
     if examples.is_empty() {
         return command;
     }
+
     let (below, own): (Vec<&str>, Vec<&str>) = examples.iter().partition(|example| {
         example.split(' ').nth(depth).is_some_and(|word| command.find_subcommand(word).is_some())
     });
@@ -188,6 +190,7 @@ fn with_examples(command: Command, examples: &[&str], depth: usize) -> Command {
         examples.retain(|example| example.split(' ').nth(depth) == Some(subcommand.get_name()));
         with_examples(subcommand, &examples, depth + 1)
     });
+
     if own.is_empty() {
         return command;
     }
@@ -195,7 +198,7 @@ fn with_examples(command: Command, examples: &[&str], depth: usize) -> Command {
     command.after_help(format!("{notes}Examples:\n  conclave {}", own.join("\n  conclave ")))
 }
 
-/// Names the commands that the refused `words` may mean. Clap only knows similar spellings.
+/// Adds to a usage error the commands that the refused `words` may mean. Clap only knows similar spellings.
 pub fn suggest_command(error: &mut clap::Error, words: &[OsString]) {
     if let Some(ContextValue::Strings(mut similar)) = error.remove(ContextKind::SuggestedSubcommand) {
         similar.retain(|name| !is_destructive(name));
@@ -203,6 +206,7 @@ pub fn suggest_command(error: &mut clap::Error, words: &[OsString]) {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(similar));
         }
     }
+
     let synonym = SYNONYMS.iter().find(|(synonym, _)| begins_with(words, synonym));
     let commands = match (synonym, error.get(ContextKind::InvalidSubcommand)) {
         (Some((_, command)), _) => vec![format!("conclave {command}")],
@@ -213,6 +217,7 @@ pub fn suggest_command(error: &mut clap::Error, words: &[OsString]) {
         }
         _ => return,
     };
+
     if !commands.is_empty() {
         let tips = commands.iter().map(|command| format!("try '{command}'").into()).collect();
         error.remove(ContextKind::SuggestedSubcommand);
@@ -220,7 +225,7 @@ pub fn suggest_command(error: &mut clap::Error, words: &[OsString]) {
     }
 }
 
-/// A flag matches with any value.
+/// Whether `words` begin with the words of `line`. A flag matches with any value.
 fn begins_with(words: &[OsString], line: &str) -> bool {
     let mut names = words.iter().map(|word| word.to_str()?.split('=').next());
     line.split(' ').all(|expected| names.next().flatten() == Some(expected))
@@ -230,7 +235,8 @@ fn is_destructive(name: &str) -> bool {
     DESTRUCTIVE.split(' ').any(|destructive| destructive == name)
 }
 
-/// Whole command lines that end in `word`, or the help that lists it. Those nearer to `parent` hide the ones below them.
+/// Returns the whole command lines that end in the subcommand `word`. For a destructive subcommand, the line
+/// asks for the help that lists it instead. A match hides any others that are deeper below the same parent.
 fn commands_named(parent: &Command, word: &str) -> Vec<String> {
     let below = match parent.find_subcommand(word) {
         Some(command) if is_destructive(command.get_name()) => vec!["--help".to_owned()],

@@ -47,12 +47,14 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// The values to write, and notes on those that a dotenv library would read differently.
+/// Reads the file, and returns the values to write, and notes on those that a dotenv library would read
+/// differently.
 fn read(path: &str, references: bool) -> Result<(Map<String, Value>, Vec<String>), String> {
     let file = key_file::parse(&text_file::read(path.as_ref())?)?;
     if file.values.is_empty() {
         return Err("it contains no NAME=value line".to_owned());
     }
+
     let converted = interpolation::convert(&file);
     let kept =
         converted.kept.iter().map(|(reason, keys)| format!("Not expanded in {}: {reason}", keys.join(", ")));
@@ -60,6 +62,7 @@ fn read(path: &str, references: bool) -> Result<(Map<String, Value>, Vec<String>
     if references {
         return Ok((converted.values, notes));
     }
+
     if !converted.changed.is_empty() {
         notes.push(format!(
             "${{...}} is not expanded in {}. To give the application what a dotenv library would, repeat the import with -references",
@@ -69,7 +72,7 @@ fn read(path: &str, references: bool) -> Result<(Map<String, Value>, Vec<String>
     Ok((file.values, notes))
 }
 
-/// Creates the secret if it does not exist.
+/// Adds `values` to the secret and keeps its other keys. Creates the secret if it does not exist.
 async fn merge_into(
     secret: &str,
     mut values: Map<String, Value>,
@@ -79,6 +82,7 @@ async fn merge_into(
     let location = Location::find(client, None, secret).await?.with_key()?;
     let location = if references { location.versioned()? } else { location };
     let path = location.path(Kind::Data);
+
     let present = read_raw(client, Request::get(&path)).await;
     let had_references = present.as_ref().is_ok_and(|answer| has_references(answer.data()));
     let (mut merged, version) = match present {
@@ -98,13 +102,16 @@ async fn merge_into(
     if is_encrypted(&merged) {
         return Err(encrypted(&location.shown()));
     }
-    // What is text on one side stays text.
+
+    // If only one side has references, escape the other side's values, so that their text is not taken for
+    // references.
     match (had_references, references) {
         (true, false) => values.values_mut().for_each(escape),
         (false, true) => merged.values_mut().for_each(escape),
         _ => {}
     }
     merged.extend(values);
+
     match location.version() {
         Version::One => {
             client.send(Request::put(&path, Value::Object(merged))).await?;

@@ -99,7 +99,7 @@ pub struct Import {
 }
 
 impl Import {
-    /// A client of the other server.
+    /// Returns a client of the other server, which runs at `url`.
     fn running(&self, url: &str) -> Result<Client, Failure> {
         let token = token(self.from_token_file.clone(), TOKEN_FLAG, TOKEN_VARIABLE)?;
         let mut builder = Client::builder().address(url).token(token.trim()).idempotency(false);
@@ -148,6 +148,7 @@ pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Repor
             "-snapshot, -storage, -namespace, -verify, -rehearse and -forget are valid only in: conclave import vault",
         ));
     }
+
     let is_cloud = args.key.is_none() && cloud::NAMES.contains(&args.source.as_str());
     let is_file = !is_vault && !is_cloud;
     if args.references && !is_file {
@@ -158,6 +159,7 @@ pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Repor
             "-env, -secret, -propose, -reason, -emergency and -force are valid only without a path, in: conclave import FILE",
         ));
     }
+
     if is_cloud {
         return from_cloud(args, session).await;
     }
@@ -166,12 +168,14 @@ pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Repor
             "-to, -region and a cloud's -project are valid only for aws, gcp or azure",
         ));
     }
+
     if args.rehearse {
         return rehearse(&args, local).await;
     }
     if is_vault {
         return from_vault(args, session, local).await;
     }
+
     let names_server = args.from.is_some() || args.from_token_file.is_some() || args.from_ca_cert.is_some();
     if names_server || args.overwrite || args.is_partial() {
         return Err(Failure::usage(
@@ -210,6 +214,8 @@ async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Re
 async fn from_server(args: &Import, mut job: Job, url: &str, local: &Local) -> Result<Report, Failure> {
     let from = args.running(url)?;
     let can_rehearse = local.require_server().is_ok();
+
+    // A dry run imports into a throwaway node, to learn what the cluster would refuse.
     if args.dry_run && can_rehearse {
         conclave_import::check_servers(&from, &job.to).await?;
         let selection = Selection::new(&args.only)?;
@@ -218,6 +224,7 @@ async fn from_server(args: &Import, mut job: Job, url: &str, local: &Local) -> R
         });
         job.dry_run = Some(refusals.await?);
     }
+
     let imported = job.import_server(from, url).await?;
     let may_be_repeated = args.overwrite || has_unchanged_items(&imported.data);
     let mut report = import_report(imported, args.is_partial());
@@ -235,7 +242,8 @@ fn has_unchanged_items(imported: &Value) -> bool {
     object(&imported["taken"]).keys().any(|kind| kind.ends_with("as they were"))
 }
 
-/// With a warning if something stays behind, since the exit code is 0 all the same.
+/// Converts an import's report. Adds a warning if something stays behind, since the exit code is 0 all the
+/// same.
 fn import_report(imported: conclave_import::Report, is_partial: bool) -> Report {
     let is_safe = Verdict::of_import(&imported, is_partial).is_safe();
     let mut report = Report::from(imported);
@@ -246,9 +254,11 @@ fn import_report(imported: conclave_import::Report, is_partial: bool) -> Report 
 }
 
 async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -> Result<Report, Failure> {
-    // Before the holders of shares are asked for them.
+    // Check that the cluster answers and accepts the token, before people are asked for their key shares.
     conclave_import::send(&job.to, Request::get("sys/mounts")).await?;
     let store = args.stored.open(args.namespace.as_deref(), local).await?;
+
+    // A dry run imports into a throwaway node, to learn what the cluster would refuse.
     let can_rehearse = local.require_server().is_ok();
     if args.dry_run && can_rehearse {
         job.dry_run = Some(
@@ -258,6 +268,7 @@ async fn from_storage(args: &Import, mut job: Job, shown: &str, local: &Local) -
             .await?,
         );
     }
+
     let imported = job.import_storage(store, shown).await?;
     let mut report = import_report(imported, args.is_partial());
     if args.dry_run && !can_rehearse {
@@ -273,10 +284,12 @@ async fn rehearse(args: &Import, local: &Local) -> Result<Report, Failure> {
             "-rehearse needs -snapshot or -storage to import, and -from to compare with",
         ));
     };
+
     let from = args.running(url)?;
-    // Before the holders of shares are asked for them.
+    // Check the selection and the token before people are asked for their key shares.
     Selection::new(&args.only)?;
     conclave_import::check_token(&from).await?;
+
     let store = args.stored.open(args.namespace.as_deref(), local).await?;
     let taken = store.origin().taken;
     throwaway::with_node(async |node| {
@@ -291,6 +304,7 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
     if args.source == "aws" && args.from_token_file.is_some() {
         return Err(Failure::usage("AWS takes no token: set AWS_PROFILE, or the variables of an access key"));
     }
+
     let has_token =
         args.from_token_file.is_some() || std::env::var(TOKEN_VARIABLE).is_ok_and(|token| !token.is_empty());
     let is_partial = args.is_partial();
@@ -311,12 +325,13 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
     Ok(import_report(cloud::run(&args.source, flags, session.client()?).await?, is_partial))
 }
 
-/// The other server's token.
+/// Reads the other server's token from `file`, or else from `variable`, or else from a prompt.
 pub fn token(file: Option<PathBuf>, flag: &str, variable: &str) -> Result<String, Failure> {
     if let Some(path) = file {
         let unusable = |why: String| Failure::usage(format!("cannot use {}: {why}", path.display()));
         return text_file::read(&path).and_then(|text| token_in(&text)).map_err(unusable);
     }
+
     match std::env::var(variable) {
         Ok(text) if !text.is_empty() => {
             token_in(&text).map_err(|why| Failure::usage(format!("cannot use {variable}: {why}")))
@@ -329,7 +344,8 @@ pub fn token(file: Option<PathBuf>, flag: &str, variable: &str) -> Result<String
     }
 }
 
-/// The first line, or the token in what `az account get-access-token` prints.
+/// Extracts a token from `text`: its first line, or the token in the JSON that `az account get-access-token`
+/// prints.
 fn token_in(text: &str) -> Result<String, String> {
     let text = text.trim();
     let json = serde_json::from_str::<Value>(text).unwrap_or_default();

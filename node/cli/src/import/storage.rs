@@ -13,7 +13,7 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use crate::local::{Local, VaultSeal};
 use crate::terminal::{printable, prompt_hidden};
 
-/// More than `operator init` prints.
+/// Maximum size of the input with the key shares. The whole output of `operator init` fits.
 const INPUT_BYTES_MAX: u64 = 256 * 1024;
 
 #[derive(Args)]
@@ -35,9 +35,11 @@ impl StorageArgs {
     pub async fn open(&self, namespace: Option<&str>, local: &Local) -> Result<Store, Failure> {
         let path =
             self.storage.clone().ok_or_else(|| Failure::usage("set -snapshot=FILE or -storage=DIR"))?;
-        // From here on, memory has the keys to all of the storage.
+
+        // From here on, memory holds the keys to all of the storage, so no core dump may be written.
         setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
             .map_err(|error| Failure::local(format!("cannot switch off core dumps: {error}")))?;
+
         let (namespace, config) = (namespace.unwrap_or_default().to_owned(), self.config.clone());
         let automatic = local.require_server().map(|server| server.vault_seal);
         let opened = tokio::task::spawn_blocking(move || {
@@ -59,6 +61,7 @@ fn open(
     let progress = RefCell::new(Progress::new());
     let show = |verb: &str, done: u64| progress.borrow_mut().show(|| format!("{verb} {done} stored entries"));
     let sealed = Sealed::read(path, &|done| show("Read", done))?;
+
     let mut unsealer = |seal: &SealConfig| {
         let opened = match (seal.has_shares(), std::io::stdin().is_terminal(), automatic) {
             (true, true, _) => prompt_for_shares(seal).map(Seal::Shares),
@@ -106,7 +109,8 @@ fn prompt_for_shares(seal: &SealConfig) -> Result<Bytes, String> {
     }
 }
 
-/// Reads no more lines than it needs: those of a namespace may follow, or the input may stay open.
+/// Reads key shares until they give the key. No further lines are read, because the shares of a namespace may
+/// follow, or the input may stay open.
 fn read_shares(seal: &SealConfig, input: &mut dyn BufRead) -> Result<Bytes, String> {
     let (mut shares, mut input, mut fault) = (Shares::new(seal.threshold), input.take(INPUT_BYTES_MAX), None);
     for number in 1.. {
@@ -118,12 +122,14 @@ fn read_shares(seal: &SealConfig, input: &mut dyn BufRead) -> Result<Bytes, Stri
         {
             break;
         }
+
         let error = shares.add(&line).err().filter(|_| !line.trim_ascii().is_empty());
         fault = fault.or(error.map(|error| format!(". Line {number} {error}")));
         if let Some(key) = shares.key() {
             return Ok(key);
         }
     }
+
     Err(format!(
         "{}. Give them on standard input, one a line{}",
         too_few(seal, &shares),

@@ -17,7 +17,8 @@ struct Envelope<'a> {
     wrap_info: &'a Value,
 }
 
-/// A body with an envelope in Vault's order; any other body as it is.
+/// Formats a response body as JSON. The fields of an envelope come in Vault's order, and any other body stays
+/// as it is.
 pub fn envelope(body: &Value) -> String {
     if body.get("request_id").is_none() {
         return pretty(body);

@@ -2,10 +2,12 @@
 
 /// Unchanged lines that are shown around a change.
 const CONTEXT_LINES: usize = 3;
-/// Of the table of common lines. Beyond it, all between the first and the last change counts as changed.
+/// Maximum size of the table of common subsequences. Beyond it, all lines between the first and the last
+/// change count as changed.
 const CELLS_MAX: usize = 4_000_000;
 
-/// Lines that begin with `-`, `+` or a space; `...` stands for unchanged ones that are left out.
+/// Returns the difference as lines that begin with `-`, `+` or a space. `...` stands for unchanged lines that
+/// are left out.
 pub fn render(old: &[&str], new: &[&str]) -> Vec<String> {
     let lines = compare(old, new);
     let mut shown = Vec::new();
@@ -20,8 +22,9 @@ pub fn render(old: &[&str], new: &[&str]) -> Vec<String> {
     shown
 }
 
-/// By the longest common subsequence.
+/// Marks each line as removed (`-`), added (`+`) or unchanged (a space), by the longest common subsequence.
 fn compare<'t>(old: &[&'t str], new: &[&'t str]) -> Vec<(char, &'t str)> {
+    // The lines that both texts begin and end with need no table.
     let head = old.iter().zip(new).take_while(|(one, other)| one == other).count();
     let tail = old[head..]
         .iter()
@@ -30,9 +33,12 @@ fn compare<'t>(old: &[&'t str], new: &[&'t str]) -> Vec<(char, &'t str)> {
         .take_while(|(one, other)| one == other)
         .count();
     let (from, to) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
+
     let mut lines = Vec::from_iter(old[..head].iter().map(|line| (' ', *line)));
     let (mut row, mut column) = (0, 0);
     if from.len() * to.len() <= CELLS_MAX {
+        // `common[row][column]` is the length of the longest common subsequence of `from[row..]` and
+        // `to[column..]`.
         let mut common = vec![vec![0_u16; to.len() + 1]; from.len() + 1];
         for (row, one) in from.iter().enumerate().rev() {
             for (column, other) in to.iter().enumerate().rev() {
@@ -42,6 +48,7 @@ fn compare<'t>(old: &[&'t str], new: &[&'t str]) -> Vec<(char, &'t str)> {
                 };
             }
         }
+
         while let (Some(one), Some(other)) = (from.get(row), to.get(column)) {
             let (sign, line) = match one == other {
                 true => (' ', one),
@@ -52,6 +59,7 @@ fn compare<'t>(old: &[&'t str], new: &[&'t str]) -> Vec<(char, &'t str)> {
             (row, column) = (row + usize::from(sign != '+'), column + usize::from(sign != '-'));
         }
     }
+
     for (sign, rest) in [('-', &from[row..]), ('+', &to[column..]), (' ', &old[old.len() - tail..])] {
         lines.extend(rest.iter().map(|line| (sign, *line)));
     }

@@ -13,7 +13,7 @@ use super::{Format, table, value};
 pub struct Report {
     table: String,
     json: String,
-    /// `json` is a text that is the same in every format, even if it looks like JSON.
+    /// Whether `json` holds a text that is the same in every format, even if it looks like JSON.
     is_text: bool,
     fields: Map<String, Value>,
     /// The fields of a secret that was read, for the format `env`.
@@ -67,7 +67,7 @@ impl Report {
         }
     }
 
-    /// The names of a list.
+    /// The names in the response to a list request. Of its warnings, only that of a stale answer is kept.
     pub fn names(answer: &Answer) -> Self {
         let names = answer.keys();
         let stale = answer.warnings().into_iter().filter(|warning| warning.starts_with(WARNING_STALE));
@@ -154,7 +154,8 @@ impl Report {
                     .ok_or_else(|| Failure::local(format!("Field \"{name}\" not present in the answer")))?;
                 Ok(match format {
                     Format::Json => pretty(found),
-                    // As in Vault. Without the newline, a text of several lines would lose its last one.
+                    // The newline is as in Vault. Without it, a text of several lines would lose its last
+                    // newline.
                     Format::Yaml => yaml::write(found) + "\n",
                     Format::Table | Format::Env => value::plain(found),
                 })

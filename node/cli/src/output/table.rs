@@ -11,7 +11,7 @@ use crate::terminal::printable;
 /// Spaces between two columns.
 const GAP: usize = 4;
 
-/// Columns under underlined headings.
+/// Formats rows as columns under underlined headings.
 pub fn columns<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> String {
     aligned(&headings.map(str::to_owned), &rows.iter().map(|row| &row[..]).collect::<Vec<_>>())
 }
@@ -25,6 +25,7 @@ fn aligned(headings: &[String], rows: &[&[String]]) -> String {
             *width = (*width).max(cell.chars().count());
         }
     }
+
     let mut text = String::new();
     for row in all {
         for (index, (cell, width)) in row.iter().zip(&widths).enumerate() {
@@ -66,7 +67,7 @@ pub fn details(names: &[&str], key_info: &Map<String, Value>) -> String {
     aligned(&headings, &rows.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }
 
-/// A map under a heading as wide as it is.
+/// Formats a map under a heading that is as wide as its keys and the word `Value`.
 pub fn titled(title: &str, fields: &Map<String, Value>) -> String {
     let key_width = fields.keys().map(|key| key.chars().count()).max().unwrap_or(0);
     format!("{}\n{}", heading(title, key_width + GAP + "Value".len()), map(fields))
@@ -77,7 +78,7 @@ pub fn titled_path(title: &str, path: &str) -> String {
     format!("{}\n{path}\n", heading(title, path.chars().count()))
 }
 
-/// `== Title ==`, padded on both sides to `width`, with at least two signs on each side.
+/// Returns `== Title ==`, padded on both sides to `width`. If there is no room, each side gets two signs.
 fn heading(title: &str, width: usize) -> String {
     let room = width.saturating_sub(title.chars().count() + 2);
     let signs = if room == 0 { 2 } else { room.div_ceil(2) };

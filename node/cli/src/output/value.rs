@@ -7,7 +7,7 @@ use serde_json::Value;
 const DURATIONS: [&str; 6] =
     ["ttl", "creation_ttl", "explicit_max_ttl", "lease_duration", "token_duration", "refresh_interval"];
 
-/// A cell: an empty text shows as `n/a`.
+/// Formats the field `name` for a table. Known durations are shown with units, and an empty text as `n/a`.
 pub fn cell(name: &str, value: &Value) -> String {
     match value {
         Value::Number(number) if DURATIONS.contains(&name) => {

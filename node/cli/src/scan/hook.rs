@@ -16,7 +16,8 @@ use crate::{git, git_hook};
 const READS_ALL: &str = "Each commit now reads all your secrets, which can raise the alert many-secrets. \
     A project file (conclave setup) or -only=PATH narrows that.";
 
-/// The folders of secrets of the current folder's project, and of all whose files are in git: a commit can touch any part of a monorepo.
+/// Returns the folders of secrets of the current folder's project, and of all projects whose files git
+/// tracks, because a commit can touch any part of a monorepo.
 pub fn projects() -> Result<Vec<String>, Failure> {
     let here =
         std::env::current_dir().map_err(|error| Failure::local(format!("the current folder: {error}")))?;
@@ -25,6 +26,7 @@ pub fn projects() -> Result<Vec<String>, Failure> {
     let files = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let tracked =
         files.map(|name| Nearest::find(top.join(OsString::from_vec(name.to_vec())).parent().into_iter()));
+
     let mut folders = BTreeSet::new();
     for nearest in tracked.chain([Nearest::find(project_file::folders(&here))]) {
         folders.extend(nearest.map_err(Failure::usage)?.project.map(|(_, project)| project.folder()));
@@ -32,11 +34,12 @@ pub fn projects() -> Result<Vec<String>, Failure> {
     Ok(folders.into_iter().collect())
 }
 
-/// `is_strict`: no commit passes while the cluster cannot be asked.
+/// Installs the git hooks. If `is_strict`, no commit passes while the cluster cannot be asked.
 pub fn install(only: &[String], is_strict: bool) -> Result<Report, Failure> {
     let mut scope: Vec<_> = only.iter().map(|path| format!("-only={}", quoted(path))).collect();
     scope.extend(only.is_empty().then(|| "-projects".to_owned()));
     let [commit, mut push] = git_hook::install(&scope.join(" "), is_strict)?;
+
     let shown = format!(
         "Installed {}, which runs: {}\n\
          Installed {}, which also scans messages, tags and rebased commits.\n\
@@ -47,6 +50,7 @@ pub fn install(only: &[String], is_strict: bool) -> Result<Report, Failure> {
     push.notes.retain(|note| !commit.notes.contains(note));
     let report =
         commit.notes.into_iter().chain(push.notes).fold(Report::new(shown, &json), Report::with_hint);
+
     Ok(match only.is_empty().then(projects) {
         None => report,
         Some(Ok(folders)) if !folders.is_empty() => report.with_hint(format!(
