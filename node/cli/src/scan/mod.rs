@@ -1,7 +1,7 @@
 //! `conclave scan`: finds the caller's secrets, and Conclave's credentials, in files and in git.
 //!
-//! Values are read as by `kv get`, and compared here. So nothing of the files reaches the cluster, which confirms no guess. Neither a
-//! value nor a hash of one is printed or stored.
+//! Values are read as by `kv get`, and compared on this machine. So nothing of the files reaches the cluster,
+//! and the cluster confirms no guess. Neither a value nor a hash of one is printed or stored.
 
 mod hook;
 mod objects;
@@ -30,7 +30,7 @@ const PUSH_REMEDY: &str =
     "A further commit does not remove them from the history: use 'git commit --amend' or 'git rebase -i'.";
 const HIDDEN_BY_PRE_COMMIT: &str = "pre-commit would hide this warning if the scan passed, so it fails. \
     For a hook that only warns, remove this entry of its configuration, and run: conclave scan -install-hook";
-/// A message names so many of a list.
+/// Maximum number of a list's items that a message names.
 const NAMED_MAX: usize = 5;
 
 #[derive(Args)]
@@ -94,6 +94,7 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
         }
         None => {}
     }
+
     git_hook::answer_probe()?;
     if args.install_hook {
         if !args.only.is_empty() {
@@ -106,7 +107,8 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
         }
         return hook::install(&args.only, args.offline == Some(Offline::Fail));
     }
-    // Before any secret is read: the command line may be wrong.
+
+    // Resolve the sources before any secret is read, because the command line may be wrong.
     let mut gaps = Gaps::default();
     let paths = args.paths.clone();
     let source = match &args.pre_push {
@@ -127,6 +129,7 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
         None if args.history => Sources::Git(Objects::history(paths, &mut gaps)?),
         None => Sources::Files(sources::tops(paths)?),
     };
+
     let mut report = scan(&args, &source, gaps, session).await?;
     if let Some(warning) = git_hook::displaced() {
         report.warn(warning);
@@ -134,7 +137,8 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// As an entry of that tool's configuration, whose output it shows only after a failure.
+/// Whether the scan runs as an entry in the configuration of the tool pre-commit, which shows the output only
+/// after a failure.
 fn is_run_by_pre_commit() -> bool {
     std::env::var_os("PRE_COMMIT").is_some_and(|value| value == "1")
 }
@@ -146,15 +150,18 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
         gaps.warnings.push(format!("all your secrets are read, since the projects are unknown: {failure}"));
         Vec::new()
     });
+
+    // If the cluster cannot be asked, the scan still looks for credentials and for the values read so far.
     let unasked = known.read(session, &tops).await.err();
     if unasked.is_none() {
         known.require(&args.only)?;
-        // No error: a project may be new, or that of a colleague.
+        // Finding no secret is not an error: a project may be new, or belong to a colleague.
         if known.secrets.is_empty() {
             let place = if tops.is_empty() { "this cluster".to_owned() } else { some_of(&tops) };
             gaps.warnings.push(format!("there is no secret that you may read in {place}"));
         }
     }
+
     let progress = Progress::start("Scanning");
     let mut outcome = Ok(());
     let results = conclave_scan::search(&known.matcher, &mut |feed| match source {
@@ -175,6 +182,7 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
     let mut report =
         report(&results, &known, &tops, gaps.ignored, warnings.is_empty() && !results.is_truncated);
     warnings.into_iter().for_each(|warning| report.warn(warning));
+
     if !results.finds.is_empty() {
         let report = report.with_code(CODE_REFUSED).with_hint(REMEDY);
         return Ok(if args.pre_push.is_some() { report.with_hint(PUSH_REMEDY) } else { report });
@@ -211,6 +219,7 @@ fn omissions(results: &Results, known: &Known, gaps: &Gaps) -> Vec<String> {
     warnings
 }
 
+/// Returns a file's name, or a replacement if the name itself contains a secret.
 fn shown_name<'a>(name: &'a str, known: &Known) -> &'a str {
     if known.matcher.is_match(name.as_bytes()) { "(a file with a secret in its name)" } else { name }
 }
@@ -243,6 +252,7 @@ fn report(results: &Results, known: &Known, tops: &[String], ignored: u64, is_co
     if !is_complete {
         shown += ".\nThe scan is incomplete: see the warnings";
     }
+
     let json = json!({
         "finds": finds, "complete": is_complete, "files": results.sources, "bytes": results.bytes, "ignored": ignored,
         "secrets": known.secrets.len(), "values": known.fields.len(), "ordinary_values": known.ordinary,
@@ -255,7 +265,7 @@ fn report(results: &Results, known: &Known, tops: &[String], ignored: u64, is_co
     report
 }
 
-/// As a line that editors can jump to, and as JSON.
+/// Describes a find as a line that editors can jump to, and as JSON.
 fn describe(find: &Find, known: &Known) -> (String, Value) {
     let file = shown_name(&find.source.name, known);
     let encoding = match find.encoding {
@@ -264,6 +274,7 @@ fn describe(find: &Find, known: &Known) -> (String, Value) {
         Encoding::Url => Some("URL"),
         Encoding::Base64 => Some("Base64"),
     };
+
     let mut json = json!({
         "file": file, "line": find.line, "commit": find.source.commit, "encoding": encoding.map(str::to_lowercase),
     });
@@ -286,11 +297,13 @@ fn describe(find: &Find, known: &Known) -> (String, Value) {
             line += name;
         }
     }
+
     line.extend(encoding.map(|name| format!(", in {name} encoding")));
     line.extend(find.source.commit.iter().map(|commit| format!(" (commit {commit:.12})")));
     (printable(&line) + "\n", json)
 }
 
+/// Joins the first few names, and says how many more there are.
 fn some_of(names: &[String]) -> String {
     match names.split_at_checked(NAMED_MAX) {
         Some((first, rest @ [_, ..])) => format!("{}, and {} more", first.join(", "), rest.len()),

@@ -15,19 +15,19 @@ use crate::git;
 use crate::terminal::quoted;
 
 const STAGED: &str = "diff --cached";
-/// Oldest first. `-c` adds what a merge has brought in by itself.
+/// Lists the commits, oldest first. The last `-c` adds the changes that a merge has made by itself.
 const HISTORY: &str =
     "-c log.follow=false log --full-history --topo-order --reverse --root -c --no-show-signature --format=%H";
-/// The same output with any settings of the user.
+/// Flags that make the listing's format independent of the user's settings.
 const RAW: &str = "--raw -z --no-abbrev --no-renames --no-relative --no-color --ignore-submodules=none";
-/// As git itself fetches an object that a partial clone lacks.
+/// The command with which git itself fetches an object that a partial clone lacks.
 const FETCH: &str = "-c fetch.negotiationAlgorithm=noop fetch --quiet --no-tags --no-write-fetch-head \
     --recurse-submodules=no --filter=blob:none --stdin";
 
 #[derive(Default)]
 pub struct Objects {
     folder: PathBuf,
-    /// Arguments of `git log`; none for the staged files.
+    /// The revisions to pass to `git log`. Empty if the staged files are scanned.
     revisions: Vec<String>,
     paths: Vec<PathBuf>,
     /// The commits whose parents a shallow clone lacks.
@@ -49,6 +49,8 @@ impl Objects {
         Ok(objects)
     }
 
+    /// Selects the history to scan. Each argument is a revision or a path. Without revisions, all commits and
+    /// stashes are selected.
     pub fn history(arguments: Vec<PathBuf>, gaps: &mut Gaps) -> Result<Self, Failure> {
         let mut objects = Self::open(arguments)?;
         for argument in std::mem::take(&mut objects.paths) {
@@ -66,14 +68,18 @@ impl Objects {
             }
             objects.paths.push(argument);
         }
+
         let mut selected = objects.revisions.join(" ");
         if objects.revisions.is_empty() {
             selected.push_str("this repository");
-            // Only the newest stash has a reference. Without any stash, this fails.
+            // `--all` misses older stashes, because only the newest has a reference. Without any stash, this
+            // command fails.
             objects.revisions =
                 objects.ask(&["rev-list", "--walk-reflogs", "refs/stash", "--"]).unwrap_or_default();
             objects.revisions.push("--all".to_owned());
         }
+
+        // A selection that matches nothing must not pass for a clean scan.
         if git::output(&objects.folder, &objects.arguments("rev-list -n1", &[]))?.is_empty() {
             return Err(Failure::usage(format!("nothing was scanned: {selected} has no commit")));
         }
@@ -87,16 +93,19 @@ impl Objects {
                 ));
             }
         }
+
         let shallow = objects.folder.join(objects.ask(&["rev-parse", "--git-path", "shallow"])?.concat());
         objects.shallow =
             fs::read_to_string(shallow).unwrap_or_default().lines().map(str::to_owned).collect();
         Ok(objects)
     }
 
-    /// What `remote` lacks of the references that git gives a `pre-push` hook. `None`: the push sends nothing.
+    /// Selects the objects that `remote` lacks. `references` is the input that git gives a `pre-push` hook.
+    /// Returns `None` if the push sends nothing.
     pub fn pushed(remote: &str, references: &str) -> Result<Option<Self>, Failure> {
         let mut objects = Self::open(Vec::new())?;
         let mut known = vec!["--not".to_owned(), format!("--remotes={remote}")];
+
         // Zeros stand for a reference that is new, or is deleted.
         let exists = |id: &str| id.bytes().any(|digit| digit != b'0');
         let is_id = |id: &str| id.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -110,6 +119,7 @@ impl Objects {
                 _ => return Err(Failure::usage("-pre-push needs the standard input of git's pre-push hook")),
             }
         }
+
         if objects.revisions.is_empty() {
             return Ok(None);
         }
@@ -117,7 +127,8 @@ impl Objects {
         Ok(Some(objects))
     }
 
-    /// The first argument may be another repository. If it is the only one, it may also be a folder in another.
+    /// Finds the repository to scan, which is the current one by default. The first path may be another
+    /// repository. If it is the only path, it may also be a folder in another repository.
     fn open(mut paths: Vec<PathBuf>) -> Result<Self, Failure> {
         let mut folder = PathBuf::from(".");
         let git_dir = |folder: &Path| git::output(folder, &["rev-parse", "--absolute-git-dir"]);
@@ -130,6 +141,8 @@ impl Objects {
                 std::mem::swap(&mut paths[0], &mut folder);
             }
         }
+
+        // Fail early if the folder is not in a repository.
         git_dir(&folder)?;
         Ok(Self { folder, paths, ..Self::default() })
     }
@@ -138,26 +151,30 @@ impl Objects {
         git::lines(&self.folder, arguments)
     }
 
-    /// `COMMAND REVISIONS -- PATHS`.
+    /// Returns the arguments for git in the form `COMMAND REVISIONS -- PATHS`.
     fn arguments(&self, command: &str, paths: &[PathBuf]) -> Vec<OsString> {
         let words = command.split(' ').chain(self.revisions.iter().map(String::as_str)).chain(["--"]);
         words.map(OsString::from).chain(paths.iter().map(OsString::from)).collect()
     }
 
+    /// Whether the git command prints anything for `path`.
     fn matches(&self, command: &str, path: &Path) -> Result<bool, Failure> {
         Ok(!git::output(&self.folder, &self.arguments(command, &[path.to_owned()]))?.is_empty())
     }
 
+    /// Passes all selected objects to `feed`.
     pub fn read(&self, feed: &mut Feed, gaps: &mut Gaps) -> Result<(), Failure> {
         let is_history = !self.revisions.is_empty();
         if is_history {
             self.fetch_missing()?;
         }
+
         let mut store = Store::open(&self.folder).map_err(git::failed)?;
         self.read_changes(if is_history { HISTORY } else { STAGED }, &mut store, feed, gaps)
             .map_err(git::failed)?;
+
         if is_history && self.paths.is_empty() {
-            // Without the commits, these are the tags, and any files that a tag names directly.
+            // With the commits left out, this lists the tags, and any files that a tag names directly.
             let listing = self.arguments("rev-list --objects --max-count=0", &[]);
             for line in git::lines(&self.folder, &listing)? {
                 let (id, name) = line.split_once(' ').unwrap_or((&line, ""));
@@ -165,21 +182,24 @@ impl Objects {
                 store.read(id, Source { name, commit: None }, feed).map_err(git::failed)?;
             }
         }
+
         wait(&mut store.process).map_err(git::failed)
     }
 
-    /// In a partial clone, git would fetch each file by itself.
+    /// Fetches the objects that a partial clone lacks in one request. Git would fetch each file by itself.
     fn fetch_missing(&self) -> Result<(), Failure> {
         let settings = self.ask(&["config", "--get-regexp", r"^remote\..*\.promisor$"]).unwrap_or_default();
         let remote =
             settings.iter().find_map(|line| line.strip_prefix("remote.")?.strip_suffix(".promisor true"));
         let Some(remote) = remote else { return Ok(()) };
+
         let listing = self.arguments("rev-list --objects --quiet --missing=print", &self.paths);
         let mut missing = git::output(&self.folder, &listing)?;
         missing.retain(|byte| *byte != b'?');
         if missing.is_empty() {
             return Ok(());
         }
+
         let fetch = || {
             let mut ids = tempfile::tempfile()?;
             ids.write_all(&missing)?;
@@ -196,6 +216,8 @@ impl Objects {
             .map_err(|error| git::failed(format!("it cannot fetch what this partial clone lacks: {error}")))
     }
 
+    /// Runs the git command `listing`, and passes each commit message and changed file that it lists to
+    /// `feed`.
     fn read_changes(
         &self,
         listing: &str,
@@ -208,10 +230,12 @@ impl Objects {
         let mut fields = BufReader::new(list.stdout.take().expect("it is piped")).split(0);
         let mut next =
             || fields.next().transpose().map(|field| Some(String::from_utf8_lossy(&field?).into_owned()));
+
         let mut commit = None;
         let mut seen = HashSet::new();
         while let Some(field) = next()? {
-            // A commit's ID, or `:MODE MODE ID ID STATUS` with a colon, a mode and an ID more for each further parent.
+            // A field is a commit's ID, or `:MODE MODE ID ID STATUS`, with one more colon, mode and ID for
+            // each further parent.
             let (id, name) = match &field.split_whitespace().collect::<Vec<_>>()[..] {
                 [] => continue,
                 [id] => {
@@ -224,6 +248,7 @@ impl Objects {
                 }
                 words @ [.., id, _] => {
                     let name = next()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                    // The last of the modes is the new one. It is all zeros for a deleted file.
                     let mode = words[words.len() / 2 - 1];
                     let is_submodule = mode == "160000";
                     gaps.repositories.extend(is_submodule.then(|| name.clone()));
@@ -248,7 +273,7 @@ fn wait(process: &mut Child) -> io::Result<()> {
     if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
 }
 
-/// A git that hands out objects. It ends when its pipes are closed.
+/// A `git cat-file` process that hands out objects. The process ends when its pipes are closed.
 struct Store {
     process: Child,
     objects: BufReader<ChildStdout>,
@@ -264,15 +289,16 @@ impl Store {
         Ok(Self { objects: BufReader::new(process.stdout.take().expect("it is piped")), process })
     }
 
-    /// Git sends `ID TYPE SIZE`, the content, and a line end.
+    /// Passes the object `id` to `feed`. Git sends `ID TYPE SIZE`, the content, and a newline.
     fn read(&mut self, id: &str, source: Source, feed: &mut Feed) -> io::Result<()> {
         self.process.stdin.as_mut().expect("it is piped").write_all(format!("{id}\n").as_bytes())?;
         let mut head = String::new();
         self.objects.read_line(&mut head)?;
         let size = head.split_whitespace().nth(2).and_then(|size| size.parse().ok());
         let size = size.ok_or_else(|| io::Error::other(format!("it cannot read {}", source.name)))?;
+
         let mut content = self.objects.by_ref().take(size);
-        // The message follows the first empty line.
+        // Skip the headers of a commit or tag: its message follows the first empty line.
         let has_message = head.contains(" commit ") || head.contains(" tag ");
         while has_message && content.skip_until(b'\n')? > 1 {}
         feed.add(source, &mut content)?;

@@ -1,6 +1,7 @@
 //! Finds and reads the key-value secrets that the caller may read.
 //!
-//! It asks for its rights first: refused reads would look like an attack in the audit log.
+//! The scan asks for the caller's rights first, because refused reads would look like an attack in the audit
+//! log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,27 +25,29 @@ use crate::command::common::pages::{Pages, items};
 use crate::session::Session;
 use crate::terminal::quoted;
 
-/// A commit waits so long for the first answer, unless `-timeout` is given.
+/// Time limit for the cluster's first answer, unless `-timeout` is given. It is short because a commit waits
+/// for it.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const READS_AT_ONCE: usize = 32;
-/// The server's maximum for one question about rights.
+/// The server's maximum number of paths in one request for capabilities.
 const PATHS_AT_ONCE: usize = 1_000;
 const SECRETS_MAX: usize = 100_000;
-/// Custom metadata of a secret: its fields that are not secret, or `*`.
+/// The key of a secret's custom metadata that lists its fields that are not secret, or has `*` for all.
 const IGNORE_LABEL: &str = "scan-ignore";
 
-/// It has no `Debug`, since it holds values.
+/// The secrets that a scan looks for. The type has no `Debug`, since it holds values.
 #[derive(Default)]
 pub struct Known {
     pub matcher: Matcher,
     /// The secret and the field for each of the matcher's numbers.
     pub fields: Vec<(String, String)>,
-    /// The paths of all that were read.
+    /// The paths of all secrets that were read.
     pub secrets: Vec<String>,
-    /// The secrets that the caller may list, but not read.
+    /// The number of secrets that the caller may list, but not read.
     pub denied: u64,
-    /// As `fields`, for the keys of those.
+    /// As `fields`, but for the key names of the secrets that the caller may not read.
     pub key_names: Vec<(String, String)>,
+    /// The number of values that are too short or too ordinary to look for.
     pub ordinary: u64,
     pub warnings: Vec<String>,
     /// For each folder that was given by a former name, the present paths of its secrets.
@@ -62,13 +65,15 @@ struct Place<'a> {
 }
 
 impl Known {
-    /// After a failure it has what was read until then.
+    /// Reads the secrets at or below the paths in `only`, or all if there are none. After a failure, `self`
+    /// keeps the secrets that were read until then.
     pub async fn read(&mut self, session: &Session, only: &[String]) -> Result<(), Failure> {
         let client = session.client()?.with_fast_failover();
         let limit = session.environment()?.timeout.unwrap_or(FIRST_ANSWER_TIMEOUT);
         let mounts = tokio::time::timeout(limit, Mounts::read(&client)).await.map_err(|_| {
             Failure::refused(format!("No answer within {} s: -timeout allows more", limit.as_secs()))
         })??;
+
         let paths = self.paths(&client, &mounts, only).await?;
         let places = paths.iter().filter_map(|path| mounts.place(path)).collect();
         let (readable, mut denied) = by_right(&client, places, "data", "read").await?;
@@ -77,6 +82,7 @@ impl Known {
                 "you may read more than {SECRETS_MAX} secrets: choose some with -only"
             )));
         }
+
         let client = &client;
         let reads = readable.iter().map(|place| async move { (place.shown(), place.fields(client).await) });
         let mut reads = futures::stream::iter(reads).buffered(READS_AT_ONCE);
@@ -93,16 +99,20 @@ impl Known {
             self.warnings
                 .push(format!("not looked for, since they could not be read: {}", some_of(&refused)));
         }
-        // These were only tried, and need not exist.
+
+        // The paths in `only` were merely tried as secrets and need not exist, so they do not count as
+        // denied.
         denied.retain(|place| only.iter().all(|top| top.trim_matches('/') != place.shown()));
         self.read_key_names(client, denied).await
     }
 
-    /// A developer may not read production's values, but the names of its keys give a `.env.production` away.
+    /// Reads the key names of the secrets whose values the caller may not read. A developer may not read
+    /// production's values, but the names of its keys give a `.env.production` away.
     async fn read_key_names(&mut self, client: &Client, mut denied: Vec<Place<'_>>) -> Result<(), Failure> {
         self.denied = denied.len() as u64;
         denied.retain(|place| place.is_versioned);
         let (places, _) = by_right(client, denied, "subkeys", "read").await?;
+
         let reads = places
             .iter()
             .take(SECRETS_MAX)
@@ -113,6 +123,7 @@ impl Known {
                 Err(error) if error.status() == Some(404) || concerns_one_secret(&error) => continue,
                 answer => answer?,
             };
+
             // A project's secrets are at PROJECT/ENVIRONMENT, or below.
             let Some(environment) = place.key.split('/').nth(1) else { continue };
             for name in object(&answer.data()["subkeys"]).keys() {
@@ -123,7 +134,8 @@ impl Known {
         Ok(())
     }
 
-    /// With a mistyped `-only`, every file would seem clean.
+    /// Fails unless a secret was read for each path in `only`. With a mistyped `-only`, every file would seem
+    /// clean.
     pub fn require(&self, only: &[String]) -> Result<(), Failure> {
         let is_read = |top: &str| {
             let moved = self.moved.get(top.trim_matches('/'));
@@ -146,7 +158,8 @@ impl Known {
         }
     }
 
-    /// The secrets that the caller may list, and those that their policies or `only` spell out.
+    /// Returns the paths of the secrets that the caller may list, and of those that their policies or `only`
+    /// spell out.
     async fn paths(
         &mut self,
         client: &Client,
@@ -160,6 +173,7 @@ impl Known {
             if !is_valid && !folder.is_empty() {
                 continue;
             }
+
             let question = (Method::Get, "sys/secrets/report");
             let request = FolderRequest { path: Some((*folder).to_owned()) };
             let listed = Pages::ask(client, question, request.to_body(), "secrets").await?;
@@ -172,14 +186,18 @@ impl Known {
             self.moved.insert((*folder).to_owned(), moved.cloned().collect());
             paths.extend(secrets.into_iter().filter(|secret| !secret.deleted).map(|secret| secret.path));
         }
+
+        // Add the secrets that the caller's policies name exactly, which need not be listable.
         let rules = client.send(Request::get("sys/internal/ui/resultant-acl")).await?;
         let acl = ResultantAcl::from_json(rules.data())?;
         let is_wanted =
             |place: &Place<'_>| only.is_empty() || only.iter().any(|top| is_below(&place.shown(), top));
         paths.extend(mounts.readable(acl.exact_paths.as_ref()).filter(is_wanted).map(|place| place.shown()));
         paths.retain(|path| !path.ends_with('/'));
+
         if only.is_empty() && !acl.root {
-            // A mount is visible by some rule. The cluster leaves those with `+` out of both answers.
+            // Warn of the mounts in which nothing was found and no rule is known. Some rule makes each mount
+            // visible, but the cluster leaves rules with `+` out of both the report and the ACL.
             let rules = acl.exact_paths.iter().chain(&acl.glob_paths).flatten();
             let rules = rules.filter(|(_, rule)| rule.capabilities != ["deny"]).map(|(path, _)| path);
             let has_rule = |mount: &str| {
@@ -193,6 +211,8 @@ impl Known {
                 format!("your secrets in {mount} could not be listed: name their folders with -only")
             }));
         }
+
+        // Warn of the folders whose secrets the caller may read but not list.
         let globs = mounts.readable(acl.glob_paths.as_ref()).filter(is_wanted).collect();
         let (_, unlisted) = by_right(client, globs, "metadata", "list").await?;
         if !unlisted.is_empty() {
@@ -206,7 +226,8 @@ impl Known {
     }
 }
 
-/// The report lacks a folder that the caller may list only by a rule such as `secret/+/shop/*`.
+/// Lists the secrets below `folder` by walking it, if the caller may. The report of secrets lacks a folder
+/// that the caller may list only by a rule such as `secret/+/shop/*`.
 async fn list_folder(client: &Client, mounts: &Mounts, folder: &str) -> Result<Vec<String>, Failure> {
     let path = format!("{folder}/");
     let (listable, _) = by_right(client, Vec::from_iter(mounts.place(&path)), "metadata", "list").await?;
@@ -241,6 +262,7 @@ async fn by_right<'a>(
     Ok(places.into_iter().partition(|place| allowed.contains(&place.api_path(folder))))
 }
 
+/// Whether the error is specific to one secret, so that the scan can go on with the others.
 fn concerns_one_secret(error: &Error) -> bool {
     match error.refusal() {
         Some(refusal) => {
@@ -266,7 +288,7 @@ impl Mounts {
         })
     }
 
-    /// The places of those rules that allow reading.
+    /// Returns the places that `rules` allow to be read.
     fn readable<'a>(
         &'a self,
         rules: Option<&'a BTreeMap<String, ResultantRule>>,
@@ -292,14 +314,16 @@ impl Place<'_> {
         if self.is_versioned { format!("{}{folder}/{}", self.mount, self.key) } else { self.shown() }
     }
 
+    /// Reads the secret's fields, except those that its metadata excludes from scans.
     async fn fields(&self, client: &Client) -> Result<Map<String, Value>, Error> {
-        // Expanded: the targets of references may be shared with the caller, who cannot list them.
+        // References are expanded, because their targets may be shared with the caller, who cannot list them.
         let request = || Request::get(self.api_path("data"));
         let answer = match client.send(request()).await {
             // A reference is broken. The other fields are still secret.
             Err(error) if concerns_one_secret(&error) => client.send(request().query("raw", "true")).await?,
             answer => answer?,
         };
+
         let data = if self.is_versioned { &answer.data()["data"] } else { answer.data() };
         let mut fields = client.decrypt_data(self.key, data.as_object().unwrap_or(&Map::new())).await?;
         let VersionedSecret { metadata, .. } = lenient(answer.data());

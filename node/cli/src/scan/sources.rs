@@ -12,18 +12,19 @@ use conclave_toolkit::failure::Failure;
 
 use crate::git;
 
-/// What was not scanned.
+/// The files and folders that were not scanned.
 #[derive(Default)]
 pub struct Gaps {
+    /// The number of paths that were skipped because git ignores them.
     pub ignored: u64,
-    /// Each with its reason. These fail the scan.
+    /// The paths that could not be read, each with its reason. Any of them fails the scan.
     pub unreadable: Vec<String>,
     /// Submodules and bare repositories.
     pub repositories: BTreeSet<String>,
     pub warnings: Vec<String>,
 }
 
-/// The paths to walk, if all can be scanned.
+/// Returns the paths to walk, by default the current folder. Fails if one of them cannot be scanned.
 pub fn tops(mut paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Failure> {
     paths.extend(paths.is_empty().then(|| PathBuf::from(".")));
     for path in &paths {
@@ -45,7 +46,8 @@ fn is_bare_repository(folder: &Path) -> bool {
     ["HEAD", "objects", "refs"].iter().all(|name| folder.join(name).exists())
 }
 
-/// Follows no link but `top` itself: git would store only the link.
+/// Passes the files at or below `top` to `feed`. No link is followed except `top` itself, because git would
+/// store only the link.
 pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
     let list = || {
         git::output(top, &["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"])
@@ -58,6 +60,7 @@ pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
     if ignored.contains(top) {
         ignored.clear();
     }
+
     let mut waiting = vec![(top.to_owned(), top.is_dir())];
     let mut has_files = false;
     while let Some((path, is_folder)) = waiting.pop() {
@@ -75,6 +78,7 @@ pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
         };
         gaps.unreadable.extend(read.err().map(|error| format!("{name} ({error})")));
     }
+
     if !has_files {
         gaps.unreadable.push(format!("{} (it has no file to scan)", top.display()));
     }

@@ -64,7 +64,7 @@ pub async fn run(access: Access, client: &Client) -> Result<Report, Failure> {
                 paths.extend(readable.other_secrets.into_iter().map(|other| other.path));
                 parts.push(table_or(["May read"], &paths, |path| [cell(path)], "May read no secret"));
             } else {
-                // An empty list would say that they may read none.
+                // Report null, because an empty list would say that the principal may read no secret.
                 answer.data["secrets"] = Value::Null;
             }
             Ok(answer.report(parts.join("\n")))
@@ -72,17 +72,20 @@ pub async fn run(access: Access, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-/// A token becomes its accessor: the name is part of a path, which audit logs have in clear.
+/// Replaces a token by its accessor, and returns any other name as it is. The name becomes part of a
+/// request's path, which audit logs record in clear.
 async fn public_name(client: &Client, name: String) -> Result<String, Failure> {
     let token = match name.as_str() {
         "-" => input::hidden_value()?,
         typed if query::is_token(typed) => name,
         _ => return Ok(name),
     };
+
     let body = TokenOrOwnRequest { token: Some(token.into()) }.to_body();
     let found = client.send(Request::post("auth/token/lookup", body).unwrapped()).await;
     let hint = "For an expired, revoked or unknown token, run: conclave leaked";
     let found = found.map_err(|error| Failure::from(error).with_hint(hint))?;
+
     let accessor = TokenLookup::from_json(found.data())?.accessor;
     Some(accessor).filter(|accessor| !accessor.is_empty()).ok_or_else(|| {
         Failure::refused(
@@ -91,17 +94,19 @@ async fn public_name(client: &Client, name: String) -> Result<String, Failure> {
     })
 }
 
-/// Who would gain and who would lose what, if the policy had this text.
+/// Reports who would gain and who would lose which rights, if the policy had this text.
 pub async fn dry_run(client: &Client, name: &str, policy: String) -> Result<Report, Failure> {
     let path = format!("sys/policies/dry-run/{name}");
     let body = PolicyDryRunRequest { policy }.to_body();
     let answer = Pages::ask(client, (Method::Post, &path), body, "principals").await?;
     let PolicyDryRun { principals, holders, .. } = PolicyDryRun::from_json(&answer.data)?;
+
     let cells = principals.iter().map(|row| (&row.principal, Vec::from_iter(row.changes.iter().map(change))));
     let mut rows = Vec::new();
     for (who, changes) in grouped(cells) {
         rows.extend(changes.into_iter().map(|[path, gains, loses]| [who.clone(), path, gains, loses]));
     }
+
     let shown = match (rows.is_empty(), holders == 0) {
         (true, true) => "Nobody has this policy.\n".to_owned(),
         (true, false) => "Nobody would gain or lose anything.\n".to_owned(),
@@ -129,12 +134,12 @@ fn conditions_note(has_conditions: bool) -> &'static str {
     if has_conditions { " (with conditions)" } else { "" }
 }
 
-/// When a credential expires.
+/// Formats the time at which a credential expires.
 pub fn expiry_cell(time: &Option<String>) -> String {
     time.as_ref().map_or_else(|| "never".to_owned(), time_cell)
 }
 
-/// Such as "user ann at auth/userpass/".
+/// Formats a principal's name, such as "user ann at auth/userpass/".
 pub fn principal_name(principal: &PrincipalName) -> String {
     let mut name = format!("{} {}", cell(&principal.kind), cell(&principal.name));
     if let Some(mount) = &principal.mount {
@@ -146,7 +151,8 @@ pub fn principal_name(principal: &PrincipalName) -> String {
     name
 }
 
-/// Each principal's name and cells. A service may have thousands of tokens: those of one holder with equal cells are one row.
+/// Returns each principal's name and cells. The tokens of one holder that have equal cells share one row,
+/// because a service may have thousands of tokens.
 fn grouped<'a, Cells: Clone + Eq + std::hash::Hash>(
     principals: impl Iterator<Item = (&'a PrincipalName, Cells)>,
 ) -> Vec<(String, Cells)> {
@@ -180,6 +186,7 @@ fn may(verdict: &AccessVerdict) -> String {
     if verdict.rules.iter().any(|rule| rule.policy == "root") {
         return "everything".to_owned();
     }
+
     let mut parts = Vec::new();
     if !verdict.may.is_empty() {
         parts.push(names(&verdict.may) + conditions_note(verdict.conditions));
@@ -193,7 +200,7 @@ fn may(verdict: &AccessVerdict) -> String {
     parts.join("; ")
 }
 
-/// Such as "shop:3 secret/data/shop/*", with the line of the policy.
+/// Formats rules, each with its policy and line, such as "shop:3 secret/data/shop/*".
 fn rules(rules: &[CitedRule]) -> String {
     let rule = |rule: &CitedRule| match &rule.path {
         Some(path) => format!("{} {}", place(rule), cell(path)),
@@ -202,6 +209,7 @@ fn rules(rules: &[CitedRule]) -> String {
     rules.iter().map(rule).collect::<Vec<_>>().join(", ")
 }
 
+/// Formats a rule's policy with its line or the number of its statement, such as "shop:3" or "shop#2".
 fn place(rule: &CitedRule) -> String {
     let line = rule.line.map(|line| format!(":{line}"));
     let statement = rule.statement.map(|number| format!("#{number}"));
@@ -214,6 +222,7 @@ fn reach_table(reach: &PrincipalReach) -> String {
     let mut shown = format!("{}{disabled}\n", principal_name(&reach.principal));
     shown.push_str(&format!("Policies: {}\n", names(&reach.policies)));
     shown.push_str(&format!("Groups: {}\n\n", reach.groups.as_deref().map_or_else(hidden, names)));
+
     let mut rows = Vec::new();
     for grant in &reach.paths {
         let capabilities = names(&grant.capabilities) + conditions_note(grant.conditions);
@@ -224,7 +233,8 @@ fn reach_table(reach: &PrincipalReach) -> String {
         let capabilities = names(rule.capabilities.as_deref().unwrap_or_default());
         rows.push([rule.path.as_ref().map_or_else(hidden, cell), capabilities, place(rule)]);
     }
-    // What everybody has comes last.
+
+    // The rules of the policy `default`, which everybody has, come last.
     rows.sort_by_key(|[.., rules]| rules.split(':').next() == Some("default"));
     shown + &table::columns(["Path", "Capabilities", "By rule"], &rows)
 }

@@ -100,7 +100,7 @@ pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> 
             if terminal::asks(yes) {
                 let answer = client.send(Request::get(path_of(&decision.id)?).unwrapped()).await?;
                 let details = ApprovalDetails::from_json(answer.data())?;
-                // Else the server says why not.
+                // If the caller cannot approve, ask nothing: the server's refusal says why.
                 if details.row.can_approve {
                     eprintln!("{}", describe(client, &details, false).await?);
                     terminal::confirm("Approve this request?", yes)?;
@@ -111,6 +111,7 @@ pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> 
         Requests::Refuse(decision) => ("refuse", decision),
         Requests::Cancel(decision) => ("cancel", decision),
     };
+
     let body = DecisionRequest { comment: comment.unwrap_or_default(), force }.to_body();
     let request = Request::post(format!("{}/{verb}", path_of(&id)?), body);
     let who = match verb {
@@ -120,11 +121,12 @@ pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> 
     report(client, &send(client, request, who).await?, false).await
 }
 
-/// `who` explains a refusal by the caller's role.
+/// Sends `request`. If the caller's role does not allow it, the error gets the hint `who`.
 async fn send(client: &Client, request: Request, who: &str) -> Result<Answer, Failure> {
     client.send(request).await.map_err(|error| Failure::with_permission_hint(error, who))
 }
 
+/// Returns the API path of a request, whose ID begins with the name of its project.
 fn path_of(id: &str) -> Result<String, Failure> {
     let id = id.trim().to_lowercase();
     match id.rsplit_once('-') {
@@ -148,6 +150,7 @@ async fn ask(asked: Ask, client: &Client) -> Result<Report, Failure> {
     let request = Request::post(format!("sys/projects/{project}/requests"), body.to_body());
     let mut answer = send(client, request, "'conclave project list' shows your projects and roles").await?;
     let mut approval = Approval::from_json(answer.data())?;
+
     if asked.wait && approval.state == "pending" {
         let id = cell(&approval.id);
         let _progress =
@@ -162,6 +165,7 @@ async fn ask(asked: Ask, client: &Client) -> Result<Report, Failure> {
             approval = Approval::from_json(answer.data())?;
         }
     }
+
     let is_denied = asked.wait && approval.state != "active";
     Ok(report(client, &answer, false).await?.with_code(if is_denied { 2 } else { 0 }))
 }
@@ -174,6 +178,7 @@ async fn list(client: &Client, project: Option<String>, state: Option<String>) -
     let filter = ApprovalFilter { state: state.unwrap_or_default() };
     let answer = client.send(with_query(Request::get(path), &filter.to_body())).await?;
     let list = ApprovalList::from_json(answer.data())?;
+
     let cells = |row: &ApprovalRow| {
         let request = &row.request;
         [
@@ -219,9 +224,11 @@ fn subject(request: &Approval) -> String {
     }
 }
 
+/// Describes the request in `answer`, with a hint on what can be done with it next.
 async fn report(client: &Client, answer: &Answer, show_values: bool) -> Result<Report, Failure> {
     let details = ApprovalDetails::from_json(answer.data())?;
     let report = api::report(answer, describe(client, &details, show_values).await?);
+
     let row = details.row;
     let id = cell(&row.request.id);
     let hint = match row.request.state.as_str() {
@@ -261,7 +268,7 @@ async fn describe(client: &Client, details: &ApprovalDetails, show_values: bool)
     Ok(format!("{summary}\n{more}"))
 }
 
-/// Keys without a value are left out.
+/// Formats a request as a table of keys and values. Keys without a value are left out.
 fn summary_table(details: &ApprovalDetails) -> String {
     let request = &details.row.request;
     let text = |text: &String| (!text.is_empty()).then(|| cell(text));

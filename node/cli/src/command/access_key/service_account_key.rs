@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::output::Report;
 
-/// As Google's own keys have.
+/// The same size as Google's own keys.
 const KEY_SIZE: KeySize = KeySize::Rsa2048;
 
 /// Registers the public half of a new key at `path`. The private half does not leave this machine.
@@ -20,11 +20,13 @@ pub async fn create(path: &str, mut request: AccessKeyRequest, client: &Client) 
     fn failed<E>(_: E) -> Failure {
         Failure::local("cannot generate an RSA key")
     }
+
     let key = KeyPair::generate(KEY_SIZE).map_err(failed)?;
     let private_key = pem::write("PRIVATE KEY", key.as_der().map_err(failed)?.as_ref());
     request.public_key = pem::write("PUBLIC KEY", key.public_key().as_der().map_err(failed)?.as_ref());
     let answer = client.send(Request::post(path, request.to_body())).await?;
     let id = NewAccessKey::from_json(answer.data())?.access_key_id;
+
     let node = client.addresses().first().map_or("", |address| address.trim_end_matches('/'));
     let file = json!({
         "type": "service_account",
@@ -33,9 +35,11 @@ pub async fn create(path: &str, mut request: AccessKeyRequest, client: &Client) 
         "private_key_id": id,
         "private_key": private_key,
         "client_email": format!("{}@conclave.invalid", id.to_lowercase()),
-        // The SDKs demand it, and sign their own tokens. One that used it must not take the key's assertion to Google.
+        // The SDKs require this field, although they sign their own tokens. It names a node, so that an SDK
+        // that does use it never sends the key's assertion to Google.
         "token_uri": format!("{node}/token"),
     });
+
     let mut report = Report::new(format!("{file:#}\n"), &file);
     answer.warnings().into_iter().for_each(|warning| report.warn(warning));
     Ok(report.with_hint(

@@ -20,7 +20,7 @@ use crate::local::{AuditVerify, Local};
 use crate::output::{Report, table};
 use crate::session::Session;
 
-/// The audit log was changed, or could not be verified.
+/// Exit code for an audit log that was changed, or could not be verified.
 const CODE_CHANGED: u8 = 2;
 /// The options that limit the files of a device, as `doctor` suggests them.
 const ROTATION: &str = "rotate_bytes=1073741824 rotate_max_files=10";
@@ -107,9 +107,11 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
         local: false,
     }
     .to_body();
+
     let answer = client.send(Request::put(format!("sys/audit/{path}"), body)).await?;
     let mut report =
         change::done(&answer, &format!("Success! Enabled the {} audit device at: {path}/", args.device));
+
     if args.device == "file" && grows_without_limit(&options) {
         report.warn(format!(
             "This device's files grow until their disk is full, and then requests are refused. Unless logrotate or \
@@ -146,7 +148,8 @@ fn is_only_required(devices: &AuditDevices, path: &str) -> bool {
         .eq([path])
 }
 
-/// `None` if they cannot be listed: a change that has succeeded must not fail for the sake of a warning.
+/// Lists the audit devices. Returns `None` if that fails, because a change that has succeeded must not fail
+/// for the sake of a warning.
 async fn enabled_devices(client: &Client) -> Option<AuditDevices> {
     let answer = client.send(Request::get("sys/audit")).await.ok()?;
     AuditDevices::from_json(answer.data()).ok()
@@ -157,6 +160,7 @@ async fn disable(path: &str, client: &Client) -> Result<Report, Failure> {
     let done = format!("Success! Disabled audit device (if it was enabled) at: {path}/");
     let nothing = format!("Nothing was disabled: there is no audit device at {path}/");
     let mut report = change::report(&answer, &done, &nothing);
+
     if !change::changed_nothing(&answer)
         && let Some(left) = enabled_devices(client).await
     {
@@ -185,7 +189,7 @@ async fn list(client: &Client, detailed: bool) -> Result<Report, Failure> {
 
 fn short(devices: &AuditDevices) -> String {
     let rows = devices.iter().map(|(path, device)| {
-        // The default.
+        // A device is required by default.
         let required = device.options.get("required").map_or("true", String::as_str);
         [path.as_str(), &device.r#type, required].map(str::to_owned)
     });
@@ -214,6 +218,9 @@ async fn check(args: Verify, verify: AuditVerify) -> Result<Report, Failure> {
     let done = tokio::task::spawn_blocking(move || verify(&files, from, anchors.as_deref())).await;
     let report = done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
     let report = report.map_err(Failure::local)?;
+
+    // A log in which no change was found still fails if nothing, or none of the given anchors, could be
+    // checked.
     let unchecked = match (report["lines"] == 0, has_anchors && report["anchors_met"] == 0) {
         (true, _) => Some("Nothing was verified: these files are empty. Name the rotated files too.\n"),
         (_, true) => Some(
@@ -224,6 +231,7 @@ async fn check(args: Verify, verify: AuditVerify) -> Result<Report, Failure> {
     if let Some(message) = unchecked.filter(|_| report["whole"] == true) {
         return Ok(Report::new(message, &report).with_code(CODE_CHANGED));
     }
+
     let code = if report["whole"] == true { 0 } else { CODE_CHANGED };
     Ok(Report::new(render(&report), &report).with_code(code))
 }
@@ -234,6 +242,7 @@ fn render(report: &Value) -> String {
         Value::Null => "none".to_owned(),
         other => other.to_string(),
     };
+
     let head = &report["head"];
     let rows = [
         ("Node", text(&head["node"])),
@@ -245,6 +254,7 @@ fn render(report: &Value) -> String {
         ("Anchors Met", text(&report["anchors_met"])),
     ];
     let mut shown = table::columns(["Key", "Value"], &rows.map(|(title, value)| [title.to_owned(), value]));
+
     if report["whole"] == true {
         shown.push_str("\nThe audit log is intact: no line was edited, deleted, inserted or moved.\n");
         if report["anchors_met"] == 0 {
@@ -252,6 +262,7 @@ fn render(report: &Value) -> String {
         }
         return shown;
     }
+
     shown.push_str("\nThe audit log was changed:\n");
     for finding in report["findings"].as_array().into_iter().flatten() {
         let file = finding["file"].as_u64().and_then(|file| usize::try_from(file.saturating_sub(1)).ok());

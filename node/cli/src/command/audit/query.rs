@@ -23,7 +23,7 @@ const FILE_MEMBERS: [&str; 9] =
 const TRUNCATED: &str = "older requests are not shown: raise -limit, or narrow the search with -since";
 const INCONCLUSIVE: &str =
     "Unknown whether there are such requests: the search found none, but is incomplete.\n";
-/// Neither repeats the name, which may be a token.
+/// The warnings about an unknown name. Neither repeats the name, which may be a token.
 const UNKNOWN: &str = "the name after -by is unknown: it matches no user, role, entity or credential, in the cluster or in the logs that were searched";
 const UNKNOWN_IN_FILES: &str = "the name after -by is unknown in these files. They have tokens and accessors only as hashes: give the one from sys/audit-hash";
 
@@ -76,10 +76,12 @@ pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Repor
         ..AuditQueryRequest::default()
     };
     let request = request.to_body();
+
     let _progress = Progress::start("Searching the audit logs");
     if query.files.is_empty() {
         return of_cluster(&ask(&session.client()?, &request).await?, since);
     }
+
     let search = local.require_server()?.audit_search;
     let data = tokio::task::spawn_blocking(move || search(&query.files, &request)).await;
     let data = data.map_err(|error| Failure::local(format!("the search stopped early: {error}")))?;
@@ -91,15 +93,17 @@ pub fn is_token(text: &str) -> bool {
     matches!(text.split_once('.'), Some(("s" | "b" | "hvs", rest)) if rest.len() >= 24 && !rest.contains('@'))
 }
 
-/// The `data` of the answer of `sys/audit-query`.
+/// Sends `request` to `sys/audit-query`, and returns the `data` of the response.
 pub async fn ask(client: &Client, request: &Value) -> Result<Value, Failure> {
     let request = Request::post("sys/audit-query", request.clone()).unwrapped().long_running();
     Ok(client.send(request).await?.data().clone())
 }
 
-/// What an answer covers, as lines of text; and a warning for each thing that it lacks.
+/// Returns lines of text that say which logs and paths were searched, and a warning for each gap in the
+/// answer.
 pub fn answer_coverage(answer: &AuditQueryResponse) -> (String, Vec<String>) {
     let (mut covered, warnings) = node_coverage(&answer.nodes, &answer.lacking, answer.found.truncated);
+
     let further = |paths: &[String], noun: &str| match paths {
         [] => None,
         [only] => Some(format!("Searched the {noun} too: {}\n", text(only))),
@@ -114,7 +118,8 @@ pub fn answer_coverage(answer: &AuditQueryResponse) -> (String, Vec<String>) {
     (covered, warnings)
 }
 
-/// The same, for a search that names no paths.
+/// Returns a line for each node whose logs were searched, and a warning for each node that is lacking and for
+/// a truncated answer.
 pub fn node_coverage(
     nodes: &[SearchedNode],
     lacking: &[LackingNode],
@@ -131,14 +136,17 @@ pub fn node_coverage(
     (nodes.iter().map(covered).collect(), lacking.iter().map(lacks).chain(truncated).collect())
 }
 
+/// Reports the result of a search that the cluster's nodes have made.
 fn of_cluster(data: &Value, since: Option<Timestamp>) -> Result<Report, Failure> {
     let answer = AuditQueryResponse::from_json(data)?;
     let found = &answer.found;
     let (covered, mut warnings) = answer_coverage(&answer);
-    // An empty table would read as "nobody".
+
+    // If no log was searched, fail: an empty table would read as "nobody".
     if covered.is_empty() && found.requests().is_empty() && found.summary().is_empty() {
         return Err(Failure::refused(format!("no audit log could be searched:\n{}", warnings.join("\n"))));
     }
+
     let row = |row: &AuditRequestRow| {
         [
             time(&row.time),
@@ -153,6 +161,7 @@ fn of_cluster(data: &Value, since: Option<Timestamp>) -> Result<Report, Failure>
         ]
     };
     let rows: Vec<_> = found.requests().iter().map(row).collect();
+
     let is_unknown = found.by_known == Some(false);
     let is_incomplete = is_unknown || !answer.lacking.is_empty();
     let shown = match summary(found) {
@@ -166,7 +175,9 @@ fn of_cluster(data: &Value, since: Option<Timestamp>) -> Result<Report, Failure>
         ),
     };
     let mut report = Report::new(format!("{shown}\n{covered}"), data);
+
     if found.truncated {
+        // Replace the general warning of truncation, which comes last, by one with a remedy.
         warnings.pop();
         warnings.push(TRUNCATED.to_owned());
     }
@@ -177,15 +188,18 @@ fn of_cluster(data: &Value, since: Option<Timestamp>) -> Result<Report, Failure>
             "the logs begin at {begin:.0}, which is after -since: earlier requests are unknown"
         ));
     }
+
     warnings.into_iter().for_each(|warning| report.warn(warning));
     Ok(report.with_code(exit_code(found, is_incomplete)))
 }
 
-/// A script would take an empty result for "nobody".
+/// Returns a failing exit code if an incomplete search found nothing, because a script would take the empty
+/// result for "nobody".
 fn exit_code(found: &AuditRows, is_incomplete: bool) -> u8 {
     if is_incomplete && found.requests().is_empty() && found.summary().is_empty() { CODE_REFUSED } else { 0 }
 }
 
+/// Reports the result of a search in files on this machine. `has_name` says whether `-by` was given.
 fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
     let AuditFileSearch { found, invalid_lines, followed } = AuditFileSearch::from_json(data)?;
     let requests = found.requests();
@@ -200,6 +214,7 @@ fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
         ]
     };
     let members = |row: Value| Map::from_iter(FILE_MEMBERS.map(|name| (name.to_owned(), row[name].clone())));
+
     let is_incomplete = invalid_lines > 0 || found.by_known == Some(false) || (has_name && !followed);
     let mut report = match summary(&found) {
         Some(summary) => Report::new(summary, &found.summary.to_json()),
@@ -211,6 +226,7 @@ fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
             Report::new(shown, &requests.iter().map(Encode::to_json).map(members).collect())
         }
     };
+
     if found.truncated {
         report.warn(TRUNCATED);
     }
@@ -227,7 +243,7 @@ fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
     Ok(report.with_code(exit_code(&found, is_incomplete)))
 }
 
-/// The table of a summary that has rows.
+/// Formats the summary as a table. Returns `None` if it has no rows.
 fn summary(found: &AuditRows) -> Option<String> {
     let row = |row: &AuditSummaryRow| {
         [
@@ -254,7 +270,8 @@ pub fn caller(access: &AuditAccess) -> String {
     }
 }
 
-/// The logs have only its hash, which `-by` and `conclave leaked` take as well.
+/// Returns the accessor if it is known, or else its hash. The logs have only the hash, which `-by` and
+/// `conclave leaked` accept as well.
 fn accessor(access: &AuditAccess) -> String {
     match &access.accessor {
         Some(Some(accessor)) => text(accessor),
@@ -275,6 +292,7 @@ fn time(text: &str) -> String {
     time.map_or_else(|_| printable(text), |time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
+/// Parses the value of `-since`: a time, a date, or an age that is counted back from `now`.
 fn since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
     let ago = || {
         let (number, unit) = text.split_at(text.len().checked_sub(1)?);
@@ -289,6 +307,7 @@ fn since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
         now.checked_sub(SignedDuration::from_secs(i64::from(seconds) * unit_s)).ok()
     };
     let day = || text.parse::<jiff::civil::Date>().ok()?.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok();
+
     let found = text.parse().ok().or_else(|| day().map(|day| day.timestamp()));
     let found = found.or_else(|| if text.is_ascii() { ago() } else { None });
     found.ok_or_else(|| {

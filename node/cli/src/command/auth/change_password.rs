@@ -24,6 +24,8 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
     if !data.keys().all(|name| ["current_password", "password"].contains(&name.as_str())) {
         return Err(Failure::usage("the command takes only current_password= and password="));
     }
+
+    // The path of the token's login names the mount and the user.
     let own = client.send(Request::get("auth/token/lookup-self")).await?;
     let own = TokenLookup::from_json(own.data())?;
     let Some((mount, user)) = own.path.rsplit_once("/login/") else {
@@ -31,18 +33,21 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
             "the current token is not from a login with a password: conclave login -method=userpass username=NAME",
         ));
     };
+
     if !data.contains_key("current_password") {
         data.insert("current_password".to_owned(), prompt("Current password", IN_SCRIPTS)?.into());
     }
     if !data.contains_key("password") {
         data.insert("password".to_owned(), prompt_new(IN_SCRIPTS)?.into());
     }
+
     let path = format!("{mount}/change-password");
     let hint = format!("Either the user is locked out, or their policies lack update on {path}");
     let sent = client.send(Request::post(path, data.into())).await;
     sent.map_err(|error| Failure::with_permission_hint(error, &hint))?;
+
     let mut report = Report::done(format!("Success! Changed the password of {}", printable(user)));
-    // A script changes a password as a routine, not after a theft.
+    // Only a person is warned: a script changes a password as a routine, not after a theft.
     if has_keyboard() {
         let account = format!("{}/{user}", mount.strip_prefix("auth/").unwrap_or(mount));
         report.warn(format!(
@@ -54,6 +59,7 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
     Ok(report)
 }
 
+/// Prompts for a new password twice, and fails if the two differ.
 pub fn prompt_new(remedy: &str) -> Result<String, Failure> {
     let password = prompt("New password", remedy)?;
     if password != prompt("New password again", remedy)? {

@@ -41,6 +41,7 @@ pub struct Totp {
 pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     let Totp { user, path, remove } = args;
     let path = trimmed(&path);
+
     let mounts = client.send(Request::get("sys/auth")).await?;
     let mount = Mounts::from_json(mounts.data())?.remove(&format!("{path}/")).ok_or_else(|| {
         Failure::refused(format!(
@@ -54,6 +55,7 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
         client.send(Request::get(&users)).await.map_err(|error| Failure::at(&users, error))?;
     }
     let existing_entity = existing_entity(&user, accessor, client).await?;
+
     if remove {
         let remedy = match is_userpass {
             true => format!(
@@ -71,6 +73,7 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
         ));
         return Ok(report);
     }
+
     let entity = match existing_entity {
         Some(entity) => entity,
         None if is_userpass => create_entity(&user, accessor, client).await?,
@@ -80,12 +83,15 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
             )));
         }
     };
+
     let method = method(client).await?;
     // Enforce the code first: a failure in a later step must not leave logins without a second factor.
     enforce(&method, &entity, client).await?;
     let created = client.send(secret_request("admin-generate", &method, &entity)).await?;
     let secret = Option::<TotpSecret>::from_json(created.data())?;
-    // Authenticator apps show this name beside the code.
+
+    // Put the user's name into the URL in place of the entity's ID, because authenticator apps show it beside
+    // the code.
     let shown_name = format!(":{}?", utf8_percent_encode(&user, NON_ALPHANUMERIC));
     let url = secret.map(|secret| secret.url.replacen(&format!(":{entity}?"), &shown_name, 1));
     let Some(url) = url.as_deref() else {
@@ -93,6 +99,7 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
             "{user} already has a second factor: remove it with -remove, then set up another"
         )));
     };
+
     let picture = qr_code(url)?;
     let shown = format!(
         "{picture}\n\n{url}\n\nLet {user} scan this QR code with an authenticator app now: it is shown only \
@@ -116,6 +123,7 @@ async fn enforce(method: &str, entity: &str, client: &Client) -> Result<(), Fail
         ..Default::default()
     };
     client.send(Request::post(GROUP, joining.to_body())).await?;
+
     let group = client.send(Request::get(GROUP)).await?;
     let group_id = required_id(GroupResponse::from_json(group.data())?.id, "entity")?;
     let enforcement = LoginEnforcementRequest {
@@ -153,6 +161,7 @@ async fn create_entity(user: &str, accessor: &str, client: &Client) -> Result<St
     let entity = EntityRequest { target, ..Default::default() };
     let created = client.send(Request::post("identity/entity", entity.to_body())).await?;
     let id = required_id(CreatedEntity::from_json(created.data())?.id, "entity")?;
+
     let alias = EntityAliasRequest {
         name: Some(user.to_owned()),
         canonical_id: Some(id.clone()),
@@ -175,6 +184,7 @@ async fn remove_factor(user: &str, entity: Option<String>, client: &Client) -> R
     )))
 }
 
+/// Returns the ID of this command's TOTP method, and creates the method if it does not exist.
 async fn method(client: &Client) -> Result<String, Failure> {
     let ids: Vec<String> = match client.send(Request::list(METHODS)).await {
         Ok(listed) => listed.keys().into_iter().map(str::to_owned).collect(),
@@ -187,6 +197,7 @@ async fn method(client: &Client) -> Result<String, Failure> {
             return Ok(id);
         }
     }
+
     let request = TotpMethodRequest {
         issuer: ISSUER.to_owned(),
         name: MfaMethodName { method_name: METHOD.to_owned() },

@@ -1,4 +1,4 @@
-//! Requests that change something and have no other result: "Success" is printed only if they did.
+//! Requests that change something and have no other result. "Success" is printed only if something changed.
 
 use conclave_client::{Answer, Client, Error, Request};
 use conclave_proto::wire::{HEADER_WARNINGS, WARNING_NOTHING_CHANGED, WARNING_TRASH_OFF, WARNINGS_ALL};
@@ -16,17 +16,18 @@ pub fn changed_nothing(answer: &Answer) -> bool {
     answer.warnings().contains(&WARNING_NOTHING_CHANGED)
 }
 
-/// The server's other warnings.
+/// Returns the server's warnings, except the one that says that nothing changed.
 pub fn warnings(answer: &Answer) -> impl Iterator<Item = &str> {
     answer.warnings().into_iter().filter(|warning| *warning != WARNING_NOTHING_CHANGED)
 }
 
-/// One of the two messages, with the server's warnings.
+/// Reports the message `nothing` if the request changed nothing, or else `success`, with the server's
+/// warnings.
 pub fn report(answer: &Answer, success: &str, nothing: &str) -> Report {
     if changed_nothing(answer) { unchanged(answer, nothing) } else { done(answer, success) }
 }
 
-/// The message of a success, with the server's warnings.
+/// Reports a success with `message` and the server's warnings. A lone warning about the trash becomes a hint.
 pub fn done(answer: &Answer, message: &str) -> Report {
     match (undo_hint(answer), answer.warnings().len()) {
         (None, 0) => Report::done(message),
@@ -38,14 +39,15 @@ pub fn done(answer: &Answer, message: &str) -> Report {
     }
 }
 
-/// How to undo a deletion, if the trash has taken it. The API has no other place for that than the warnings.
+/// Returns how to undo a deletion, if the trash has taken the item. The API says so only in a warning.
 pub fn undo_hint(answer: &Answer) -> Option<String> {
     const COMMAND: &str = "conclave trash restore ";
     let (before, path) = warnings(answer).find_map(|warning| warning.split_once(COMMAND))?;
     Some(format!("{before}{COMMAND}{}", crate::terminal::quoted(path)))
 }
 
-/// Says why nothing changed. The exit code is 0, as Vault's: scripts repeat such commands.
+/// Reports `message`, which says why nothing changed, with the server's warnings. The exit code is 0, as
+/// Vault's is, because scripts repeat such commands.
 pub fn unchanged(answer: &Answer, message: &str) -> Report {
     let mut report = nothing(message);
     warnings(answer).for_each(|warning| report.warn(warning));

@@ -1,4 +1,5 @@
-//! What the commands that delete have in common: the flags `-yes` and `-purge`, and the question that a person is asked first.
+//! The shared parts of the commands that delete: the flags `-yes` and `-purge`, and the question that a
+//! person is asked first.
 
 use clap::Args;
 use conclave_api::kv::TrashConfig;
@@ -37,6 +38,7 @@ impl Deletion {
         if !terminal::asks(self.yes) {
             return Ok(());
         }
+
         let config = if self.purge { Ok(0) } else { retention_s(client).await };
         let outcome = match config {
             Ok(0) => FINAL.to_owned(),
@@ -51,6 +53,7 @@ impl Deletion {
         if !terminal::asks(self.yes) {
             return Ok(());
         }
+
         // A caller may have the right to disable a mount, and none to see it.
         let mount = client.send(Request::get(format!("sys/internal/ui/mounts/{path}"))).await.ok();
         let serving = mount.and_then(|answer| ServingMount::from_json(answer.data()).ok());
@@ -60,9 +63,11 @@ impl Deletion {
             .as_ref()
             .is_some_and(|serving| serving.path.trim_end_matches('/') != login_mount.unwrap_or(path))
         {
-            // It is a folder in a mount, so nothing will be disabled.
+            // The path is a folder in a mount, so nothing will be disabled.
             return Ok(());
         }
+
+        // Count what the mount holds, and what disabling it revokes, for the question.
         let contents = match mount_type {
             Some("kv" | "generic") => match Location::find(client, None, path).await {
                 Ok(location) => folders::counted_below(&location, client).await,
@@ -75,6 +80,7 @@ impl Deletion {
             Some(_) => listed(&format!("{path}/roles"), "role", client).await,
             None => None,
         };
+
         let revoked = match (login_mount, mount_type) {
             (Some(mount), _) => {
                 let search = Request::get("auth/token/search").query("mount", mount).query("limit", "1");
@@ -90,6 +96,7 @@ impl Deletion {
             (None, Some("kv" | "generic" | "transit" | "totp")) => String::new(),
             (None, _) => ", and revoke its leases for good".to_owned(),
         };
+
         if matches!(mount_type, Some("kv" | "generic")) {
             referrers::warn(path, true, client).await;
         }
@@ -102,19 +109,19 @@ pub fn request(path: &str, purge: bool) -> Request {
     if purge { Request::delete(path).query("purge", "true") } else { Request::delete(path) }
 }
 
-/// How many names a list has, if the caller may know.
+/// Counts the names in the list at `path`, as in "3 keys". Returns `None` if the list cannot be read.
 async fn listed(path: &str, noun: &str, client: &Client) -> Option<String> {
     let names = client.send(Request::list(path)).await.ok()?;
     Some(counted(names.keys().len() as u64, noun))
 }
 
-/// How long the trash keeps what is deleted now.
+/// Asks how long the trash keeps an item that is deleted now, in seconds.
 pub async fn retention_s(client: &Client) -> Result<i64, Failure> {
     let config = client.send(Request::get("sys/trash/config")).await?;
     Ok(TrashConfig::from_json(config.data())?.retention.cast_signed())
 }
 
-/// In days, if it is whole ones.
+/// Formats a period in days if it is a whole number of days, or else as a short duration.
 pub fn period(seconds: i64) -> String {
     if seconds % DAY_S == 0 {
         counted((seconds / DAY_S).unsigned_abs(), "day")

@@ -11,24 +11,28 @@ use conclave_toolkit::mount::{Kind, Location, Version};
 use super::pages::{counted, with_query};
 use crate::terminal::Progress;
 
-/// Secrets of a folder that are counted for a message.
+/// Maximum number of a folder's secrets that are counted by lists, for a message.
 const COUNTED_MAX: usize = 1_000;
 
-/// `None`: it is no key-value mount.
+/// Returns the KV version of a mount, or `None` if it is not a key-value mount.
 pub fn kv_version(mount: &MountInfo) -> Option<Version> {
     let version = if mount.version() == Some("2") { Version::Two } else { Version::One };
     matches!(mount.r#type.as_str(), "kv" | "generic").then_some(version)
 }
 
-/// For a search in `path` that has found nothing: fails if there was nothing to search, as in a mistyped folder.
+/// Fails if `path` has no secrets, as with a mistyped folder. Callers use this after a search in `path` has
+/// found nothing.
 pub async fn require_secrets(client: &Client, path: Option<&str>) -> Result<(), Failure> {
     let Some(path) = path else { return Ok(()) };
     let Ok(location) = Location::find(client, None, path).await else { return Ok(()) };
-    // Each secret in a folder has the folder in its name. The search has refused a mistyped mount already.
+
+    // Search for the folder's name, which is part of the name of each secret in it. A whole mount needs no
+    // check, because the first search has refused a mistyped mount already.
     let text = location.key().trim_matches('/').to_owned();
     if text.is_empty() {
         return Ok(());
     }
+
     let search =
         SecretSearchRequest { text, words: false, folder: FolderRequest { path: Some(path.to_owned()) } };
     let request = with_query(Request::get("sys/secrets/search"), &search.to_body()).query("limit", "1");
@@ -40,7 +44,8 @@ pub async fn require_secrets(client: &Client, path: Option<&str>) -> Result<(), 
     }
 }
 
-/// Such as "2 secrets". `None`: the caller may not list the folder.
+/// Counts the secrets below a folder, as in "2 secrets". Returns `None` if the caller may not list the
+/// folder.
 pub async fn counted_below(location: &Location, client: &Client) -> Option<String> {
     let _progress = Progress::start("Counting the secrets");
     if let Some(secrets) = scanned(location, client).await {
@@ -52,13 +57,15 @@ pub async fn counted_below(location: &Location, client: &Client) -> Option<Strin
     })
 }
 
-/// All secrets below a folder, without a request for each folder in it. `None`: there are none, or policies or Vault allow no scan.
+/// Returns all secrets below a folder by a scan, which needs no request for each folder in it. Returns `None`
+/// if there are none, or if the policies or a Vault allow no scan.
 pub async fn scanned(top: &Location, client: &Client) -> Option<Vec<Location>> {
     let names = names(top, Request::scan, client).await.ok().filter(|names| !names.is_empty())?;
     Some(names.iter().map(|name| top.at(format!("{}/{name}", top.key()).trim_matches('/'))).collect())
 }
 
-/// The secrets in a folder and in its folders by lists, until there are more than `count_max`.
+/// Collects the secrets below a folder by listing each folder in it. Stops once there are more than
+/// `count_max`.
 pub async fn secrets_below(
     top: &Location,
     count_max: usize,
@@ -76,7 +83,8 @@ pub async fn secrets_below(
     Ok(secrets)
 }
 
-/// All names in a folder: a policy may limit the size of a page.
+/// Returns all names in a folder. Pages are requested until one adds nothing, because a policy may limit the
+/// size of a page.
 pub async fn names(
     folder: &Location,
     request: fn(String) -> Request,
@@ -88,6 +96,7 @@ pub async fn names(
         if let Some(last) = names.last() {
             request = request.query("after", last);
         }
+
         let known = names.len();
         match client.send(request).await {
             Ok(page) => names.extend(page.keys().into_iter().map(str::to_owned)),

@@ -19,12 +19,12 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// As [`change::send`].
+    /// Sends `request` as [`change::send`] does, but asks a person before the last administrator is removed.
     pub async fn send(self, client: &Client, request: Request) -> Result<Answer, Failure> {
         self.send_during(client, request, &mut None).await
     }
 
-    /// A question ends the line of progress, which would overwrite it.
+    /// As `send`, while `progress` is shown. A question ends the line of progress, which would overwrite it.
     pub async fn send_during(
         self,
         client: &Client,
@@ -41,7 +41,8 @@ impl Guard {
         .await
     }
 
-    /// For a command whose data came by standard input: that alone does not make it part of a script.
+    /// As `send`, for a command whose data came by standard input. That alone does not make the command part
+    /// of a script, so a question is answered at the terminal's own device.
     pub async fn send_piped(self, client: &Client, request: Request) -> Result<Answer, Failure> {
         let is_watched =
             !self.yes && terminal::is_interactive() && stdout().is_terminal() && stderr().is_terminal();
@@ -55,6 +56,8 @@ impl Guard {
     }
 }
 
+/// Has the server refuse `request` if it removes the last administrator. After such a refusal, asks, and
+/// sends the request again without that condition.
 async fn send_asking(
     client: &Client,
     request: Request,
@@ -69,7 +72,8 @@ async fn send_asking(
     }
 }
 
-/// For a command that does not show the server's answer.
+/// Prints the server's warning that the last administrator is removed, for a command that does not show the
+/// server's answer.
 pub fn pass_on_warning(answer: &Answer) {
     if answer.warnings().contains(&WARNING_LOCK_OUT) {
         eprintln!("Warning: {WARNING_LOCK_OUT}");

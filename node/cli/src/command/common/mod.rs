@@ -1,4 +1,4 @@
-//! What several families of commands share.
+//! Code that several families of commands share.
 
 pub mod change;
 pub mod deletion;

@@ -1,4 +1,4 @@
-//! Gathers all pages of the answer to a question, and words counts for people.
+//! Gathers all pages of a paged response, and formats counts and table cells for people.
 
 use conclave_client::{Client, Method, Request};
 use conclave_schema::Encode;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use crate::output::{Report, table, value};
 use crate::terminal::{Progress, printable};
 
-/// The server's maximum: each page costs it a whole search.
+/// Rows in a page. This is the server's maximum, because each page costs the server a whole search.
 const PAGE_ROWS: u64 = 50_000;
 
 /// The `data` of an answer, with the rows of all its pages.
@@ -21,7 +21,8 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// `fields` that are null are not sent. `rows_name`: the field of the answer that has the rows.
+    /// Requests all pages, and joins their rows. Members of `fields` that are null are not sent. `rows_name`
+    /// is the field of the response that has the rows.
     pub async fn ask(
         client: &Client,
         (method, path): (Method, &str),
@@ -30,10 +31,11 @@ impl Pages {
     ) -> Result<Self, Failure> {
         let progress = Progress::start("Searching");
         let mut rows = Vec::new();
-        // Some members are only on the first page.
+        // Some fields are only on the first page, so the data of all pages is merged.
         let mut data = Map::new();
         let mut warnings: Vec<String> = Vec::new();
         fields["limit"] = PAGE_ROWS.into();
+
         loop {
             let given = object(&fields).iter().filter(|(_, field)| !field.is_null());
             let request = match method {
@@ -41,6 +43,7 @@ impl Pages {
                 _ => Request::post(path, given.map(|(name, field)| (name.clone(), field.clone())).collect()),
             };
             let answer = client.send(request.long_running()).await?;
+
             for warning in answer.warnings() {
                 if warnings.iter().all(|known| known != warning) {
                     warnings.push(warning.to_owned());
@@ -50,6 +53,7 @@ impl Pages {
             if let Some(Value::Array(more)) = data.remove(rows_name) {
                 rows.extend(more);
             }
+
             fields["after"] = data.remove("next").unwrap_or_default();
             if fields["after"].is_null() {
                 data.insert(rows_name.to_owned(), rows.into());
@@ -89,12 +93,12 @@ pub fn table_or<T, const N: usize>(
     }
 }
 
-/// The items of a list; none for anything else.
+/// Returns the items of a JSON array, and no items for any other value.
 pub fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A value of an answer, safe to print. A list is separated by commas.
+/// Formats a value of a response so that it is safe to print. The items of a list are separated by commas.
 pub fn cell(field: &impl Encode) -> String {
     json_cell(&field.to_json())
 }

@@ -12,7 +12,8 @@ pub fn request(path: &str, is_recursive: bool) -> Request {
     with_query(Request::get(format!("sys/secrets/references/{path}")), &query.to_body())
 }
 
-/// For a person who is about to delete or move `path`. `None`: no reference is known, also if the server does not say.
+/// Returns a warning for a person who is about to delete or move `path`, if that breaks references. Returns
+/// `None` if no reference is known, also if the server does not say.
 pub async fn warning(path: &str, is_recursive: bool, client: &Client) -> Option<String> {
     let answer = client.send(request(path, is_recursive).query("limit", "1")).await.ok()?;
     let found = SecretReferences::from_json(answer.data()).ok()?;

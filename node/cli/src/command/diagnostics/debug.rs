@@ -1,6 +1,6 @@
 //! `conclave debug`: watches a node for a while, and writes an archive with the layout of Vault's.
 //!
-//! Nothing that it asks for has a secret, a token or the path of a secret.
+//! None of the data that the command requests contains a secret, a token or the path of a secret.
 
 use std::cell::RefCell;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -65,7 +65,8 @@ enum Target {
     Log,
 }
 
-/// A file of samples, and the paths that make one, each with its field in the sample. The empty field is the whole sample.
+/// A target, its file of samples, and the API paths that make up one sample, each with its field in the
+/// sample. An empty field name stands for the whole sample.
 type Samples = (Target, &'static str, &'static [(&'static str, &'static str)]);
 
 const SAMPLES: [Samples; 7] = [
@@ -89,6 +90,7 @@ pub async fn run(args: Debug, client: &Client, version: &str) -> Result<Report, 
     let client = client.first_node();
     let began = Timestamp::now();
     let health = client.send(Request::get(HEALTH).any_status()).await?;
+
     let default = || format!("conclave-debug-{}", began.strftime("%Y-%m-%dT%H-%M-%SZ"));
     let (folder, archive) = places(&args.output.clone().unwrap_or_else(default), args.compress);
     let output = archive.as_ref().unwrap_or(&folder);
@@ -97,12 +99,14 @@ pub async fn run(args: Debug, client: &Client, version: &str) -> Result<Report, 
         return Err(Failure::local(format!("{} exists already: choose another --output", output.display())));
     }
     DirBuilder::new().mode(0o700).create(&folder).map_err(|error| unwritten(&folder, error))?;
+
     let all = Target::value_variants().iter().copied().filter(|target| *target != Target::Pprof);
     let targets = if args.target.is_empty() { all.collect() } else { args.target.clone() };
     eprintln!("Watching {} for {} s", client.addresses().concat(), args.duration.as_secs());
     let capture = Capture { client: &client, args: &args, folder: &folder, errors: RefCell::default() };
     let files = capture.run(&targets).await.map_err(|error| unwritten(&folder, error))?;
     let errors = capture.errors.take();
+
     let index = json!({
         "version": 1,
         "timestamp": began.to_string(),
@@ -122,6 +126,7 @@ pub async fn run(args: Debug, client: &Client, version: &str) -> Result<Report, 
         let kept = format!("The files are in {}.", folder.display());
         pack(&folder, archive).map_err(|error| unwritten(archive, error).with_hint(&kept))?;
     }
+
     let result = if errors.is_empty() { "Success! Bundle" } else { "Incomplete bundle" };
     let written = json!({ "output": output.to_string_lossy(), "files": files, "errors": errors });
     let mut report = Report::new(format!("{result} written to: {}\n", output.display()), &written);
@@ -132,7 +137,7 @@ pub async fn run(args: Debug, client: &Client, version: &str) -> Result<Report, 
     Ok(report)
 }
 
-/// The folder for the files, and the archive that replaces it.
+/// Returns the folder for the files, and the archive that replaces it if `compress` is set.
 fn places(output: &str, compress: bool) -> (PathBuf, Option<PathBuf>) {
     let output = output.trim_end_matches('/');
     match output.strip_suffix(".tar.gz").or(output.strip_suffix(".tgz")) {
@@ -146,20 +151,23 @@ struct Capture<'a> {
     client: &'a Client,
     args: &'a Debug,
     folder: &'a Path,
-    /// What could not be captured, each reason once.
+    /// The errors of the targets that could not be captured, each reason once.
     errors: RefCell<Vec<Value>>,
 }
 
 impl Capture<'_> {
-    /// Returns the names of the files that it has written. A target that fails does not end the others.
+    /// Captures `targets`, and returns the names of the files that were written. A target that fails does not
+    /// stop the others.
     async fn run(&self, targets: &[Target]) -> io::Result<Vec<&'static str>> {
         if targets.contains(&Target::Pprof) {
             self.failed(Target::Pprof, "Conclave has no profiles of Go");
         }
+
         let wanted = SAMPLES.iter().filter(|(target, ..)| targets.contains(target));
         let mut taken: Vec<_> = wanted.map(|samples| (samples, Vec::new())).collect();
         let log = targets.contains(&Target::Log).then(|| create(&self.folder.join(LOG_FILE))).transpose()?;
         let mut log = log.map(tokio::fs::File::from_std);
+
         let polls = join_all(taken.iter_mut().map(|(samples, taken)| self.poll(samples, taken)));
         let follow = async {
             if let Some(log) = &mut log {
@@ -174,6 +182,7 @@ impl Capture<'_> {
             () = tokio::time::sleep(self.args.duration) => {}
             Ok(()) = tokio::signal::ctrl_c() => {}
         }
+
         let mut files = Vec::new();
         if let Some(log) = log {
             // Waits for the last write.
@@ -191,12 +200,14 @@ impl Capture<'_> {
         Ok(files)
     }
 
+    /// Adds a sample to `taken` at each interval, until the capture ends.
     async fn poll(&self, (target, _, paths): &Samples, taken: &mut Vec<Value>) {
         let interval =
             if *target == Target::Metrics { self.args.metrics_interval } else { self.args.interval };
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The configuration does not change.
+
+        // The configuration does not change, so one sample of it is enough.
         while *target != Target::Config || taken.is_empty() {
             ticks.tick().await;
             match self.sample(paths).await {
@@ -221,6 +232,7 @@ impl Capture<'_> {
         Ok(sample.into())
     }
 
+    /// Records that `target` has failed, unless the same error is recorded already.
     fn failed(&self, target: Target, error: impl ToString) {
         let (target, error, mut errors) = (json!(target), error.to_string(), self.errors.borrow_mut());
         if !errors.iter().any(|known| known["target"] == target && known["error"] == error) {
