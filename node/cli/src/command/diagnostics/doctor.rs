@@ -1,4 +1,5 @@
-//! `conclave doctor`: what would hurt on a bad day, with its remedy, and an exit code for scheduled jobs.
+//! `conclave doctor`: lists the risks to a cluster, each with its remedy, and sets an exit code for scheduled
+//! jobs.
 
 use std::path::PathBuf;
 
@@ -37,6 +38,7 @@ pub async fn run(args: Doctor, client: &Client) -> Result<Report, Failure> {
     let progress = Progress::start("Examining the cluster");
     let answer = client.send(Request::get("sys/doctor")).await;
     drop(progress);
+
     let answer = match answer {
         Ok(answer) => answer,
         Err(error) => {
@@ -45,21 +47,24 @@ pub async fn run(args: Doctor, client: &Client) -> Result<Report, Failure> {
             {
                 return report(&args, findings, "");
             }
-            // The usual code of a refusal means findings here.
+            // Exit as for a local error, because the usual exit code of a refusal means "findings" here.
             return Err(Failure::from(error).into_local());
         }
     };
+
     let mut report = report(&args, answer.data().clone(), "")?;
     answer.warnings().into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
 
-/// A node without keys or data can check no token, but its health says what it waits for.
+/// Builds a finding from the health of a node that is rejoining or has no majority. A node without keys or
+/// data can check no token, but its health says what it waits for.
 async fn of_outage(client: &Client) -> Option<Value> {
     let health = client.send(Request::get("sys/health").any_status()).await.ok()?;
     let reasons = Readiness::from_json(health.data()).ok()?.reasons;
     reasons.iter().find(|reason| reason.code == "rejoining" || reason.code == "no_majority")?;
     let reasons: Vec<_> = reasons.into_iter().map(|reason| reason.message).collect();
+
     let remedy = "Start and unseal the other nodes. At a second site whose first is lost, use 'conclave operator site promote'. \
                   Otherwise, if no majority of them can serve, stop them all, and run this at each: it shows \
                   the node's data, and the command that recovers the cluster from it";
@@ -104,17 +109,21 @@ fn data_row(set: &DataSet) -> [String; 6] {
     [printable(&set.node), folder, term, index, time, damage]
 }
 
+/// Reports the findings in `examined` after `preface`. The findings that `-ignore` names do not affect the
+/// exit code.
 fn report(args: &Doctor, mut examined: Value, preface: &str) -> Result<Report, Failure> {
     let DoctorReport { findings, notes } = DoctorReport::from_json(&examined)?;
     let all =
         findings.ok_or_else(|| Failure::local("Error: the server's response has no list of findings"))?;
     let is_ignored = |finding: &DoctorFinding| args.ignore.contains(&finding.code);
+
     // The JSON output has each finding as the server has sent it.
     let sent = examined["findings"].take();
     for (name, wanted) in [("findings", false), ("ignored", true)] {
         let chosen = all.iter().zip(items(&sent)).filter(|(finding, _)| is_ignored(finding) == wanted);
         examined[name] = chosen.map(|(_, json)| json.clone()).collect();
     }
+
     let (ignored, findings): (Vec<_>, Vec<_>) = all.into_iter().partition(is_ignored);
     let mut report = Report::new(format!("{preface}{}", render(&findings, ignored.len())), &examined);
     for note in notes {
@@ -136,6 +145,7 @@ fn render(findings: &[DoctorFinding], ignored: usize) -> String {
         shown.extend(texts(&finding.commands).iter().map(|command| format!("    {command}\n")));
         shown.push('\n');
     }
+
     let count = match findings.len() {
         0 => "No findings".to_owned(),
         1 => "1 finding".to_owned(),

@@ -12,7 +12,8 @@ use tokio::io::AsyncWrite;
 use crate::output::{Report, value};
 
 const RIGHTS: &str = "The token's policies must allow \"read\" and \"sudo\" at sys/monitor.";
-/// A stream that breaks after this long has met a limit for idle or long connections, and is opened again.
+/// A stream that breaks after at least this long is assumed to have hit a limit for idle or long connections,
+/// and is opened again.
 const STREAM_LONG: Duration = Duration::from_secs(30);
 const REOPEN_PAUSE: Duration = Duration::from_millis(250);
 
@@ -34,7 +35,7 @@ pub async fn run(args: Monitor, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-/// Writes the first node's log to `sink`, until that fails.
+/// Writes the first node's log to `sink` until an error occurs, and returns the error.
 pub async fn follow(
     client: &Client,
     level: &str,

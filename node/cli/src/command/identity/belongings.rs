@@ -1,4 +1,4 @@
-//! What offboarding ends and what it leaves, as text.
+//! Describes, as text, what offboarding revokes and what it leaves.
 
 use conclave_api::review::{
     Belongings, CredentialCounts, CredentialSummary, CredentialTally, OffboardReport, PersonSummary,
@@ -9,9 +9,10 @@ use crate::command::common::pages::cell;
 use crate::output::table;
 use crate::terminal::{printable, quoted};
 
-/// Credentials that a table shows.
+/// Maximum number of credentials that a table shows.
 const SHOWN_MAX: usize = 200;
 
+/// Describes the logins, the entity and the credentials that offboarding revokes.
 pub fn ending(report: &OffboardReport) -> String {
     let Belongings { person, held, created, .. } = &report.belongings;
     let mut sections = vec![person_table(person)];
@@ -25,7 +26,7 @@ pub fn ending(report: &OffboardReport) -> String {
     sections.join("\n")
 }
 
-/// What only `-revoke-created` would end.
+/// Describes the credentials that stay valid, because only `-revoke-created` would revoke them.
 pub fn staying(belongings: &Belongings) -> Option<String> {
     if belongings.created.credentials.is_empty() {
         return None;
@@ -38,7 +39,8 @@ pub fn staying(belongings: &Belongings) -> Option<String> {
     ))
 }
 
-/// `caller`: the ID or name by which the audit logs know the person.
+/// Returns a warning if the makers of some credentials are not recorded. `caller` is the ID or name by which
+/// the audit logs know the person.
 pub fn unknown_makers_warning(belongings: &Belongings, caller: &str) -> Option<String> {
     let problem = match &belongings.without_maker {
         None => "This server does not record who made a credential".to_owned(),
@@ -93,7 +95,7 @@ fn credential_row(credential: &CredentialSummary) -> [String; 4] {
     [cell(kind), cell(id), printable(&purpose), expiry_cell(expire_time)]
 }
 
-/// Such as "lease: 2, token: 5".
+/// Formats counts by kind, such as "lease: 2, token: 5".
 fn counts_text(counts: &CredentialCounts) -> String {
     let parts: Vec<_> = counts.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
     printable(&parts.join(", "))

@@ -35,9 +35,11 @@ pub async fn run(command: Group, client: &Client) -> Result<Report, Failure> {
     let (Group::Add(args) | Group::Remove(args)) = command;
     let path = format!("identity/group/name/{}", args.group);
     let group = printable(&args.group);
-    // The write would create a group whose name is mistyped.
+
+    // Read the group first, because the write would create a group whose name is mistyped.
     let before = client.send(Request::get(&path)).await.map_err(|error| Failure::at(&path, error))?;
     let members_before = member_ids(&before)?;
+
     let mut ids = Vec::new();
     let mut warnings = Vec::new();
     for name in &args.names {
@@ -51,12 +53,14 @@ pub async fn run(command: Group, client: &Client) -> Result<Report, Failure> {
         }
         ids.push(id);
     }
+
     let change = if adds {
         GroupRequest { add_member_entity_ids: ids, ..Default::default() }
     } else {
         GroupRequest { remove_member_entity_ids: ids, ..Default::default() }
     };
     lock_out::pass_on_warning(&args.guard.send(client, Request::post(&path, change.to_body())).await?);
+
     let after = client.send(Request::get(&path)).await?;
     let members = counted(member_ids(&after)?.len() as u64, "member");
     let mut report = Report::answer(&after, format!("Success! The group {group} has {members}\n"));

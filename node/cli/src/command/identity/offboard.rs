@@ -27,7 +27,7 @@ use crate::command::trimmed;
 use crate::output::Report;
 use crate::terminal::{self, Progress};
 
-/// The server has locked the person out, and has more to remove.
+/// The status by which the server says that it has locked the person out, and has more to remove.
 const STATUS_UNFINISHED: u16 = 202;
 
 #[derive(Args)]
@@ -118,6 +118,7 @@ async fn offboard(args: &Offboard, client: &Client) -> Result<Answer, Failure> {
     let mut body = args.request().to_body();
     // The dry run has listed the secrets, so the smallest page will do.
     body["limit"] = 1.into();
+
     loop {
         let request = Request::post(args.path(), body.clone()).long_running();
         let answer = guard.send_during(client, request, &mut progress).await.map_err(with_retry_hint)?;
@@ -135,10 +136,12 @@ fn with_retry_hint(failure: Failure) -> Failure {
     }
 }
 
-/// The last step knows of what was made since the dry run, but not of what earlier steps have ended. So the longer list counts.
+/// Copies the last step's lists into the dry run's `output`. The last step knows of credentials that were
+/// made since the dry run, but not of those that earlier steps have revoked. So the longer list counts.
 fn merge_last_step(output: &mut Value, last_step: &Value) -> Result<(), Failure> {
     let before = Belongings::from_json(output)?;
     let after = Belongings::from_json(last_step)?;
+
     let mut copy = |member: &str| output[member] = last_step[member].clone();
     if after.held.total >= before.held.total {
         copy("held");
@@ -159,7 +162,8 @@ struct Reads {
     coverage: Option<String>,
 }
 
-/// Also adds `has_read`, which stays null after a failure, `audit` and the warnings of the search to `output`.
+/// Searches the audit logs for the secrets that the person has read. Also adds the fields `has_read` and
+/// `audit`, and the search's warnings, to `output`. After a failure, `has_read` stays null.
 async fn search_reads(
     output: &mut Pages,
     queries: Vec<AuditQueryRequest>,
@@ -171,7 +175,7 @@ async fn search_reads(
     output.data["has_read"] = Value::Null;
     for request in queries {
         let found = query::ask(client, &request.to_body()).await?;
-        // As long as the entity exists, each of its IDs finds the reads of all.
+        // Drop repeated rows: as long as the entity exists, each of its IDs finds the reads of all.
         rows.extend(items(&found["summary"]).iter().filter(|row| seen.insert(row.to_string())).cloned());
 
         let (searched, warnings) = query::answer_coverage(&AuditQueryResponse::from_json(&found)?);

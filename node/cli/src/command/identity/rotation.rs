@@ -12,7 +12,7 @@ pub fn secrets_table(exposures: &[Exposure]) -> String {
     table_or(["Secret to rotate", "Why"], exposures, row, NONE_FOUND)
 }
 
-/// Such as "has read version 1, 2, last at 2030-01-02T15:04:05Z".
+/// Says why a secret should be rotated, such as "has read version 1, 2, last at 2030-01-02T15:04:05Z".
 fn reason_cell(exposure: &Exposure) -> String {
     let mut reason = cell(&exposure.reason);
     if let Some(reads) = &exposure.reads {

@@ -11,7 +11,8 @@ use crate::command::project::proposal;
 use crate::output::Report;
 use crate::{input, terminal};
 
-/// For a secret that requires check-and-set. In each round, one of its concurrent writers succeeds.
+/// Maximum number of attempts at a secret that requires check-and-set. In each round, one of its concurrent
+/// writers succeeds.
 const ATTEMPTS_MAX: usize = 20;
 
 #[derive(Args, Default, PartialEq)]
@@ -41,6 +42,8 @@ pub struct Change {
 }
 
 impl Change {
+    /// Writes or proposes `edits`. If the server requires check-and-set or reports a conflict, tries again
+    /// with the current versions.
     pub async fn apply(mut self, scope: &Scope, mut edits: Vec<EditRequest<'_>>) -> Result<Report, Failure> {
         let mut uses_cas = false;
         for _ in 1..ATTEMPTS_MAX {
@@ -60,6 +63,8 @@ impl Change {
     ) -> Result<Report, Failure> {
         let Scope { client, project } = scope;
         let flags = &mut self.flags;
+
+        // A dry run tells what would change, and whether that needs approval.
         edits.iter_mut().for_each(|edit| edit.base_version = None);
         let changes: Value = edits.iter().map(EditRequest::to_body).collect();
         let request = ChangeRequest {
@@ -74,9 +79,12 @@ impl Change {
         if self.dry_run || preview.changes.is_empty() {
             return Ok(proposal::report(&answer, &preview, &diff));
         }
+
         if preview.needs_approval && flags.reason.is_none() {
             flags.reason = Some(ask_for_reason(scope, &diff)?);
         }
+
+        // For check-and-set, each edit names the version that the dry run has seen.
         if uses_cas {
             for edit in edits.iter_mut() {
                 let secret = edit.secret.as_deref().filter(|name| *name != SECRET_ITSELF).unwrap_or_default();
@@ -84,6 +92,7 @@ impl Change {
                 edit.base_version = row.map(|row| row.edit.base_version);
             }
         }
+
         let changes: Value = edits.iter().map(EditRequest::to_body).collect();
         let request = ChangeRequest {
             changes: Some(&changes),

@@ -59,7 +59,7 @@ pub async fn get(args: Get, session: &Session) -> Result<Report, Failure> {
         ));
     }
     let value = scope.enter(session, async |scope| value(scope, &key, raw).await).await?;
-    // A pipe or a file gets exactly the value.
+    // Only a person gets a newline. A pipe or a file gets exactly the value.
     let end = if session.shows_tables_to_a_person() { "\n" } else { "" };
     Ok(Report::new(variable_text(&value) + end, &json!({ key: value })))
 }
@@ -70,6 +70,7 @@ async fn value(scope: &Scope, key: &str, is_raw: bool) -> Result<Value, Failure>
         return Err(scope.no_secret());
     }
     let secret = layout.secrets_with(key).pop().ok_or_else(|| scope.no_such_key(key))?;
+
     let request = scope.read("data", secret);
     if !is_raw {
         return field(scope, request, key).await?.ok_or_else(|| scope.no_such_key(key));
@@ -84,7 +85,8 @@ async fn field(scope: &Scope, request: Request, key: &str) -> Result<Option<Valu
     Ok(VersionedSecret::from_json(answer.data())?.data.and_then(|mut fields| fields.remove(key)))
 }
 
-/// The secret that has `key`, or else the last one that had it, with the key's changes there.
+/// Returns the secret that has `key`, or else the last one that had it, with the key's changes in that
+/// secret.
 pub async fn changes<'a>(scope: &'a Scope, key: &str) -> Result<(&'a str, SecretDiff), Failure> {
     let layout = scope.layout().await?;
     let all = scope.project.secrets.iter().map(String::as_str);
@@ -112,6 +114,7 @@ pub async fn history(args: KeyHistory, session: &Session) -> Result<Report, Fail
 
 async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<Report, Failure> {
     let (secret, history) = changes(scope, key).await?;
+
     let mut rows = Vec::new();
     let mut items = Vec::new();
     for difference in &history.differences {
@@ -132,6 +135,7 @@ async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<R
         rows.push([version, time_cell(&written.written_time), cell(&written.written_by), change]);
         items.push(item);
     }
+
     let mut report = Report::new(table::columns(["Version", "Time", "By", "Change"], &rows), &items.into());
     if history.incomplete || history.next.is_some() {
         report.warn("Some versions are deleted or no longer kept, so changes may be missing");

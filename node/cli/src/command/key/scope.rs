@@ -1,4 +1,4 @@
-//! Finds the secrets that a command about keys means: by flags, the project file or a service's login.
+//! Finds the secrets that a command about keys works on: from flags, the project file or a service's login.
 
 use clap::Args;
 use conclave_agent::{Credential, OWN_ENVIRONMENT};
@@ -60,12 +60,16 @@ impl ScopeFlags {
             }
             None => session.client()?,
         };
+
+        // The project file and the service count only if they match `-project`.
         let name = self.project.as_deref();
         let environment = self.env.or_else(project_file::environment_variable);
         let file = session.project_files()?.project.as_ref().map(|(_, project)| project);
         let file = file.filter(|project| name.is_none_or(|name| name == project.name));
         let service = if credential.is_some() || file.is_none() { service(&client).await? } else { None };
         let service = service.filter(|service| name.is_none_or(|name| project_file::serves(service, name)));
+
+        // A service's environment takes precedence over that of the project file.
         let mut project = match (file, service) {
             (Some(file), Some(service)) if project_file::serves(&service, &file.name) => {
                 Project { environment: service.environment, ..file.clone() }
@@ -81,6 +85,8 @@ impl ScopeFlags {
                 setup::defaults(&client, name, environment.as_deref()).await?
             }
         };
+
+        // The flags and the variable for the environment override both.
         project.environment = environment.unwrap_or(project.environment);
         if let Some(secret) = self.secret {
             project.secrets = vec![secret];
@@ -90,7 +96,8 @@ impl ScopeFlags {
     }
 }
 
-/// `None`: the caller is no service of a project. Earlier releases refuse the question.
+/// Asks for the environment of the service that is logged in. Returns `None` if the caller is not a service
+/// of a project, or if the server is of an earlier release, which refuses the request.
 async fn service(client: &Client) -> Result<Option<ServiceEnvironment>, Failure> {
     match client.send(Request::get(OWN_ENVIRONMENT)).await {
         Ok(answer) => Ok(Some(ServiceEnvironment::from_json(answer.data())?)),
@@ -100,7 +107,7 @@ async fn service(client: &Client) -> Result<Option<ServiceEnvironment>, Failure>
 }
 
 impl Scope {
-    /// `PROJECT/ENV`.
+    /// Returns the environment's name as `PROJECT/ENV`.
     pub fn shown(&self) -> String {
         format!("{}/{}", self.project.name, self.project.environment)
     }
@@ -114,12 +121,13 @@ impl Scope {
         if secret == SECRET_ITSELF { self.shown() } else { format!("{}/{secret}", self.shown()) }
     }
 
-    /// `endpoint`: such as `data`.
+    /// Builds the request that reads `secret` at an endpoint of the mount, such as `data`.
     pub fn read(&self, endpoint: &str, secret: &str) -> Request {
         Request::get(format!("{}/{endpoint}/{}", self.mount(), self.path(secret)))
     }
 
-    /// It needs no right to read values. Secrets that do not exist are left out.
+    /// Reads the names of each secret's keys, which needs no right to read values. Secrets that do not exist
+    /// are left out.
     pub async fn layout(&self) -> Result<Layout<'_>, Failure> {
         let mut secrets = Vec::new();
         for secret in &self.project.secrets {
@@ -130,6 +138,7 @@ impl Scope {
                 }
                 answer => answer?,
             };
+
             let keys = object(&answer.data()["subkeys"]);
             if is_encrypted(keys) {
                 return Err(encrypted(&format!("{}/{}", self.mount(), self.path(secret))));
@@ -139,7 +148,8 @@ impl Scope {
         Ok(Layout(secrets))
     }
 
-    /// A write would begin again without the keys of the deleted version, whose number is in the server's 404.
+    /// Warns if the newest version of `secret` is deleted, because a write would start again without its
+    /// keys. The server's 404 has the number of that version.
     fn warn_if_deleted(&self, secret: &str, error: &Error) {
         if let Some(version) = error.refusal().and_then(|refusal| version_of(refusal.answer())) {
             let path = quoted(&format!("{}/{}", self.mount(), self.path(secret)));
@@ -149,14 +159,15 @@ impl Scope {
         }
     }
 
-    /// The secret whose value of `key` counts for `run`. A new key belongs to `app`, or else to the last secret.
+    /// Returns the secret whose value of `key` counts for `run`. A new key belongs to `app`, or else to the
+    /// last secret.
     pub fn secret_for<'a>(&'a self, layout: &Layout<'a>, key: &str) -> &'a str {
         let secrets = &self.project.secrets;
         let main = secrets.iter().find(|secret| *secret == SECRET_DEFAULT).or(secrets.last());
         layout.secrets_with(key).pop().or(main.map(String::as_str)).unwrap_or(SECRET_DEFAULT)
     }
 
-    /// The secrets that have `key`: at least one.
+    /// Returns the secrets that have `key`. Fails if there is none.
     pub fn require<'a>(&self, layout: &Layout<'a>, key: &str) -> Result<Vec<&'a str>, Failure> {
         let secrets = layout.secrets_with(key);
         if secrets.is_empty() { Err(self.no_such_key(key)) } else { Ok(secrets) }
@@ -164,14 +175,15 @@ impl Scope {
 
     pub fn no_such_key(&self, key: &str) -> Failure {
         let Project { name, environment, .. } = &self.project;
-        // What follows an equals sign may be a value.
+        // Text after an equals sign may be a value, so the message leaves it out.
         let key = key.split_inclusive('=').next().unwrap_or_default();
         Failure::refused(format!(
             "{name}/{environment} has no key {key}. To list its keys: conclave keys -project={name} -env={environment}"
         ))
     }
 
-    /// In the words of `run`, which [`explain`] knows.
+    /// Returns the error for an environment without a secret. It has the same words as that of `run`, which
+    /// [`explain`] recognises.
     pub fn no_secret(&self) -> Failure {
         Failure::refused(format!(
             "No value found at {}/{}",

@@ -72,12 +72,14 @@ pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
     if pairs.iter().filter_map(|pair| pair.split('=').next()).any(|key| key.contains(char::is_whitespace)) {
         return Err(Failure::usage("the name of a key cannot have spaces: write KEY=VALUE"));
     }
+
     let values = match &pairs[..] {
         [key] if !key.is_empty() && !key.contains('=') => {
             Map::from_iter([(key.clone(), input::value_of(key)?.into())])
         }
         _ => literal_values(&pairs)?,
     };
+
     if references {
         references::require_some(&values)?;
     }
@@ -87,6 +89,7 @@ pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
                 "{name:?} looks like a reference, but readers get it as text. To expand it, add -references"
             )
         });
+
     let mut report =
         scope.enter(session, async |scope| set_values(scope, values, references, change).await).await?;
     if let Some(warning) = warning {
@@ -95,7 +98,8 @@ pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Several lines may be a script, in which `${#NAME}` is a length.
+/// Whether a value seems to contain a reference. A value of several lines does not count, since it may be a
+/// script, in which `${#NAME}` is a length.
 fn looks_like_reference(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     !text.contains('\n') && pieces(text).any(|piece| matches!(piece, Piece::Reference(_)))
@@ -105,8 +109,10 @@ fn literal_values(pairs: &[String]) -> Result<Map<String, Value>, Failure> {
     let pairs = input::pairs(pairs).map_err(|_| {
         Failure::usage("write each key as KEY=VALUE, or give a single KEY and type its value at the prompt")
     })?;
+
     for (key, value) in &pairs {
-        // `kv put` would read these.
+        // `kv put` would read such values from standard input or a file, so they are probably not meant as
+        // text.
         if value == "-" || value.strip_prefix('@').is_some_and(|file| Path::new(file).is_file()) {
             return Err(Failure::usage(format!(
                 "the value of {key} seems to name a file or standard input. Pipe the value to: conclave set {key}"
@@ -116,7 +122,8 @@ fn literal_values(pairs: &[String]) -> Result<Map<String, Value>, Failure> {
     Ok(pairs.into_iter().map(|(key, value)| (key, value.into())).collect())
 }
 
-/// Without `references` the values are text, also in a secret whose other keys have references.
+/// Sets each key in the secret that it belongs to. Without `references` the values are text, also in a secret
+/// whose other keys have references.
 pub async fn set_values(
     scope: &Scope,
     values: Map<String, Value>,
@@ -128,6 +135,7 @@ pub async fn set_values(
     for (key, value) in values {
         by_secret.entry(scope.secret_for(&layout, &key)).or_default().insert(key, value);
     }
+
     let edits = by_secret.iter().map(|(secret, set)| EditRequest {
         set: Some(set),
         references: Some(references),
@@ -142,7 +150,8 @@ pub async fn unset(args: Unset, session: &Session) -> Result<Report, Failure> {
         let layout = scope.layout().await?;
         let mut by_secret = BTreeMap::new();
         for key in keys {
-            // From all of them, or `run` would give the value that this one has hidden.
+            // Remove the key from all secrets that have it, or `run` would give a value that was hidden until
+            // now.
             for secret in scope.require(&layout, &key)? {
                 by_secret.entry(secret).or_insert_with(|| edit("patch", secret)).remove.push(key.clone());
             }
@@ -159,7 +168,7 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
         let is_present = !layout.secrets_with(&key).is_empty();
         let is_located = scope.project.secrets.len() == 1 || is_present;
         let (secret, version) = if version.is_some() && is_located {
-            // Without the history, which a proposer may not be allowed to read.
+            // The history is not needed here, and a proposer may not be allowed to read it.
             (scope.secret_for(&layout, &key), version)
         } else {
             let (secret, history) = read::changes(scope, &key).await?;
@@ -173,6 +182,7 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
             }
             (secret, version.or_else(|| history.differences.first()?.from.as_ref()?.version))
         };
+
         if version.is_none() {
             return Err(Failure::refused(format!(
                 "{} keeps no earlier value of {key}: set a new one",
@@ -195,6 +205,7 @@ pub async fn rename(args: KeyRename, session: &Session) -> Result<Report, Failur
                 scope.shown()
             )));
         }
+
         let edits = secrets.iter().map(|secret| EditRequest {
             key: old.clone(),
             to: new.clone(),

@@ -19,7 +19,7 @@ use crate::command::undo::protect;
 use crate::output::Report;
 use crate::terminal::{self, Progress, printable, quoted};
 
-/// Secrets of a folder that are changed at once, so that they share the log's syncs.
+/// Number of a folder's secrets that are changed at once, so that they share the syncs of the Raft log.
 const AT_ONCE: usize = 16;
 
 pub const NOTHING_TO_PURGE: &str = "kv delete only hides versions, so it has no -purge. To remove a secret for \
@@ -42,18 +42,22 @@ pub async fn run(
     if only_hides && deletion.purge {
         return Err(Failure::usage(NOTHING_TO_PURGE));
     }
+
     if recursive {
         let folder = Folder::list(location, target, client).await?;
         return folder.delete(kind, only_hides, deletion, client).await;
     }
+
     if !only_hides && terminal::asks(deletion.yes) {
         confirm_one(&location, deletion, client).await?;
     }
+
     let path = location.path(kind);
     let answer = change::send(client, deletion.request(&path)).await?;
     if change::changed_nothing(&answer) {
         return Ok(unchanged(&answer, "deleted", &location, Some(command), client).await);
     }
+
     let report = change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}"));
     if !only_hides {
         return Ok(report);
@@ -75,6 +79,7 @@ async fn confirm_one(location: &Location, deletion: &Deletion, client: &Client) 
             Err(_) => what.push_str(" with all its versions"),
         }
     }
+
     referrers::warn(&location.shown(), false, client).await;
     deletion.confirm(&what, client).await
 }
@@ -101,7 +106,7 @@ pub async fn undelete_folder(target: &SecretPath, client: &Client) -> Result<Rep
 struct Folder {
     location: Location,
     below: Vec<Location>,
-    /// Whether a secret that has the folder's name is meant too.
+    /// Whether a secret that has the folder's own name is included.
     with_own: bool,
 }
 
@@ -127,6 +132,7 @@ impl Folder {
         let own = self.with_own.then_some(&self.location);
         protect::check(&self.below.iter().chain(own).map(Location::shown).collect::<Vec<_>>(), client)
             .await?;
+
         let mut what = format!("{} in {shown}/", counted(found, "secret"));
         if self.with_own {
             what.push_str(", and a secret of that name if there is one");
@@ -141,6 +147,7 @@ impl Folder {
         } else if self.with_own && !only_hides && terminal::asks(deletion.yes) {
             confirm_one(&self.location, deletion, client).await?;
         }
+
         let delete =
             async |secret: &Location| change::send(client, deletion.request(secret.path(kind))).await;
         let Outcome { changed: deleted, is_in_trash, warnings } = self.change("deleting", delete).await?;
@@ -152,6 +159,7 @@ impl Folder {
             };
             return Ok(change::nothing(&format!("Nothing was deleted: {reason}")));
         }
+
         let done = format!("Success! Deleted {} at: {shown}\n", counted(deleted, "secret"));
         let mut report = Report::new(done, &json!({ "deleted": deleted }));
         warnings.into_iter().for_each(|warning| report.warn(warning));
@@ -163,7 +171,7 @@ impl Folder {
         })
     }
 
-    /// Sends a request for each secret.
+    /// Sends a request for each secret, in batches. Stops after the first batch in which one fails.
     async fn change(
         &self,
         doing: &str,
@@ -174,6 +182,7 @@ impl Folder {
         let mut is_in_trash = false;
         let mut warnings = BTreeSet::new();
         let own = self.with_own.then_some(std::slice::from_ref(&self.location));
+
         for secrets in self.below.chunks(AT_ONCE).chain(own) {
             let mut stopped = None;
             for (secret, answer) in
@@ -194,6 +203,7 @@ impl Folder {
                     Err(error) => stopped = stopped.or(Some((secret.shown(), error))),
                 }
             }
+
             let done = format!("{doing} {}", counted(changed, "secret"));
             if let Some((path, error)) = stopped {
                 return Err(Failure::from(error).with_hint(&format!("Stopped at {path}, after {done}")));
@@ -204,22 +214,24 @@ impl Folder {
     }
 }
 
-/// What has happened to the secrets of a folder.
+/// The result of a change to the secrets of a folder.
 struct Outcome {
     changed: u64,
-    /// The trash has taken at least one.
+    /// Whether the trash has taken at least one secret.
     is_in_trash: bool,
     warnings: BTreeSet<String>,
 }
 
-/// Other warnings, such as those of broken references, may be outdated when the whole folder is gone.
+/// Whether a warning says that something is lost. Other warnings, such as those of broken references, may be
+/// outdated when the whole folder is gone.
 fn is_of_loss(warning: &str) -> bool {
     warning == WARNING_TRASH_OFF || warning.starts_with(WARNING_ROTATION_ENDED)
 }
 
 const NO_PATTERNS: &str = "* is part of a name here, not a pattern";
 
-/// Says why nothing was `done` to a secret. `command`: one that takes `-recursive`.
+/// Reports why nothing was `done` to a secret. `command` is a command that takes `-recursive`, to suggest if
+/// the path is a folder.
 pub async fn unchanged(
     answer: &Answer,
     done: &str,
@@ -228,11 +240,12 @@ pub async fn unchanged(
     client: &Client,
 ) -> Report {
     let shown = location.shown();
-    // The server says so if the secret exists, and its versions are the reason.
+    // The server sends warnings if the secret exists, and the state of its versions is the reason.
     let of_versions = change::warnings(answer).collect::<Vec<_>>().join(". ");
     if !of_versions.is_empty() {
         return change::nothing(&format!("Nothing was {done} at {shown}: {of_versions}"));
     }
+
     let reason = if let Some((before, _)) = location.key().split_once('*') {
         let folder = location.at(before.rsplit_once('/').map_or("", |(folder, _)| folder));
         let described = describe_folder(&folder, command, client).await;
@@ -244,7 +257,8 @@ pub async fn unchanged(
     change::nothing(&format!("Nothing was {done}: {reason}"))
 }
 
-/// How many secrets a folder has, and how `command` deletes them. `None`: it is none, or the caller may not list it.
+/// Says how many secrets a folder has, and how `command` deletes them. Returns `None` if the path is not a
+/// folder, or the caller may not list it.
 pub async fn describe_folder(location: &Location, command: Option<&str>, client: &Client) -> Option<String> {
     let count = counted_below(location, client).await.filter(|count| *count != counted(0, "secret"))?;
     let shown = location.shown();

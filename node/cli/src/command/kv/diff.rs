@@ -36,6 +36,7 @@ pub async fn run(args: Diff, client: &Client) -> Result<Report, Failure> {
     if args.versions.len() > 2 {
         return Err(Failure::usage("--versions takes one number or two"));
     }
+
     let are_folders =
         args.target.names_a_folder() && args.other.as_ref().is_some_and(|other| other.ends_with('/'));
     let request = SecretDiffRequest {
@@ -47,12 +48,14 @@ pub async fn run(args: Diff, client: &Client) -> Result<Report, Failure> {
     };
     let path = format!("sys/secrets/diff/{}", args.target.full()?);
     let mut found = Pages::ask(client, (Method::Get, &path), request.to_body(), "differences").await?;
+
     if args.show_values {
         let _progress = Progress::start("Reading the values");
         for difference in found.data["differences"].as_array_mut().into_iter().flatten() {
             add_values(difference, client).await?;
         }
     }
+
     let shown = match found.rows() {
         [] if found.warnings.iter().any(|warning| warning.contains("are left out")) => {
             let shown = "Unknown whether the folders differ: not all secrets could be compared\n";
@@ -84,7 +87,8 @@ async fn add_values(difference: &mut Value, client: &Client) -> Result<(), Failu
     Ok(())
 }
 
-/// `difference` is a row of the server, perhaps with what [`add_values`] has added.
+/// Formats one difference: a row of the server's response, perhaps with the values that [`add_values`] has
+/// added.
 fn render(difference: &Value) -> Result<String, Failure> {
     let SecretDifference { from, to, forms, .. } = SecretDifference::from_json(difference)?;
     let mut text = format!("--- {}\n+++ {}\n", heading(from), heading(to));
@@ -98,7 +102,7 @@ fn render(difference: &Value) -> Result<String, Failure> {
     Ok(text + &field_lines(difference, &difference["from"]["values"], &difference["to"]["values"]))
 }
 
-/// A line for each field that differs, or for each of its values that `old` and `new` have.
+/// Returns a line for each field that differs, or for each of its values that `old` and `new` have.
 pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
     let fields = ChangedFields::from_json(difference).unwrap_or_default();
     let mut text = String::new();
@@ -107,6 +111,7 @@ pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
         lines.extend(names.iter().map(|name| (name, sign)));
     }
     lines.sort_unstable();
+
     for (name, sign) in lines {
         let values = [('-', old), ('+', new)].into_iter();
         let values: Vec<_> =
@@ -114,7 +119,9 @@ pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
         if values.is_empty() {
             text.push_str(&format!("{sign} {}\n", printable(name)));
         }
-        // With only one of its values, a changed field would look added or removed.
+
+        // A value gets its side's sign only if both values are known. Otherwise a changed field would look
+        // added or removed.
         let has_both = values.len() == 2;
         for (side, value) in values {
             let sign = if has_both { side } else { sign };

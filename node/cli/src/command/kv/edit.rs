@@ -1,4 +1,5 @@
-//! `conclave kv edit`: changes a secret in an editor, and overwrites nothing that another has written meanwhile.
+//! `conclave kv edit`: changes a secret in an editor, and overwrites nothing that another client has written
+//! meanwhile.
 
 use clap::Args;
 use conclave_api::kv::VersionedSecret;
@@ -26,13 +27,13 @@ pub struct Edit {
     references: bool,
 }
 
-/// A secret as it was read. One that is new or deleted has no fields.
+/// A secret as it was read. A new or deleted secret has no fields.
 #[derive(PartialEq)]
 struct Stored {
     fields: Fields,
     version: u64,
     has_references: bool,
-    /// The transit key with which a client has encrypted it.
+    /// The transit key with which a client has encrypted the secret.
     transit_key: Option<String>,
 }
 
@@ -45,6 +46,7 @@ pub async fn run(args: Edit, client: &Client) -> Result<Report, Failure> {
         ));
     }
     stored.has_references |= args.references;
+
     let mut editor = Editor::new()?;
     let mut text = pretty(&stored.fields);
     loop {
@@ -57,7 +59,9 @@ pub async fn run(args: Edit, client: &Client) -> Result<Report, Failure> {
         if !terminal::asks(false) {
             return Err(failure);
         }
-        // The person's work exists nowhere else. A thread, since reading the terminal cannot be interrupted.
+
+        // Offer to edit again, because the person's work exists nowhere else. A thread asks, since reading
+        // the terminal cannot be interrupted.
         let (question, (sender, answer)) =
             (format!("{failure}\nEdit again?"), tokio::sync::oneshot::channel());
         std::thread::spawn(move || sender.send(terminal::confirm(&question, false).is_ok()));
@@ -67,7 +71,8 @@ pub async fn run(args: Edit, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-/// Writes `text`. After a conflict, `stored` is the newer secret, and `text` is that with the same changes.
+/// Writes `text` to the secret. After a conflict it fails, and replaces `stored` by the newer secret, and
+/// `text` by the newer secret with the person's changes.
 async fn save(
     location: &Location,
     stored: &mut Stored,
@@ -83,13 +88,14 @@ async fn save(
             "Nothing was written: the text has no fields. 'conclave kv delete' deletes a secret",
         ));
     }
+
     let path = location.path(Kind::Data);
     let data = match &stored.transit_key {
         Some(key) => client.encrypt_data(key, location.key(), &edited).await?,
         None => edited.clone(),
     };
     let newer = match location.version() {
-        // Without check-and-set, this is the best there is.
+        // Version 1 has no check-and-set, so the best check is to read again just before the write.
         Version::One => match read(location, client).await? {
             newer if newer != *stored => newer,
             _ => return Ok(change::written(&client.send(Request::put(&path, data.into())).await?, &path)),
@@ -112,6 +118,8 @@ async fn save(
             }
         }
     };
+
+    // Another client has written meanwhile. Carry the person's changes over for the next round.
     *text = pretty(&rebased(&stored.fields, edited, newer.fields.clone()));
     *stored = Stored { has_references: stored.has_references || newer.has_references, ..newer };
     Err(Failure::refused(format!(
@@ -122,7 +130,7 @@ async fn save(
 
 async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
     let answer = read_raw(client, Request::get(location.path(Kind::Data))).await;
-    // The 404 of a deleted version has its number.
+    // The 404 for a deleted version contains its number, which check-and-set needs.
     let missing =
         answer.as_ref().err().and_then(|error| error.refusal()).filter(|refusal| refusal.status() == 404);
     let is_missing = missing.is_some();
@@ -130,6 +138,7 @@ async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
         Some(refusal) => refusal.answer().data().clone(),
         None => answer?.data().clone(),
     };
+
     let (fields, version) = match location.version() {
         Version::Two => {
             let secret = VersionedSecret::from_json(&data)?;
@@ -138,6 +147,7 @@ async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
         Version::One if is_missing => (Fields::new(), 0),
         Version::One => (object(&data).clone(), 0),
     };
+
     let transit_key = fields.get("transit_key").and_then(Value::as_str).filter(|_| is_encrypted(&fields));
     let opened = client.decrypt_data(location.key(), &fields).await?;
     Ok(Stored {
@@ -148,7 +158,7 @@ async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
     })
 }
 
-/// `newer` with the changes that lead from `old` to `edited`.
+/// Applies the changes that lead from `old` to `edited` to `newer`.
 fn rebased(old: &Fields, edited: Fields, mut newer: Fields) -> Fields {
     newer.retain(|name, _| edited.contains_key(name) || !old.contains_key(name));
     newer.extend(edited.into_iter().filter(|(name, value)| old.get(name) != Some(value)));
