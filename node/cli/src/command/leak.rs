@@ -1,4 +1,5 @@
-//! `conclave leaked`: whose a credential is, what it has read and created, and on request the end of all that.
+//! `conclave leaked`: shows whose a credential is and what it has read and created, and on request revokes it
+//! with all that it has created.
 
 use clap::Args;
 use conclave_api::review::{
@@ -38,6 +39,7 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
     let typed = args.id.filter(|id| id != "-");
     let is_exposed = typed.as_deref().is_some_and(query::is_token);
     let credential = typed.map_or_else(input::hidden_value, Ok)?;
+
     if args.revoke && terminal::asks(args.yes) {
         let leak = LeakReport::from_json(ask(client, &credential, false).await?.data())?;
         terminal::confirm(
@@ -45,6 +47,7 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
             false,
         )?;
     }
+
     let answer = ask(client, &credential, args.revoke).await?;
     let mut leak = LeakReport::from_json(answer.data())?;
     let mut data = object(answer.data()).clone();
@@ -53,6 +56,7 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
         data.extend(object(&leak.status.to_json()).clone());
     }
     let data = Value::Object(data);
+
     let mut warnings: Vec<_> = answer.warnings().into_iter().map(str::to_owned).collect();
     let activity = &leak.activity;
     let (covered, lacking) = query::node_coverage(&activity.nodes, &activity.lacking, activity.truncated);
@@ -62,6 +66,7 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
             "A token on the command line stays in the shell's history: use standard input".to_owned()
         }),
     );
+
     let parts = [identity(&leak), created(&leak.created), requests(activity), covered, outcome(&leak.status)];
     let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     let mut report = Report::new(parts.join("\n"), &data);
@@ -70,7 +75,8 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
     Ok(report.with_code(if args.revoke && !is_over { CODE_NOT_ENDED } else { 0 }))
 }
 
-/// One request ends only so many. Repeats it for as long as that ends any.
+/// Repeats the revocation for as long as it revokes anything, because one request revokes only a limited
+/// number of credentials.
 async fn revoke_remaining(client: &Client, credential: &str, status: &mut LeakStatus) -> Result<(), Failure> {
     while status.remaining > 0 {
         let later = LeakStatus::from_json(ask(client, credential, true).await?.data())?;
@@ -90,7 +96,7 @@ async fn ask(client: &Client, credential: &str, revoke: bool) -> Result<Answer, 
     Ok(client.send(Request::post("sys/leaked", body).unwrapped().long_running()).await?)
 }
 
-/// Safe to print; `None` if it is empty.
+/// Returns `text` in a form that is safe to print, or `None` if it is empty.
 fn given(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| printable(text))
 }
@@ -109,6 +115,7 @@ fn identity(leak: &LeakReport) -> String {
         add("Made by", maker(credential).unwrap_or_else(|| "not recorded".to_owned()));
         add("Expires", expiry_cell(&credential.expire_time));
     }
+
     if let Some(issued) = &leak.audit.issued {
         add("Issued", sighting(issued, "by"));
     }
@@ -118,6 +125,7 @@ fn identity(leak: &LeakReport) -> String {
     if !leak.audit.addresses.is_empty() {
         add("Used from", cell(&leak.audit.addresses));
     }
+
     let status = match leak.status.active {
         Some(true) if leak.credentials.iter().all(|one| one.holder_disabled) => {
             "not revoked, but its holder's entity is disabled or deleted".to_owned()
@@ -166,6 +174,7 @@ fn requests(activity: &LeakActivity) -> String {
     let Some(reads) = &activity.has_read else {
         return "What it has read is not known: no audit log could be searched.\n".to_owned();
     };
+
     let mut parts = Vec::new();
     if reads.is_empty() && !activity.lacking.is_empty() {
         parts.push(
@@ -174,6 +183,7 @@ fn requests(activity: &LeakActivity) -> String {
     } else if reads.is_empty() {
         parts.push("The audit logs show no secret that it has read.\n".to_owned());
     }
+
     let tables = [
         ("Has read: rotate", &activity.has_read),
         ("Has got credentials at", &activity.has_created),

@@ -111,6 +111,7 @@ async fn send(
     if args.data.is_empty() && !args.force {
         return Err(Failure::usage("Must supply data, or --force to write without any"));
     }
+
     let data = input::data(&args.data)?;
     let request = request(path.to_owned(), Value::Object(data));
     let answer = match args.data.iter().any(|word| word == "-" || word.ends_with("=-")) {
@@ -127,10 +128,12 @@ pub async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
     for (name, value) in input::pairs(&args.parameters)? {
         request = request.query(name, value);
     }
+
     let answer = args.guard.send(client, request).await?;
     if !change::changed_nothing(&answer) {
         return Ok(change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}")));
     }
+
     let reason = match client.send(Request::list(path)).await {
         Ok(listed) if !listed.keys().is_empty() => format!("{path}/ is a folder: see `conclave list {path}`"),
         _ => format!("there is nothing to delete at {path}"),
@@ -182,7 +185,7 @@ pub fn report(answer: &Answer) -> Report {
     Report::answer(answer, table::map(&fields)).with_fields(fields)
 }
 
-/// The wrapping token of a response; `None`: the response is not wrapped.
+/// Reports the wrapping token of a response. Returns `None` if the response is not wrapped.
 pub fn wrapped(answer: &Answer) -> Option<Report> {
     let info = answer.body().get("wrap_info")?.as_object()?;
     let mut fields = Map::new();
@@ -211,6 +214,7 @@ fn rows(body: &Value, data: &Value) -> Map<String, Value> {
         rows.insert("lease_duration".to_owned(), lease_duration.into());
         rows.insert("lease_renewable".to_owned(), renewable.into());
     }
+
     for (name, value) in object(&body["auth"]) {
         let name = match name.as_str() {
             "client_token" => "token".to_owned(),

@@ -104,6 +104,7 @@ fn render(path: &str, metadata: &Map<String, Value>) -> String {
     let versions = settings.remove("versions").unwrap_or_default();
     let mut text =
         format!("{}\n{}", table::titled_path("Metadata Path", path), table::titled("Metadata", &settings));
+
     let mut versions: Vec<_> = object(&versions).iter().collect();
     versions.sort_by_key(|(number, _)| number.parse::<u64>().unwrap_or(u64::MAX));
     for (number, version) in versions {
@@ -123,7 +124,7 @@ async fn patch(args: Patch, client: &Client) -> Result<Report, Failure> {
 }
 
 impl Settings {
-    /// `removed`: the keys of custom metadata that a patch removes.
+    /// Builds the request body. `removed` has the keys of custom metadata that a patch removes.
     fn body(&self, removed: &[String]) -> Result<Value, Failure> {
         let given = input::pairs(&self.custom_metadata)?;
         let mut labels: Map<_, _> = given.into_iter().map(|(key, label)| (key, label.into())).collect();

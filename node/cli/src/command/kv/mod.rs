@@ -241,7 +241,7 @@ impl SecretPath {
         }
     }
 
-    /// A second path of the same command line: `--mount` counts for it too.
+    /// Returns a second path of the same command line with its mount, since `--mount` applies to it too.
     pub fn beside(&self, other: &str) -> String {
         let other = other.trim_start_matches('/');
         self.mount.as_ref().map_or_else(|| other.to_owned(), |mount| format!("{}/{other}", trimmed(mount)))
@@ -256,7 +256,8 @@ impl SecretPath {
     }
 }
 
-/// Naming the author or a folder costs a second request, which scripts are spared: their tokens may have a limit of uses.
+/// Reads a secret. Naming the author, or saying that the path is a folder, costs a second request. Scripts
+/// are spared that, because their tokens may have a limit of uses.
 async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Failure> {
     let location = args.target.find_key(client).await?;
     let path = location.path(Kind::Data);
@@ -267,10 +268,12 @@ async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Fai
     if args.raw && location.version() == Version::Two {
         request = request.query("raw", "true");
     }
+
     let answer = client.send(request).await;
     if let Some(report) = answer.as_ref().ok().and_then(logical::wrapped) {
         return Ok(report);
     }
+
     let may_list = for_person || args.target.names_a_folder();
     match (location.version(), answer) {
         (Version::One, Ok(mut answer)) => {
@@ -322,16 +325,18 @@ async fn decrypt(client: &Client, key: &str, answer: &mut Answer, at: &str) -> R
     Ok(())
 }
 
-/// The row of a table that names who has written a version, if that is known.
+/// Returns the table row that names who has written a version, if that is known.
 pub fn author(version: &Value) -> Option<(String, Value)> {
     let actor = VersionMetadata::from_json(version).ok()?.created_by?.actor?;
     Some(("created_by".to_owned(), printable(&actor).into()))
 }
 
+/// Reports one version of a KV v2 secret.
 fn secret(path: &str, answer: &Answer, author: Option<(String, Value)>) -> Report {
     let data = &answer.data()["data"];
     let mut metadata = object(&answer.data()["metadata"]).clone();
     metadata.extend(author);
+
     let mut shown = table::titled_path("Secret Path", path);
     shown.push('\n');
     shown.push_str(&table::titled("Metadata", &metadata));
@@ -343,6 +348,7 @@ fn secret(path: &str, answer: &Answer, author: Option<(String, Value)>) -> Repor
         fields.insert("data".to_owned(), json!(data));
         fields.extend(data.clone());
     }
+
     let report = Report::answer(answer, shown).with_fields(fields);
     match data.as_object() {
         Some(data) => report.with_secret(data),
@@ -355,6 +361,7 @@ async fn put(args: Put, client: &Client) -> Result<Report, Failure> {
     if args.references {
         references::require_some(&data)?;
     }
+
     let location = args.target.find_key(client).await?;
     if let Some(key) = &args.encrypt {
         let stored = client.encrypt_data(key, location.key(), &data).await;
@@ -369,6 +376,7 @@ async fn put(args: Put, client: &Client) -> Result<Report, Failure> {
             _ => error.into(),
         })?;
     }
+
     let path = location.path(Kind::Data);
     match location.version() {
         Version::One if args.cas.is_some() => Err(Failure::usage(
@@ -394,7 +402,8 @@ pub fn versioned_body(data: Map<String, Value>, cas: Option<u64>) -> Value {
     WriteSecretRequest { data: Some(&data.into()), options: WriteOptions::with_cas(cas) }.to_body()
 }
 
-/// The same, for fields that were made from those of a version: the new one keeps its form for the clouds' clients.
+/// The body of a write whose fields were derived from version `from_version`. The new version keeps that
+/// version's form for the clouds' clients.
 pub fn derived_body(data: Map<String, Value>, cas: u64, from_version: u64) -> Value {
     let options =
         WriteOptions { from_version: Some(from_version).into(), ..WriteOptions::with_cas(Some(cas)) };
@@ -442,10 +451,12 @@ async fn change_versions(
             (Request::post(path, body), "deleted", success)
         }
     };
+
     let answer = change::send(client, request).await?;
     if change::changed_nothing(&answer) {
         return Ok(delete::unchanged(&answer, done, &location, None, client).await);
     }
+
     let report = change::done(&answer, &success);
     if !matches!(kind, Kind::Delete) {
         return Ok(report);
@@ -457,7 +468,7 @@ async fn change_versions(
     )))
 }
 
-/// Vault's clients send the numbers as text.
+/// Builds the body of a request about `versions`. The numbers are text, as Vault's clients send them.
 pub fn versions_body(versions: &[u64]) -> Value {
     let versions: Vec<_> = versions.iter().map(u64::to_string).collect();
     json!({ "versions": versions })
@@ -477,6 +488,7 @@ async fn names(args: Names, client: &Client, request: fn(String) -> Request) -> 
 async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
     let path = args.target.find_key(client).await?.versioned()?.path(Kind::Data);
     let newest = newest_version(client, &path).await?;
+
     let request = Request::get(&path).query("version", args.version.to_string());
     let old = read_raw(client, request).await.map_err(|error| match error.refusal() {
         Some(refusal) if version_of(refusal.answer()).is_some() => {
@@ -484,6 +496,7 @@ async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
         }
         _ => Failure::at(&path, error),
     })?;
+
     let data = VersionedSecret::from_json(old.data())?.data.unwrap_or_default();
     let from_version = if args.version == 0 { newest } else { args.version };
     let body = marked(derived_body(data, newest, from_version), has_references(old.data()));
@@ -491,7 +504,8 @@ async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
     Ok(Report::answer(&answer, table::map(object(answer.data()))))
 }
 
-/// The number of the newest version, deleted or not: check-and-set then protects concurrent writes.
+/// Returns the number of the newest version, deleted or not. Check-and-set with this number protects
+/// concurrent writes.
 async fn newest_version(client: &Client, path: &str) -> Result<u64, Failure> {
     let found = match read_raw(client, Request::get(path)).await {
         Ok(answer) => version_of(&answer),

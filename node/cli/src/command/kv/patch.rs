@@ -43,7 +43,8 @@ enum PatchMethod {
     Rw,
 }
 
-/// `is_preview`: the first request is only printed, and should be the patch.
+/// Runs the command. If `is_preview`, the first request is only printed and should be the patch, so the
+/// secret is not read before it.
 pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Report, Failure> {
     let mut changes = match args.remove_data.is_empty() {
         true => input::some_data(&args.data)?,
@@ -55,8 +56,10 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
     for field in args.remove_data {
         changes.insert(field, Value::Null);
     }
+
     let path = args.target.find_key(client).await?.versioned()?.path(Kind::Data);
-    // If the token may not read the secret, the patch below reports that where it matters.
+    // Refuse a secret that a client has encrypted. A failure of this read is ignored: if the token may not
+    // read the secret, the patch below reports that where it matters.
     if !is_preview
         && let Ok(present) = client.send(Request::get(&path)).await
         && VersionedSecret::from_json(present.data())?.data.as_ref().is_some_and(is_encrypted)
@@ -66,6 +69,8 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
              a patch would store them unencrypted",
         ));
     }
+
+    // By default, fall back to reading and writing if the patch is not allowed.
     if !matches!(args.method, Some(PatchMethod::Rw)) {
         let body = marked(versioned_body(changes.clone(), args.cas), args.references);
         match change::send(client, Request::patch(&path, body)).await {
@@ -90,19 +95,21 @@ async fn read_and_write(
     })?;
     let secret = VersionedSecret::from_json(answer.data())?;
     let fields = secret.data.unwrap_or_default();
+
     let had_references = secret.metadata.state.references;
     if adds_references && !had_references && may_have(&fields) {
         return Err(Failure::refused(format!(
             "{path} has text that could become a reference too: look at it with 'conclave kv edit -references'"
         )));
     }
+
     let body = derived_body(merge(fields, changes), cas.unwrap_or(version), version);
     let answer =
         change::send(client, Request::put(path, marked(body, adds_references || had_references))).await?;
     Ok(check_taken(&answer, adds_references, written(path, &answer)))
 }
 
-/// A merge patch (RFC 7386): null removes, objects are merged, all else replaces.
+/// Applies a merge patch (RFC 7386): null removes, objects are merged, and all other values replace.
 fn merge(mut target: Map<String, Value>, changes: Map<String, Value>) -> Map<String, Value> {
     for (key, change) in changes {
         match change {

@@ -1,4 +1,4 @@
-//! `conclave kv references`, and what other commands need to keep references.
+//! `conclave kv references`, and the helpers with which other commands preserve references.
 
 use clap::Args;
 use conclave_api::kv::{SecretReferences, SecretVersion, VersionedSecret};
@@ -32,6 +32,7 @@ pub async fn run(args: References, client: &Client) -> Result<Report, Failure> {
     let answer = client.send(request.query("limit", ROWS_MAX).long_running()).await?;
     let SecretReferences { refers_to: targets, referrers, hidden, total, .. } =
         SecretReferences::from_json(answer.data())?;
+
     let path = printable(&path);
     let mut lines: Vec<_> =
         targets.iter().map(|target| format!("{path} refers to {}\n", cell(target))).collect();
@@ -47,7 +48,8 @@ pub async fn run(args: References, client: &Client) -> Result<Report, Failure> {
     Ok(Report::new(lines.concat(), answer.data()))
 }
 
-/// Reads a version as it was written. Only one with references is asked for with `raw`, which a policy may not allow.
+/// Reads a version as it was written, with its references unexpanded. `raw` is requested only if the version
+/// has references, because a policy may not allow that parameter.
 pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error> {
     match client.send(request.clone()).await {
         Ok(answer) if !has_references(answer.data()) => Ok(answer),
@@ -56,12 +58,12 @@ pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error
     }
 }
 
-/// `data` is that of a read from a versioned mount.
+/// Whether a version has references. `data` is the data of a read from a versioned mount.
 pub fn has_references(data: &Value) -> bool {
     lenient::<VersionedSecret>(data).metadata.state.references
 }
 
-/// Sets the option in the body of a write.
+/// Sets the option `references` in the body of a write, if `has_references`.
 pub fn marked(mut body: Value, has_references: bool) -> Value {
     if has_references {
         body["options"]["references"] = true.into();
@@ -69,12 +71,13 @@ pub fn marked(mut body: Value, has_references: bool) -> Value {
     body
 }
 
-/// Whether some text has a `${`.
+/// Whether any value contains `${`, and so could be a reference.
 pub fn may_have(fields: &Map<String, Value>) -> bool {
     fields.values().any(|value| value.to_string().contains("${"))
 }
 
-/// Outside single quotes, a shell replaces a reference by nothing.
+/// Fails unless a value may have a reference. This catches a reference outside single quotes, which a shell
+/// replaces by nothing.
 pub fn require_some(fields: &Map<String, Value>) -> Result<(), Failure> {
     if may_have(fields) {
         return Ok(());
@@ -84,7 +87,8 @@ pub fn require_some(fields: &Map<String, Value>) -> Result<(), Failure> {
     ))
 }
 
-/// Vault and earlier releases ignore the option.
+/// Adds a warning to `report` if references were asked for and the new version has none. Vault and earlier
+/// releases ignore the option.
 pub fn check_taken(answer: &Answer, is_asked: bool, mut report: Report) -> Report {
     if is_asked && !SecretVersion::from_json(answer.data()).is_ok_and(|version| version.state.references) {
         report.warn("All values were stored as text: none has the form ${MOUNT/PATH#FIELD}, or the server knows no references");

@@ -49,7 +49,8 @@ pub struct FindValue {
     misplaced: Vec<String>,
 }
 
-/// The API takes a number for seconds, but who types 90 here means days.
+/// Refuses a duration without a unit. The API takes a bare number for seconds, but a person who types 90 here
+/// means days.
 fn with_unit(duration: &str) -> Result<String, String> {
     match duration.parse::<u64>() {
         Ok(1..) => Err(format!("add a unit, such as {duration}d")),
@@ -64,6 +65,7 @@ pub async fn search(args: Search, client: &Client) -> Result<Report, Failure> {
     if found.rows().is_empty() {
         require_secrets(client, request.folder.path.as_deref()).await?;
     }
+
     let cells = |secret: &SecretMatch| {
         let mut places = Vec::from_iter(secret.in_name.then(|| "name".to_owned()));
         places.extend(secret.fields.iter().map(|name| format!("field {}", cell(name))));
@@ -91,13 +93,15 @@ pub async fn report(args: AgeReport, client: &Client) -> Result<Report, Failure>
     if found.rows().is_empty() {
         require_secrets(client, request.folder.path.as_deref()).await?;
     }
+
     let written = |secret: &SecretUsage| secret.written_time.as_ref()?.parse::<jiff::Timestamp>().ok();
     if let Some(secrets) = found.data["secrets"].as_array_mut() {
-        // The oldest first, and last those whose mount keeps no times.
+        // Sort the oldest first. Secrets whose mount keeps no times come last.
         secrets.sort_by_cached_key(|row| {
             SecretUsage::from_json(row).ok().as_ref().and_then(written).unwrap_or(jiff::Timestamp::MAX)
         });
     }
+
     let now = jiff::Timestamp::now();
     let cells = |secret: &SecretUsage| {
         let age = written(secret).map(|written| format!("{}d", now.duration_since(written).as_hours() / 24));
@@ -124,6 +128,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
              conclave kv find-value < FILE",
         ));
     }
+
     let request =
         FindValueRequest { value: input::hidden_value()?.into(), folder: FolderRequest { path: args.path } };
     let mut found =
@@ -131,6 +136,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
     if found.rows().is_empty() {
         require_secrets(client, request.folder.path.as_deref()).await?;
     }
+
     let cells = |row: &ValueMatch| {
         let fields = row.kind.as_ref().map_or_else(|| cell(&row.fields), |kind| format!("({})", cell(kind)));
         [cell(&row.path), cell(&row.version), fields, cell(&row.state)]
@@ -142,6 +148,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
         cells,
         "No secret that you may list holds this value",
     );
+
     found.warnings.extend(proposals_warning(client).await);
     found.data["readers"] = json!([]);
     for id in matches.iter().filter_map(|row| row.id.as_deref()) {
@@ -151,6 +158,8 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
             printable(&id)
         ));
     }
+
+    // For the matches that are not credentials, ask the audit logs who has read them.
     let readable: Vec<_> = matches.into_iter().filter(|row| row.id.is_none()).collect();
     if readable.is_empty() {
         return Ok(found.report(shown));
@@ -170,7 +179,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
                 found.data[name] = reads[name].take();
             }
         }
-        // Where the value is stored is worth knowing by itself.
+        // A failure is only a warning: where the value is stored is worth knowing by itself.
         Err(failure) => {
             found.data["readers"] = Value::Null;
             found.warnings.push(format!("Who has read these versions is unknown. {failure}"));
@@ -179,7 +188,8 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
     Ok(found.report(shown))
 }
 
-/// If the caller can see proposed changes, whose values the search does not reach.
+/// Returns a warning if the caller can see pending proposals of changes, whose values the search does not
+/// reach.
 async fn proposals_warning(client: &Client) -> Option<String> {
     let answer = client.send(Request::get("sys/requests").query("state", "pending")).await.ok()?;
     let pending = ApprovalList::from_json(answer.data()).ok()?.requests;
@@ -190,7 +200,7 @@ async fn proposals_warning(client: &Client) -> Option<String> {
     })
 }
 
-/// The audit query for those who have read these versions.
+/// Builds the audit query that finds who has read these versions.
 fn readers_request(rows: Vec<ValueMatch>) -> AuditQueryRequest {
     let mut request = AuditQueryRequest {
         reads: true,
@@ -202,6 +212,7 @@ fn readers_request(rows: Vec<ValueMatch>) -> AuditQueryRequest {
         request.versions.entry(row.path).or_default().extend(row.version);
     }
     request.paths = request.versions.keys().cloned().collect();
+
     // In a mount without versions, every read counts.
     request.versions.retain(|_, numbers| !numbers.is_empty());
     request

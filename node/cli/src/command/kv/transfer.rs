@@ -39,7 +39,7 @@ pub struct Transfer {
     yes: bool,
 }
 
-/// The name of a route, and what it has done.
+/// The name of a route, and its past participle for messages.
 pub type Verb = (&'static str, &'static str);
 pub const COPY: Verb = ("copy", "Copied");
 pub const MOVE: Verb = ("move", "Moved");
@@ -63,9 +63,12 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
             counted(written, "secret")
         )),
     };
+
     if terminal::asks(args.yes) && !args.dry_run {
         confirm_audience(request(true, None), client).await?;
     }
+
+    // The first response has a survey of the whole transfer, and the result of the first batch.
     let progress = Progress::start("Checking the secrets");
     let first =
         change::send(client, request(args.dry_run, None)).await.map_err(|error| stopped(error.into(), 0))?;
@@ -76,6 +79,7 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
     let TransferResponse { to, survey, batch } = TransferResponse::from_json(first.data())?;
     let TransferSurvey { total, unchanged, paths, .. } = survey.unwrap_or_default();
     let TransferBatch { mut written, mut next } = batch.unwrap_or_default();
+
     while next.is_some() {
         progress.set(format!("{done} {written} of {}", counted(total, "secret")));
         let batch = change::send(client, request(args.dry_run, next))
@@ -86,6 +90,7 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
         written += batch.written;
         next = batch.next;
     }
+
     let route = format!("from {} to {}", printable(&source), cell(&to));
     let mut data = json!({ "to": to, "secrets": written, "unchanged": unchanged, "dry_run": args.dry_run });
     let mut shown = if args.dry_run {
@@ -104,11 +109,13 @@ pub async fn run(args: Transfer, (verb, done): Verb, client: &Client) -> Result<
             if args.overwrite { "values" } else { "versions" }
         ));
     }
+
     let mut report = Report::new(shown, &data);
     warnings.into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
 
+/// Asks for confirmation if the dry run warns that production values would get more readers.
 async fn confirm_audience(dry_run: Request, client: &Client) -> Result<(), Failure> {
     let progress = Progress::start("Checking the secrets");
     let answer = client.send(dry_run.unwrapped()).await?;
@@ -118,7 +125,7 @@ async fn confirm_audience(dry_run: Request, client: &Client) -> Result<(), Failu
     terminal::confirm(&format!("{}.\nContinue?", warnings.join(".\n")), warnings.is_empty())
 }
 
-/// The server names only the first of many paths.
+/// Formats `paths` and the number of further ones, since the server names only the first of many paths.
 fn listed(paths: &[String], total: u64) -> String {
     let mut lines: Vec<_> = paths.iter().map(|path| format!("  {}\n", cell(path))).collect();
     let more = total.saturating_sub(paths.len() as u64);

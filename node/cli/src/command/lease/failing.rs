@@ -1,4 +1,5 @@
-//! `conclave lease failing`: what could not be revoked or rotated in other systems, and passwords that do not log in there.
+//! `conclave lease failing`: lists the revocations and rotations that fail in other systems, and the
+//! passwords that do not log in there.
 
 use conclave_api::system::{FailingResponse, FailingWork};
 use conclave_client::{Client, Request};
@@ -16,6 +17,7 @@ fn render(data: &FailingResponse) -> String {
     let row =
         |item: &FailingWork| [item.work.clone(), item.path.clone(), item.since.clone().unwrap_or_default()];
     let mut rows: Vec<_> = data.failing.iter().map(row).collect();
+
     let counts =
         [("revocation", data.revocations), ("rotation", data.rotations), ("password", data.passwords)];
     for (work, count) in counts {
@@ -25,6 +27,7 @@ fn render(data: &FailingResponse) -> String {
             rows.push([work.to_owned(), format!("and {more} more"), String::new()]);
         }
     }
+
     match rows.as_slice() {
         [] => "Nothing keeps failing. A revocation or rotation is listed after a minute of failures.\n"
             .to_owned(),

@@ -31,6 +31,7 @@ pub async fn run(reconcile: Reconcile, client: &Client) -> Result<Report, Failur
     let mut rows = Vec::new();
     let mut found = Map::new();
     let mut warnings = Vec::new();
+
     for database in databases.keys() {
         let path = format!("{mount}/reconcile/{database}");
         let mut revoked = Vec::new();
@@ -40,7 +41,9 @@ pub async fn run(reconcile: Reconcile, client: &Client) -> Result<Report, Failur
             let answer = client.send(Request::post(path.as_str(), body)).await?;
             warnings.extend(answer.warnings().into_iter().map(str::to_owned));
             let round = DatabaseReconciliation::from_json(answer.data())?;
-            // One request drops so many at most. A user who comes back would be dropped for ever.
+
+            // One request drops a limited number of users, so repeat it while it reports new ones. A user who
+            // is reported again does not count, or one who keeps coming back would be dropped for ever.
             let mut has_more = false;
             for (some, all) in [(&round.revoked, &mut revoked), (&round.pending, &mut pending)] {
                 has_more |= some.first().is_some_and(|user| !all.contains(user));
@@ -50,6 +53,7 @@ pub async fn run(reconcile: Reconcile, client: &Client) -> Result<Report, Failur
                 break (round, answer.data().clone());
             }
         };
+
         let row = |user: &str, state: &str| [database, user, state].map(str::to_owned);
         for (state, users) in [("revoked", revoked), ("pending", pending)] {
             rows.extend(users.iter().map(|user| row(user, state)));
@@ -66,6 +70,7 @@ pub async fn run(reconcile: Reconcile, client: &Client) -> Result<Report, Failur
         }
         found.insert(database.to_owned(), data);
     }
+
     let shown = match rows.as_slice() {
         [] => "All users that the cluster has made are known to leases.\n".to_owned(),
         rows => table::columns(["Database", "User", "State"], rows),
