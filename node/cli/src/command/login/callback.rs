@@ -30,7 +30,7 @@ pub struct CallbackServer {
 /// A request to [`PATH`], which waits for its response.
 pub struct Callback {
     stream: TcpStream,
-    /// Those of the query, and those of a posted form (the response mode `form_post`).
+    /// The parameters of the query, and of a posted form (the response mode `form_post`).
     parameters: Vec<(String, String)>,
 }
 
@@ -78,7 +78,7 @@ impl Callback {
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// Responds with a page. The login does not depend on it: the command prints the same result.
+    /// Responds with a page. The login does not depend on the page, since the command prints the same result.
     pub async fn respond(self, status: &'static str, message: &'static str) {
         respond(self.stream, status, message).await;
     }
@@ -88,11 +88,14 @@ fn lost(error: &std::io::Error) -> Failure {
     Failure::local(format!("cannot listen for the browser any longer: {error}"))
 }
 
-/// Reads a whole request, so that the browser accepts the response. `None`: it was for another path, or incomplete.
+/// Reads a whole request, so that the browser accepts the response. Returns `None` if the request was
+/// incomplete, or for another path.
 async fn read_request(stream: TcpStream) -> Option<Callback> {
     let mut reader = BufReader::new(stream.take(REQUEST_BYTES_MAX));
     let mut first = String::new();
     reader.read_line(&mut first).await.ok()?;
+
+    // Of the headers, only the length of the body matters.
     let mut line = String::new();
     let mut form_bytes = 0;
     while reader.read_line(&mut line).await.ok()? > "\r\n".len() {
@@ -103,10 +106,12 @@ async fn read_request(stream: TcpStream) -> Option<Callback> {
         }
         line.clear();
     }
+
     let mut form = Vec::new();
     if (&mut reader).take(form_bytes).read_to_end(&mut form).await.ok()? as u64 != form_bytes {
         return None;
     }
+
     let stream = reader.into_inner().into_inner();
     match requested_url(&first) {
         Some(url) if url.path() == PATH => {
@@ -127,7 +132,8 @@ fn requested_url(line: &str) -> Option<Url> {
     if target.starts_with('/') { Url::parse(&format!("http://localhost{target}")).ok() } else { None }
 }
 
-/// Pages consist only of constants: nothing from a request is reflected into them (CVE-2026-33758).
+/// Sends a page and closes the connection. Pages consist only of constants, so that nothing from a request is
+/// reflected into them (CVE-2026-33758).
 async fn respond(mut stream: TcpStream, status: &'static str, message: &'static str) {
     let page = format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>Conclave</title></head>\
@@ -138,11 +144,12 @@ async fn respond(mut stream: TcpStream, status: &'static str, message: &'static 
          Cache-Control: no-store\r\nReferrer-Policy: no-referrer\r\nConnection: close\r\n\r\n",
         page.len()
     );
+
     let written = async {
         stream.write_all(format!("{head}{page}").as_bytes()).await?;
         stream.shutdown().await
     };
-    // If that fails, the browser has disconnected.
+    // A failure is ignored: it means that the browser has disconnected.
     let _disconnected = tokio::time::timeout(WRITE_TIMEOUT, written).await;
 }
 

@@ -44,21 +44,24 @@ pub async fn run(args: Logout, session: &Session) -> Result<Report, Failure> {
             Report::new(message, &json!({ "revoked": not_revoked.is_none() }))
         }
     };
+
     if Session::has_token_in_environment()? {
         report.warn(IN_ENVIRONMENT);
     }
     Ok(report)
 }
 
-/// Returns why the token was not revoked, if nothing can be done about that.
+/// Revokes the client's token. Returns the reason if the token was not revoked, and nothing can be done about
+/// that.
 async fn revoke(client: &Client, yes: bool) -> Result<Option<&'static str>, Failure> {
-    // Without the right to look itself up, it is no root token.
+    // Ask before a root token is revoked. A token that may not look itself up is not a root token.
     if terminal::asks(yes)
         && let Ok(own) = client.send(Request::get("auth/token/lookup-self")).await
         && TokenLookup::from_json(own.data())?.policies.iter().any(|policy| policy == "root")
     {
         terminal::confirm(ROOT_QUESTION, yes)?;
     }
+
     let says = |error: &Error, reason: &str| {
         error.refusal().is_some_and(|refusal| refusal.errors().iter().any(|text| text.contains(reason)))
     };

@@ -9,13 +9,15 @@ use serde_json::Map;
 
 use super::read_hidden;
 
-/// The response with the token: `answer` itself, or that to the codes that it requires.
+/// Returns the response that has the token: `answer` itself, or the response to the MFA codes that `answer`
+/// requires.
 pub async fn complete(client: &Client, answer: Answer, passcode: Option<String>) -> Result<Answer, Failure> {
     let Envelope { auth, .. } = lenient(answer.body());
     let Some(requirement) = auth.and_then(|auth| auth.mfa_requirement) else {
         return Ok(answer);
     };
     let Some(methods) = first_methods(&requirement) else { return Ok(answer) };
+
     let mut payload = Map::new();
     for (method, name) in methods {
         let code = match &passcode {
@@ -24,6 +26,7 @@ pub async fn complete(client: &Client, answer: Answer, passcode: Option<String>)
         };
         payload.insert(method.to_owned(), vec![code].into());
     }
+
     let body =
         MfaValidateRequest { mfa_request_id: requirement.mfa_request_id, mfa_payload: Some(&payload.into()) }
             .to_body();

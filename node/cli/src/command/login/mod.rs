@@ -85,16 +85,17 @@ pub struct Login {
     data: Vec<String>,
 }
 
-/// The login succeeded and its token was printed, but it could not be stored.
+/// Exit code for a login that succeeded and printed its token, but could not store it.
 const CODE_NOT_STORED: u8 = 2;
 
 pub async fn run(mut login: Login, session: &Session) -> Result<Report, Failure> {
     if let Some((file, cluster)) = session.project_cluster()? {
         trust::ask(file, cluster, login.trust)?;
-        // The user may have agreed to several clusters.
+        // Name the cluster, because the user may have agreed to several.
         eprintln!("Logging in at {}", cluster.addresses.join(", "));
     }
     follow_project_file(&mut login, session)?;
+
     let (token, mut report) = match login.method.as_deref() {
         None | Some("token") => by_token(&login, session).await?,
         Some(method) => by_method(method, &login, session).await?,
@@ -102,6 +103,7 @@ pub async fn run(mut login: Login, session: &Session) -> Result<Report, Failure>
     if login.token_only {
         return Ok(Report::text(token.expose().clone()));
     }
+
     let is_overridden = !login.no_store && Session::has_token_in_environment()?;
     let stored = if login.no_store { Ok(()) } else { session.store_token(token.expose()) };
     if login.no_print {
@@ -116,6 +118,7 @@ pub async fn run(mut login: Login, session: &Session) -> Result<Report, Failure>
             return Ok(report.with_code(CODE_NOT_STORED));
         }
     }
+
     if is_overridden {
         report.warn(OVERRIDDEN);
     }
@@ -131,12 +134,14 @@ fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failu
     {
         return Ok(());
     }
-    // A file has no say at another cluster than its own.
+
+    // A project file's settings apply only to the cluster that it names.
     let client = session.client_with(None)?;
     let named = session.project_files().ok().and_then(|nearest| nearest.cluster.as_ref());
     let Some((_, cluster)) = named.filter(|(_, cluster)| cluster.has_any(&client.addresses())) else {
         return Ok(());
     };
+
     login.method.clone_from(&cluster.login_method);
     login.path = login.path.take().or_else(|| cluster.login_path.clone());
     match login.method.as_deref() {
@@ -150,6 +155,7 @@ fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failu
         }
         Some(_) => {}
     }
+
     // Nobody needs to see a token that is stored for them.
     login.no_print |= !login.no_store && session.shows_tables_to_a_person();
     Ok(())
@@ -166,6 +172,7 @@ async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, R
     if token.is_empty() {
         return Err(Failure::usage("the token is empty"));
     }
+
     let token = Secret::new(token);
     let client = session.lenient_client(Some(token.clone()))?;
     let answer = client.send(Request::get("auth/token/lookup-self")).await?;
@@ -182,6 +189,7 @@ async fn by_method(
     let passcode = options.text("passcode");
     let mount = options.text("mount").or_else(|| login.path.clone());
     let mount = trimmed(mount.as_deref().unwrap_or(method));
+
     // A login request carries no token.
     let client = session.client_with(None)?;
     let answer = match method {
@@ -189,7 +197,8 @@ async fn by_method(
         "ldap" => {
             options.or_environment("username", &["LOGNAME", "USER"]);
             options.or_environment("password", &["VAULT_LDAP_PASSWORD"]);
-            // Another node would send the directory a second bind.
+            // The node gets the whole time limit, because a retry at another node would send the directory a
+            // second bind.
             client.send(by_password("ldap", mount, options)?.long_running()).await?
         }
         "github" => {
@@ -222,6 +231,7 @@ async fn by_method(
             ));
         }
     };
+
     let answer = mfa::complete(&client, answer, passcode).await?;
     Ok((token_of(&answer)?, logical::report(&answer)))
 }
@@ -233,9 +243,10 @@ fn by_password(method: &str, mount: &str, mut options: Options) -> Result<Reques
     if name.contains(['/', '?', '#', '%']) {
         return Err(Failure::usage("the username must not contain / ? # or %"));
     }
+
     options.or_prompt("password", "Password (will be hidden): ")?;
     let password = options.text("password").unwrap_or_default();
-    // The body of `ldap` is the same.
+    // The method `ldap` takes the same body.
     let login = UserpassLogin { password: Some(password.into()) };
     Ok(Request::put(format!("auth/{mount}/login/{name}"), login.to_body()))
 }

@@ -47,10 +47,11 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     options.only("oidc", &OPTIONS)?;
     let port = number(&mut options, "port")?.unwrap_or(PORT);
     let opens = !boolean(&mut options, "skip_browser")?;
-    // The role decides on the flow, whatever this says.
+    // The value is only validated: the role decides on the flow.
     if !matches!(options.text("callbackmode").as_deref(), None | Some("client" | "device")) {
         return Err(Failure::usage("callbackmode must be client or device"));
     }
+
     // The device flow needs no port, so a failure counts only once the flow is known.
     let server = CallbackServer::open(options.text("listenaddress").as_deref().unwrap_or(LISTEN), port).await;
     let port = server.as_ref().map_or(Ok(port), CallbackServer::port)?;
@@ -60,6 +61,7 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
         options.text("callbackhost").as_deref().unwrap_or(HOST),
         number(&mut options, "callbackport")?.unwrap_or(port),
     );
+
     let nonce = random();
     let role = options.text("role").unwrap_or_default();
     let body =
@@ -67,11 +69,14 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
             .to_body();
     let answer = client.send(Request::put(format!("auth/{mount}/oidc/auth_url"), body)).await?;
     let begun = OidcAuthUrl::from_json(answer.data())?;
+
+    // A state in the response means that the role uses the device flow.
     if let Some(url) = page(&begun).filter(|_| begun.state.is_some()) {
         drop(server);
         show(&url, opens);
         return device::wait(mount, begun, &nonce, client).await;
     }
+
     let mut server = server?;
     let (url, state) = provider_url(&begun).ok_or_else(|| match answer.warnings().first() {
         Some(cause) => Failure::refused((*cause).to_owned()),
@@ -83,6 +88,7 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     })?;
     show(&url, opens);
     eprintln!("Waiting for OIDC authentication to complete...");
+
     let login = async {
         loop {
             let callback = server.receive().await?;
@@ -96,7 +102,8 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     let callback = tokio::time::timeout(LOGIN_TIMEOUT, login)
         .await
         .map_err(|_| Failure::local("the login at the provider timed out: log in again"))??;
-    // The server accepts a state once, so it must recognise a retry.
+
+    // The server accepts a state only once, so the idempotency key lets it recognise a retry.
     let mut request = Request::get(format!("auth/{mount}/oidc/callback")).idempotency_key(random());
     for (name, value) in [
         ("state", Some(state.as_str())),
@@ -109,6 +116,7 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
         }
     }
     let answer = client.send(request).await;
+
     match &answer {
         Ok(_) => {
             callback
@@ -122,10 +130,12 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     Ok(answer?)
 }
 
+/// Prints the provider's URL, and opens it in a browser if `opens` is set and there is a display.
 fn show(url: &Url, opens: bool) {
     eprintln!(
         "Complete the login via your OIDC provider. Open the following link in your browser:\n\n    {url}\n"
     );
+
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     // macOS has a display without any variable, but not for somebody who has come by SSH.
     let is_at_mac = cfg!(target_os = "macos") && !is_set("SSH_CONNECTION");
@@ -134,7 +144,8 @@ fn show(url: &Url, opens: bool) {
     }
 }
 
-/// It is opened in a browser, so only web pages are allowed.
+/// Returns the provider's URL if it is that of a web page. No other scheme is allowed, because the URL is
+/// opened in a browser.
 fn page(begun: &OidcAuthUrl) -> Option<Url> {
     Url::parse(&begun.auth_url).ok().filter(|url| matches!(url.scheme(), "https" | "http"))
 }

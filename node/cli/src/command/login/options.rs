@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::read_hidden;
 use crate::input;
 
-/// It has no `Debug`, since it may hold a password.
+/// The options of a login. The type has no `Debug`, since it may hold a password.
 pub struct Options(Map<String, Value>);
 
 impl Options {

@@ -1,4 +1,5 @@
-//! `conclave operator activate`: ends the hold of a cluster that has restored another's backup, or imported another's databases.
+//! `conclave operator activate`: ends the hold of a cluster that has restored another cluster's backup, or
+//! imported another server's databases.
 
 use clap::Args;
 use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldStatus};
@@ -14,7 +15,7 @@ const RECEIVERS: &str = "sys/alerts/receivers";
 const TWO_ACTIVE: &str = "Make sure that the original cluster has stopped: once active, this one revokes the database \
     users that the original has issued, and rotates its passwords.";
 
-/// What a held cluster leaves undone, by the scope of its hold.
+/// Names the work that a held cluster leaves undone, by the scope of its hold.
 pub fn held_work(hold: &HoldStatus) -> &'static str {
     match hold.scope.as_str() {
         _ if hold.promoted => "the expiry of the old site's leases, and scheduled rotations",
@@ -43,6 +44,7 @@ pub async fn run(args: Activate, client: &Client) -> Result<Report, Failure> {
     let Some(HoldResponse { held: true, hold: Some(hold) }) = response else {
         return Ok(Report::answer(&answer, "The cluster is not held: there is nothing to activate.\n"));
     };
+
     let mut report = Report::answer(&answer, render(&hold, args.dry_run));
     if hold.waiting.revocations > 0 || hold.waiting.rotations > 0 {
         report.warn(TWO_ACTIVE);
@@ -69,7 +71,8 @@ fn render(hold: &HoldDetails, is_dry_run: bool) -> String {
     }
 }
 
-/// Warnings about the safeguards for production that a backup does not contain. A token that may not read them gets none.
+/// Returns a warning for each missing safeguard for production, which a backup does not contain. A token that
+/// may not read a safeguard gets no warning about it.
 async fn missing_safeguards(client: &Client) -> Vec<&'static str> {
     let mut missing = Vec::new();
     let devices = client.send(Request::get("sys/audit")).await;
@@ -87,7 +90,8 @@ async fn missing_safeguards(client: &Client) -> Vec<&'static str> {
     missing
 }
 
-/// A list without entries may be a 404, but so is a path that an earlier release lacks, which comes with an error.
+/// Whether the list at `path` is known to be empty. An empty list may be a 404. So is a path that an earlier
+/// release lacks, but that response has an error message.
 async fn is_known_empty(path: &str, client: &Client) -> bool {
     let listed = client.send(Request::list(path).any_status()).await;
     listed.is_ok_and(|listed| {

@@ -41,7 +41,7 @@ pub async fn members(client: &Client) -> Result<Report, Failure> {
     Ok(Report::answer(&answer, render(&ClusterMembers::from_json(answer.data())?.members)))
 }
 
-/// `operator members`, with Vault's columns and JSON.
+/// Runs `operator members`, with Vault's columns and JSON.
 pub async fn ha_status(client: &Client) -> Result<Report, Failure> {
     let answer = client.send(Request::get("sys/ha-status")).await?;
     let row = |node: &HaNode| {
@@ -81,7 +81,7 @@ pub async fn version_history(client: &Client) -> Result<Report, Failure> {
     Ok(Report::answer(&answer, table::columns(["Version", "Installation Time"], &rows)))
 }
 
-/// As in Vault's tables.
+/// Formats a value as in Vault's tables.
 fn cell(field: &impl Encode) -> String {
     value::cell("", &field.to_json())
 }
@@ -97,10 +97,12 @@ fn render(members: &[ClusterMember]) -> String {
         ]
     };
     let rows: Vec<_> = members.iter().map(row).collect();
-    // Scripts read the columns of a cluster that has neither zones nor non-voters.
+
+    // A cluster that has neither zones nor non-voters gets no further columns, because scripts read these.
     if members.iter().all(|member| member.zone.is_empty() && member.is_meant_to_vote()) {
         return table::columns(["Node", "API Address", "Cluster Address", "Role", "Status"], &rows);
     }
+
     let widened = |([id, api, cluster, role, status], member): ([String; 5], &ClusterMember)| {
         let role =
             if role == "learner" && !member.is_meant_to_vote() { member.suffrage.clone() } else { role };
@@ -122,7 +124,7 @@ fn status(member: &ClusterMember) -> String {
 
 fn condition(member: &ClusterMember) -> String {
     match &member.dead_since {
-        // Older servers do not report it.
+        // Older servers do not report a status.
         _ if member.status.is_empty() => "n/a".to_owned(),
         Some(since) => format!("{} since {since}", member.status),
         None if member.sealed == Some(true) => "sealed".to_owned(),
@@ -142,7 +144,8 @@ pub async fn join_token(args: JoinToken, client: &Client) -> Result<Report, Fail
     if token.is_empty() {
         return Err(Failure::refused("the server's response contains no join token"));
     }
-    // The client's own address may be reachable only from this machine.
+
+    // Prefer the address that the server names: the client's own may be reachable only from this machine.
     let own = client.addresses().first().copied().unwrap_or_default();
     let address = made.api_addr.as_deref().unwrap_or(own);
     let table = format!(
@@ -163,6 +166,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         non_voter: args.non_voter.into(),
         ..RaftJoinRequest::default()
     };
+
     let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", request.to_body()).await;
     let answer = answer.map_err(|failure| {
         let reason = failure.to_string();
@@ -176,6 +180,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
              or pass its CA certificate with --ca-cert: tls/ca.pem in its data directory"
         ))
     })?;
+
     let data = answer.get("data").filter(|data| data.is_object()).unwrap_or(&answer);
     if RaftJoinResult::from_json(data)?.joined == Some(false) {
         return Err(Failure::refused("the node did not join the cluster: see its log for the cause"));

@@ -91,6 +91,7 @@ pub async fn run(args: GenerateRoot, client: &Client) -> Result<Report, Failure>
         client.send(Request::delete(ATTEMPT).body(body)).await?;
         return Ok(Report::done("Success! Root token generation canceled (if it was started)"));
     }
+
     let nonce = match args.nonce {
         Some(nonce) => nonce,
         None => running(client).await?,
@@ -103,6 +104,7 @@ fn report(answer: &Value) -> Report {
     quorum::report(answer, "required", &TITLES)
 }
 
+/// Returns the nonce of the root token generation that is in progress.
 async fn running(client: &Client) -> Result<String, Failure> {
     let hint = "without a token, pass the nonce that --init printed: --nonce=NONCE";
     let status = client
@@ -142,7 +144,8 @@ fn decode(encoded: &str, otp: &str) -> Result<Report, Failure> {
     Ok(Report::text(token + "\n"))
 }
 
-/// The root token that `operator generate-root` has hidden under a one-time password. `Err` is an error message.
+/// Decodes the root token that `operator generate-root` has hidden under a one-time password. `Err` is an
+/// error message.
 pub fn decode_root_token(encoded: &str, otp: &str) -> Result<String, &'static str> {
     let mixed = STANDARD_NO_PAD
         .decode(encoded.trim_end_matches('='))

@@ -43,7 +43,7 @@ use crate::local::Local;
 use crate::output::{Format, Report, table, value};
 use crate::session::Session;
 
-/// `init --status` of a node that is not initialised.
+/// Exit code of `init --status` for a node that is not initialised.
 const CODE_NOT_INITIALIZED: u8 = 2;
 
 #[derive(Subcommand)]
@@ -111,6 +111,7 @@ pub struct Diagnose {
 }
 
 impl Diagnose {
+    /// Returns the flags of `conclave server` that make the same check.
     pub fn server_flags(self, format: Option<Format>) -> Vec<OsString> {
         let mut flags = vec![OsString::from("--check")];
         flags.extend(format.map(|format| OsString::from(format!("--format={format:?}").to_lowercase())));
@@ -223,6 +224,7 @@ async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
             }
         });
     }
+
     let root_token_pgp_key = args.root_token_pgp_key.as_deref();
     let mut request = InitRequest {
         peer_unseal: args.no_peer_unseal.then_some(false),
@@ -231,6 +233,7 @@ async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
         root_token_pgp_key: root_token_pgp_key.map(pgp_keys::read).transpose()?.unwrap_or_default().into(),
         ..InitRequest::with_shares(args.key_shares, args.key_threshold)
     };
+
     let mut shares = args.key_shares;
     let mut threshold = args.key_threshold;
     if args.recovery_shares.is_some() || args.recovery_threshold.is_some() {
@@ -239,6 +242,7 @@ async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
         request.recovery_shares = i64::from(shares).into();
         request.recovery_threshold = i64::from(threshold).into();
     }
+
     let is_encrypted =
         root_token_pgp_key.is_some() || !args.pgp_keys.is_empty() || !args.recovery_pgp_keys.is_empty();
     let answer = send_to_node(client, Method::Put, "sys/init", request.to_body()).await?;
@@ -259,7 +263,7 @@ struct InitOutput {
     root_token: String,
 }
 
-/// The keys and the root token are shown here and never again.
+/// Reports the keys and the root token, which are shown here and never again.
 fn initialized(made: InitResult, shares: u32, threshold: u32, is_encrypted: bool) -> Report {
     let recovery_keys_b64 = made.recovery_keys_base64.unwrap_or_default();
     let recovers = !recovery_keys_b64.is_empty();
@@ -274,6 +278,7 @@ fn initialized(made: InitResult, shares: u32, threshold: u32, is_encrypted: bool
         recovery_keys_threshold: if recovers { threshold } else { 0 },
         root_token: made.root_token,
     };
+
     let mut text = String::new();
     for (title, keys) in [("Unseal", &output.unseal_keys_b64), ("Recovery", &output.recovery_keys_b64)] {
         for (index, key) in keys.iter().enumerate() {
@@ -281,6 +286,7 @@ fn initialized(made: InitResult, shares: u32, threshold: u32, is_encrypted: bool
         }
     }
     text.push_str(&format!("\nInitial Root Token: {}\n\n", output.root_token));
+
     text.push_str(&if recovers {
         format!(
             "The cluster unseals automatically. It has {shares} recovery keys, and {threshold} of them generate a\n\
@@ -316,7 +322,7 @@ async fn unseal(args: Unseal, client: &Client) -> Result<Report, Failure> {
 
 async fn check_share(args: CheckShare, client: &Client) -> Result<Report, Failure> {
     let body = CheckShareRequest { key: quorum::key(args.key)?.into() }.to_body();
-    // An outage or a rate limit says nothing about the key.
+    // An outage or a rate limit says nothing about the key, so only a 400 gets the exit code of a refusal.
     let answer = client.send(Request::post("sys/check-share", body)).await.map_err(|error| {
         if error.status() == Some(400) { Failure::from(error) } else { Failure::from(error).into_local() }
     })?;

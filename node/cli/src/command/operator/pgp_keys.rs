@@ -6,22 +6,23 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_toolkit::failure::Failure;
 
-/// More than the server takes of one key.
+/// Maximum number of bytes to read from a key's file. The server accepts less than this for one key.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The first byte of a private key's packet: in the legacy form with each width of its length, and in the new one.
 const PRIVATE_KEY_STARTS: [u8; 4] = [0x94, 0x95, 0x96, 0xc5];
 
-/// What the holder of an encrypted share or token does with it.
+/// Tells the holder of an encrypted share or token how to decrypt it.
 pub const HOW_TO_DECRYPT: &str =
     "To decrypt what is encrypted to your PGP key: echo TEXT | base64 -d | gpg -dq\n";
 
-/// The key in a binary, base64 or armoured file, as the API takes it.
+/// Reads the key in a binary, base64 or armoured file, and returns it as the API takes it.
 pub fn read(path: &str) -> Result<String, Failure> {
     if path.starts_with("keybase:") {
         return Err(Failure::usage(format!(
             "{path}: keys are not fetched from Keybase: save the key in a file, and name that"
         )));
     }
+
     let mut bytes = Vec::new();
     std::fs::File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
@@ -34,6 +35,7 @@ pub fn read_all(paths: &[String]) -> Result<Vec<String>, Failure> {
     paths.iter().map(|path| read(path.trim())).collect()
 }
 
+/// Converts the contents of a key's file to text. Fails if they are empty, or a private key.
 fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
     let text = match bytes {
         // UTF-16, which Windows PowerShell makes of a program's output.
@@ -41,6 +43,7 @@ fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
         _ => String::from_utf8(bytes.to_vec()).unwrap_or_else(|_| BASE64.encode(bytes)),
     };
     let text = text.trim_start_matches('\u{feff}').trim();
+
     // A private key must not even be sent, in whatever form.
     let decoded = BASE64.decode(text.split_whitespace().collect::<String>()).unwrap_or_default();
     let is_armoured_private = |text: &str| text.contains("PRIVATE KEY");
@@ -50,7 +53,8 @@ fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
     {
         return Err("holds a private key, and not the public one");
     }
-    // An empty key would ask for no encryption. It is what gpg exports for a name that it does not know.
+
+    // An empty key would ask for no encryption. gpg exports an empty file for a name that it does not know.
     if text.is_empty() {
         Err("is empty")
     } else {
@@ -58,7 +62,8 @@ fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
     }
 }
 
-/// The Base64 in one armoured block, which is the only form that Vault's API takes. Any other text is left to the server.
+/// Returns the base64 in one armoured block, since plain base64 is the only form that Vault's API takes.
+/// Returns `None` for any other text, which is left to the server.
 fn without_armour(text: &str) -> Option<String> {
     let block = text
         .strip_prefix("-----BEGIN PGP PUBLIC KEY BLOCK-----")?

@@ -18,7 +18,8 @@ pub fn key(argument: Option<String>) -> Result<String, Failure> {
     }
 }
 
-/// `from_input`: read standard input without a prompt, even at a terminal.
+/// Reads a key share from standard input, or from a hidden prompt at a terminal. If `from_input`, there is no
+/// prompt, even at a terminal.
 fn read_key(from_input: bool) -> Result<String, Failure> {
     if from_input || !std::io::stdin().is_terminal() {
         return input::line(std::io::stdin().lock());
@@ -26,6 +27,7 @@ fn read_key(from_input: bool) -> Result<String, Failure> {
     if !crate::terminal::is_interactive() {
         return Err(Failure::usage("-non-interactive forbids asking for the key: give it on standard input"));
     }
+
     eprint!("Unseal Key (will be hidden): ");
     // A prompt that cannot be shown is no reason to stop.
     let _ = std::io::stderr().flush();
@@ -39,16 +41,17 @@ pub fn credential(key: Option<String>) -> KeyShareCredential {
     KeyShareCredential { key: Deferred::from_flag(key) }
 }
 
-/// The request body that submits a key share. `argument`: as for [`key`].
+/// Builds the request body that submits a key share. `argument` is as for [`key`].
 pub fn submission(argument: Option<String>, nonce: String) -> Result<Value, Failure> {
     Ok(KeyShareRequest { key: key(argument)?.into(), nonce }.to_body())
 }
 
-/// In a list of titles: `progress` with the number of keys that are required, as in `2/3`.
+/// A field name for lists of titles. It stands for `progress` with the number of keys that are required, as
+/// in `2/3`.
 pub const PROGRESS: &str = "progress_shown";
 
-/// A table of the named fields that the response has. `required`: the field with the number of keys that
-/// are required.
+/// Reports a table of the fields in `titles` that the response has. `required` names the field with the
+/// number of keys that are required.
 pub fn report(answer: &Value, required: &str, titles: &[(&str, &str)]) -> Report {
     let progress = match (answer["progress"].as_u64(), answer[required].as_u64(), &answer["started"]) {
         (Some(progress), Some(required), Value::Bool(true)) => json!(format!("{progress}/{required}")),
