@@ -1,4 +1,4 @@
-//! `conclave pki`: sets up a certificate authority, and lists what ends soon.
+//! `conclave pki`: sets up a certificate authority, and lists the certificates that expire soon.
 
 use clap::{Args, Subcommand};
 use conclave_api::pki::{
@@ -19,7 +19,8 @@ use crate::command::common::pages::{Pages, cell, items};
 use crate::output::{Report, table};
 use crate::terminal::quoted;
 
-/// RFC 5280 allows a common name 64, and "Issuing CA" follows it.
+/// Maximum length of the authorities' name. RFC 5280 allows a common name 64 characters, and " Issuing CA" is
+/// appended.
 const NAME_CHARS_MAX: usize = 53;
 
 #[derive(Subcommand)]
@@ -109,14 +110,14 @@ async fn all_mounts(client: &Client) -> Result<Mounts, Failure> {
     Ok(Mounts::from_json(answer.data())?)
 }
 
-/// One run of `init`. It makes only what is missing, so a run that has failed can be repeated.
+/// One run of `init`. A run creates only the parts that are missing, so it can be repeated after a failure.
 struct Setup<'a> {
     args: &'a Init,
-    /// Of the role's certificates.
+    /// The lifetime of the role's certificates, in seconds.
     ttl_s: i64,
     client: &'a Client,
     mounts: Mounts,
-    /// The paths of what it has made.
+    /// The paths of everything that this run has created.
     created: Vec<String>,
 }
 
@@ -140,12 +141,14 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
             "--ttl must be shorter than --intermediate-ttl, and best 40 % of it at most",
         ));
     }
+
     let mounts = all_mounts(client).await?;
     let mut setup = Setup { args, ttl_s, client, mounts, created: Vec::new() };
     let chain = setup.all(&root, mount).await.map_err(|failure| match setup.created.join(", ") {
         created if created.is_empty() => failure,
         created => failure.with_hint(&format!("Created so far: {created}. Repeat the command to go on")),
     })?;
+
     let issue = quoted(&format!("{mount}/issue/{}", args.role));
     let shown = match &setup.created[..] {
         [] => format!("Nothing was changed: {mount}/ has an issuer and the role {}.\n", args.role),
@@ -163,7 +166,7 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
 }
 
 impl Setup<'_> {
-    /// Returns the chain that the role's certificates have.
+    /// Creates the missing mounts, issuers and role. Returns the chain that the role's certificates have.
     async fn all(&mut self, root: &str, mount: &str) -> Result<Vec<String>, Failure> {
         let args = self.args;
         for path in [mount, root] {
@@ -173,11 +176,13 @@ impl Setup<'_> {
                 )));
             }
         }
+
         self.enable(mount, None).await?;
         if !self.has_issuer(mount).await? {
             self.root(root).await?;
             self.intermediate(root, mount).await?;
         }
+
         let role = format!("{mount}/roles/{}", args.role);
         match self.client.send(Request::get(&role)).await {
             Ok(found) => {
@@ -201,10 +206,11 @@ impl Setup<'_> {
             }
             Err(error) => return Err(Failure::at(&role, error)),
         }
+
         Ok(self.default_issuer(mount).await?.public.ca_chain)
     }
 
-    /// The mount's limit would cut the role's certificates short.
+    /// Raises the mount's maximum lease TTL if it would cut the role's certificates short.
     async fn raise_max_ttl(&self, mount: &str) -> Result<(), Failure> {
         let tune = format!("sys/mounts/{mount}/tune");
         let ttl_s = u64::try_from(self.ttl_s).unwrap_or(0);
@@ -224,7 +230,8 @@ impl Setup<'_> {
             let made = self.write(&format!("{root}/root/generate/internal"), request.to_body()).await?;
             self.created.push(format!("{root}/issuer/{}", cell(&PkiRoot::from_json(&made)?.issuer_id)));
         }
-        // Only now: a root needs no URLs of its own.
+
+        // The URLs are set only now, because the root's own certificate needs none.
         self.urls(root).await
     }
 
@@ -261,19 +268,22 @@ impl Setup<'_> {
         AuthorityKey { new, ..Default::default() }
     }
 
-    /// Each issuer gets a CRL address of its own, so that another can become the default.
+    /// Configures the mount's URLs for issuers, CRLs and OCSP, unless it has some. Each issuer gets a CRL
+    /// address of its own, so that another issuer can become the default.
     async fn urls(&mut self, mount: &str) -> Result<(), Failure> {
         let cluster = format!("{mount}/config/cluster");
         let urls = format!("{mount}/config/urls");
         if !PkiUrls::from_json(&self.read(&urls).await?)?.is_empty() {
             return Ok(());
         }
+
         if PkiCluster::from_json(&self.read(&cluster).await?)?.path.is_empty() {
             let own = self.client.addresses().first().map(|address| (*address).to_owned());
             let address = self.args.url.clone().or(own).unwrap_or_default();
             let path = format!("{}/v1/{mount}", address.trim_end_matches('/'));
             self.write(&cluster, PkiCluster { path, ..Default::default() }.to_body()).await?;
         }
+
         let lists = UrlLists {
             issuing_certificates: vec!["{{cluster_path}}/issuer/{{issuer_id}}/der".to_owned()],
             crl_distribution_points: vec!["{{cluster_path}}/issuer/{{issuer_id}}/crl/der".to_owned()],
@@ -296,7 +306,7 @@ impl Setup<'_> {
         Ok(())
     }
 
-    /// One that was imported without its key does not count.
+    /// Whether the mount has a default issuer. An issuer that was imported without its key does not count.
     async fn has_issuer(&self, mount: &str) -> Result<bool, Failure> {
         let config = PkiDefaultIssuer::from_json(&self.read(&format!("{mount}/config/issuers")).await?)?;
         Ok(!config.default.is_empty() && !self.default_issuer(mount).await?.key_id.is_empty())
@@ -328,6 +338,7 @@ async fn expiring(args: Expiring, client: &Client) -> Result<Report, Failure> {
         include_replaced: Some(args.include_replaced),
         ..Default::default()
     };
+
     let mut roles = Vec::<Row<PkiFailingRole>>::new();
     let mut issuers = Vec::<Row<PkiExpiringIssuer>>::new();
     let mut certificates = Vec::<Row<PkiExpiringCertificate>>::new();
@@ -359,6 +370,7 @@ async fn expiring(args: Expiring, client: &Client) -> Result<Report, Failure> {
             certificate;
         [cell(not_after), mount, cell(common_name), cell(alt_names), cell(role), cell(serial_number)]
     }));
+
     let shown = match (mounts.is_empty(), tables.is_empty()) {
         (true, _) => "There is no PKI mount: `conclave pki init` makes one.\n".to_owned(),
         (_, true) => format!("Nothing expires within {}.\n", args.within),
@@ -372,7 +384,7 @@ async fn expiring(args: Expiring, client: &Client) -> Result<Report, Failure> {
 struct Row<T> {
     mount: String,
     item: T,
-    /// As the server has sent it.
+    /// The item as the server has sent it, for the JSON output.
     json: Value,
 }
 
@@ -390,7 +402,8 @@ fn json_of<T>(rows: Vec<Row<T>>) -> Value {
     rows.into_iter().map(with_mount).collect()
 }
 
-/// `cells` gets the cell of the mount, and the item. `None`: there are no rows.
+/// Formats `rows` as a table, or returns `None` if there are none. `cells` gets the mount's cell and the
+/// item.
 fn listed<T, const N: usize>(
     rows: &[Row<T>],
     headings: [&str; N],

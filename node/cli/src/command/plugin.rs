@@ -43,6 +43,7 @@ pub async fn run(command: Plugin, client: &Client) -> Result<Report, Failure> {
                 .filter(|(plugin, _)| is_meant(&plugin.kind))
                 .map(|(plugin, json)| ([plugin.name, plugin.kind, plugin.version], json))
                 .unzip();
+
             let mut data = json!({ "details": details });
             TYPES
                 .into_iter()

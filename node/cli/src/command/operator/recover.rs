@@ -45,6 +45,7 @@ fn render(report: &QuorumRecovery) -> String {
              index above are lost, if there were any.\n"
         ));
     }
+
     let node = &report.node;
     let names: Vec<_> =
         report.excluded.iter().map(|member| format!("{} ({})", member.node, member.cluster_addr)).collect();

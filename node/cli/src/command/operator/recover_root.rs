@@ -33,7 +33,8 @@ impl RootRecovery {
     }
 }
 
-/// Proves the node's data and seal, for a promotion or else for a root token.
+/// Proves to the running node that the caller has its data and its seal. The proof authorises `promotion` if
+/// that is given, and otherwise a new root token.
 pub async fn prove(
     args: RootRecovery,
     session: &Session,
@@ -44,6 +45,7 @@ pub async fn prove(
     // The variables may name a load balancer, so the node's own configuration comes first.
     let tries_listener =
         environment.addresses.is_empty() || !(session.has_address_flag() || args.config.is_empty());
+
     let mut flags: Vec<_> = args.config.into_iter().map(|path| ("--config", path)).collect();
     flags.extend(args.data_dir.map(|path| ("--data-dir", path)));
     flags.extend(args.seal_key_file.map(|path| ("--seal-key-file", path)));
@@ -58,6 +60,7 @@ pub async fn prove(
         client_key: environment.client_key,
         promotion,
     };
+
     let done = tokio::task::spawn_blocking(move || recover(&own)).await;
     let done = done.map_err(|error| Failure::local(format!("the recovery stopped early: {error}")))?;
     done.map_err(Failure::refused)

@@ -110,6 +110,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
         client.send(Request::delete(args.target.backup_path())).await?;
         return Ok(Report::done("Success! Deleted the backup of the keys (if there was one)"));
     }
+
     let step = if args.verify && !args.init { "verify" } else { "init" };
     let path = args.target.path(step);
     if args.init {
@@ -123,6 +124,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             credential: quorum::credential(args.key),
         };
         let body = request.to_body();
+        // Without recovery keys there is no quorum to ask, so the first ones are made at once.
         if matches!(args.target, Target::Recovery) && has_no_keys(client).await? {
             let answer = client.first_node().send(Request::put("sys/rotate/recovery/init", body)).await?;
             return first_keys(answer.data());
@@ -131,6 +133,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
         let shown = with_warnings(report(&answer, false), RekeyStatus::from_json(&answer)?.warnings);
         return Ok(if args.verify || args.backup { shown } else { shown.with_hint(UNVERIFIED) });
     }
+
     if args.status {
         return Ok(report(&client.send(Request::get(path)).await?.into_body(), args.verify));
     }
@@ -143,6 +146,8 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             "Success! Canceled rekeying (if it was started)"
         }));
     }
+
+    // Without one of the flags above, the command submits a key share.
     let nonce = match args.nonce {
         Some(nonce) => nonce,
         None => running(client, path).await?,
@@ -151,6 +156,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
     let update = args.target.path(if args.verify { "verify" } else { "update" });
     let answer = client.send(Request::put(update, body)).await?.into_body();
     let result = RekeyResult::from_json(&answer)?;
+
     let shown = match (result.complete, args.verify) {
         (true, true) => {
             let mut replaced = Report::new("Success! The new keys have replaced the old ones.\n", &answer);
@@ -170,6 +176,7 @@ fn with_warnings(mut report: Report, warnings: Vec<String>) -> Report {
     report
 }
 
+/// Returns the nonce of the rekey that is in progress.
 async fn running(client: &Client, path: String) -> Result<String, Failure> {
     let status = client.send(Request::get(path)).await?.into_body();
     match RekeyStatus::from_json(&status)?
@@ -193,7 +200,7 @@ async fn has_no_keys(client: &Client) -> Result<bool, Failure> {
     Ok(status.recovery_seal && status.shares == 0)
 }
 
-/// Of a cluster that had no recovery keys.
+/// Reports the first recovery keys of a cluster that had none.
 fn first_keys(answer: &Value) -> Result<Report, Failure> {
     let made = NewKeyShares::from_json(answer)?;
     let mut text = key_lines(&made);
@@ -208,6 +215,7 @@ fn first_keys(answer: &Value) -> Result<Report, Failure> {
     if made.encryption.pgp_fingerprints.is_some() {
         text.push_str(pgp_keys::HOW_TO_DECRYPT);
     }
+
     let mut shown = Report::new(text, answer);
     if verification.is_none() && !made.encryption.backup {
         shown.warn(ONLY_COPY);
@@ -226,7 +234,7 @@ fn key_lines(made: &NewKeyShares) -> String {
     text
 }
 
-/// The new keys are shown here and never again.
+/// Reports the new keys, which are shown here and never again.
 fn new_keys(answer: &Value) -> Result<Report, Failure> {
     let made = NewKeyShares::from_json(answer)?;
     let mut text = key_lines(&made);
@@ -247,6 +255,7 @@ fn new_keys(answer: &Value) -> Result<Report, Failure> {
     if made.encryption.pgp_fingerprints.is_some() {
         text.push_str(pgp_keys::HOW_TO_DECRYPT);
     }
+
     let mut shown = Report::new(text, answer);
     if made.verification_nonce.is_none() {
         shown.warn(EARLIER_BACKUPS);

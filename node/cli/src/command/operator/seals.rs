@@ -15,7 +15,7 @@ use crate::command::common::pages::cell;
 use crate::output::{Report, table};
 
 const CHANGE: &str = "sys/seals/change";
-/// A seal does not work at some node.
+/// Exit code for a seal that does not work at some node.
 const CODE_FAILING: u8 = 2;
 
 #[derive(Subcommand)]
@@ -54,6 +54,7 @@ pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
             patient.send(Request::post(path, SealChangeRequest { name: Some(name) }.to_body())).await?;
         Ok(warned(progress(answer.data())?, &answer))
     };
+
     match command {
         Seals::List => {
             let answer = patient.send(Request::get("sys/seals")).await?;
@@ -110,10 +111,12 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
     };
     let request = Request::post("sys/rotate/root", fields.to_body());
     let answer = crate::command::common::change::send(&client.first_node(), request).await?;
+
     let data = RootKeyRotation::from_json(answer.data())?;
     let Some(nodes) = data.nodes else {
         return Ok(Report::done("Success! Replaced the root key"));
     };
+
     let nodes = if nodes.is_empty() {
         "no node".to_owned()
     } else {
@@ -128,6 +131,7 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
         text.push_str(&format!("  the {} key shares of {time}\n", data.key_shares));
     }
     text.push_str("If one of these has leaked, replace it, and run this command again.\n\n");
+
     text.push_str(match data.batch_tokens_ended {
         true => "Batch tokens and STS sessions are now invalid.\n",
         false => "Batch tokens and STS sessions stay valid, and the old root key can forge them.\n",
@@ -135,6 +139,7 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
     text.push_str(
         "The old key still opens what was written until now. After a leak, change those secrets too.\n",
     );
+
     text.push_str(&match data.ca.as_ref().and_then(|ca| ca.overlap_until.as_ref()) {
         _ if !args.replace_ca || data.ca.is_none() => {
             "The CA of the nodes stays. If a disk may have leaked too, run this again with -replace-ca.\n"
@@ -149,6 +154,7 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
                 .to_owned()
         }
     });
+
     Ok(warned(Report::new(text, answer.data()), &answer))
 }
 
@@ -163,6 +169,7 @@ fn progress(json: &Value) -> Result<Report, Failure> {
     // A change that `static-seal` has started has no name.
     let name = change.name.as_deref().unwrap_or("static");
     let is_added = change.action.as_deref().map_or(change.static_key, |action| action == "add");
+
     let text = match (change.complete, quorum.started) {
         (true, _) if is_added => format!("Success! The seal {name} now unseals the cluster.\n"),
         (true, _) => format!(
@@ -195,6 +202,7 @@ fn list(json: &Value) -> Result<Report, Failure> {
         let nodes = if works_at.is_empty() { "no node".to_owned() } else { cell(works_at) };
         rows.push([name, cell(&seal.kind), cell(key_name), cell(&seal.key_version), nodes]);
     }
+
     let mut text = match rows.is_empty() {
         true => String::new(),
         false => {
@@ -206,6 +214,7 @@ fn list(json: &Value) -> Result<Report, Failure> {
             "The seal {name} is configured, but not added: conclave operator seals add {name}\n"
         ));
     }
+
     let shares = format!("{} of the {} key shares", data.key_threshold, data.key_shares);
     text.push_str(&match (data.cold_start, data.key_shares > 0) {
         (true, true) => format!("A cold start would work. Without these seals, {shares} unseal.\n"),

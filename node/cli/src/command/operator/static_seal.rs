@@ -59,6 +59,8 @@ pub async fn run(args: StaticSeal, client: &Client) -> Result<Report, Failure> {
         client.send(Request::delete(INIT).body(quorum::credential(args.key).to_body())).await?;
         return Ok(Report::done("Success! Canceled the change of the static key (if it was started)"));
     }
+
+    // Without one of the flags above, the command submits a key share.
     let nonce = match args.nonce {
         Some(nonce) => nonce,
         None => running(client).await?,
@@ -69,6 +71,7 @@ pub async fn run(args: StaticSeal, client: &Client) -> Result<Report, Failure> {
     Ok(if status.complete { Report::new(changed(&status), &answer) } else { report(&answer) })
 }
 
+/// Returns the nonce of the change that is in progress.
 async fn running(client: &Client) -> Result<String, Failure> {
     let status = client.send(Request::get(INIT)).await?.into_body();
     match SealChangeStatus::from_json(&status)?.nonce.filter(|nonce| !nonce.is_empty()) {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::activate::held_work;
 use crate::output::{Report, table, value};
 
-/// The node is running, but sealed or not initialised.
+/// Exit code for a node that is running, but sealed or not initialised.
 const CODE_SEALED: u8 = 2;
 
 pub async fn run(client: &Client) -> Result<Report, Failure> {
@@ -18,11 +18,13 @@ pub async fn run(client: &Client) -> Result<Report, Failure> {
     let seal = client.send(Request::get("sys/seal-status")).await;
     let seal = seal.map_err(|error| Failure::from(error).into_local())?;
     let mut status = object(seal.data()).clone();
+
     // A sealed node does not report the leader.
     let leader = client.send(Request::get("sys/leader").any_status()).await?;
     if leader.status() == 200 {
         status.extend(object(leader.data()).clone());
     }
+
     let code = if status.get("sealed") == Some(&Value::Bool(false)) { 0 } else { CODE_SEALED };
     let status = Value::Object(status);
     let mut report = Report::new(render(&status)?, &status).with_code(code);
@@ -30,13 +32,14 @@ pub async fn run(client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// The status as a table, with the leader if the response contains it. Servers differ in what they leave out, and a
-/// member that is missing has no row.
+/// Formats the status as a table, with the leader if the response contains it. Servers differ in the fields
+/// that they leave out, and a missing field has no row.
 pub fn render(status: &Value) -> Result<String, Failure> {
     let seal = SealStatus::from_json(status)?;
     let mut rows: Vec<[String; 2]> = Vec::new();
     let field =
         |title: &str, name: &str| status.get(name).map(|found| [title.to_owned(), value::cell(name, found)]);
+
     rows.extend(field("Seal Type", "type"));
     rows.extend(field("Static Key", "static_key"));
     rows.extend(field("Initialized", "initialized"));
@@ -47,6 +50,7 @@ pub fn render(status: &Value) -> Result<String, Failure> {
         rows.push(["Unseal Progress".to_owned(), format!("{}/{}", seal.progress, seal.threshold)]);
         rows.extend(field("Unseal Nonce", "nonce"));
     }
+
     rows.extend(field("Version", "version"));
     rows.extend(field("Storage Type", "storage_type"));
     rows.extend(field("Cluster Name", "cluster_name"));
@@ -60,6 +64,7 @@ pub fn render(status: &Value) -> Result<String, Failure> {
             rows.extend(field("Active Node Address", "leader_address"));
         }
     }
+
     rows.extend(field("Raft Committed Index", "raft_committed_index"));
     rows.extend(field("Raft Applied Index", "raft_applied_index"));
     rows.extend(field("Serving", "serving"));

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::input;
 use crate::output::{Report, table};
 
-/// The command succeeded, and the request would be refused.
+/// Exit code for a request that would be refused, although the command succeeded.
 const CODE_DENIED: u8 = 2;
 
 #[derive(Args)]
@@ -42,13 +42,14 @@ pub async fn run(explain: Explain, client: &Client) -> Result<Report, Failure> {
         ..Default::default()
     };
     let answer = client.send(Request::post("sys/policies/explain", request.to_body())).await?;
+
     let explanation = Explanation::from_json(answer.data())?;
     let code = if explanation.allowed { 0 } else { CODE_DENIED };
     let text = summary(answer.data()) + &rules_text(&explanation);
     Ok(Report::answer(&answer, text).with_code(code))
 }
 
-/// A table of the members that fit into a line, as the server has sent them.
+/// Formats a table of the response's fields that fit into a line, as the server has sent them.
 fn summary(data: &Value) -> String {
     let mut rows = object(data).clone();
     rows.retain(|name, _| ["path", "allowed", "needed", "actions", "reason"].contains(&name.as_str()));
@@ -66,6 +67,7 @@ fn rules_text(explanation: &Explanation) -> String {
         ("Would allow it, but are less specific", outranked),
         ("Ignored, because a template in their path has no value", void),
     ];
+
     for (title, rules) in groups.iter().filter(|(_, rules)| !rules.is_empty()) {
         text.push_str(&format!("\n{title}:\n"));
         for rule in rules {
@@ -78,7 +80,7 @@ fn rules_text(explanation: &Explanation) -> String {
     text
 }
 
-/// `path "a/*" [read list] (policy app, line 3: why)`.
+/// Formats a rule, such as `path "a/*" [read list] (policy app, line 3: why)`.
 fn rule_text(rule: &ExplainedRule) -> String {
     let kind = if rule.statement.is_some() { "resource" } else { "path" };
     let mut text =

@@ -111,6 +111,7 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
             };
             let answer = client()?.send(request).await.map_err(|error| Failure::at(&shown, error))?;
             let AclPolicy { policy, info } = AclPolicy::from_json(answer.data())?;
+
             // Vault and earlier releases ignore the parameter.
             if version.is_some_and(|version| version > 0 && info.version != version) {
                 return Err(Failure::refused("this server keeps no earlier versions of policies"));
@@ -171,6 +172,7 @@ fn text_in(file: &str) -> Result<String, Failure> {
     if bytes.len() as u64 > POLICY_BYTES_MAX {
         return Err(Failure::usage(format!("the policy is larger than {POLICY_BYTES_MAX} bytes")));
     }
+
     // UTF-8 is sent as it is, so that the stored policy equals its file.
     String::from_utf8(bytes)
         .or_else(|error| text_file::decode(error.as_bytes()))

@@ -1,4 +1,4 @@
-//! What the commands about projects have in common: names as people type them, and the form of their output.
+//! The shared parts of the commands about projects: names as people type them, and the form of their output.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,8 @@ use crate::terminal::printable;
 pub const API: &str = "sys/projects";
 const UNFINISHED: u16 = 202;
 
-/// One segment of a path, so that a request reaches the route that it is meant for. The server has the rules for names.
+/// Checks that a typed name is one segment of a path, so that a request reaches the route that it is meant
+/// for. The other rules for names are left to the server.
 pub fn name(typed: &str) -> Result<String, String> {
     match typed {
         "" | "." | ".." => Err("a name is missing".to_owned()),
@@ -23,7 +24,7 @@ pub fn name(typed: &str) -> Result<String, String> {
     }
 }
 
-/// `PROJECT/ENV`.
+/// An environment of a project, typed as `PROJECT/ENV`.
 #[derive(Clone)]
 pub struct Environment {
     pub project: String,
@@ -65,14 +66,15 @@ pub fn finished(answer: Answer) -> Result<Answer, Failure> {
     }
 }
 
-/// The server's refusal speaks of policies, which members need not know.
+/// Adds a hint about the roles in a project to a refusal. The server's refusal speaks of policies, which
+/// members need not know.
 pub fn with_roles(error: Error) -> Failure {
     let hint = "Members see a project, maintainers change it, and administrators create and delete it. \
                 'conclave project list' shows your roles";
     Failure::with_permission_hint(error, hint)
 }
 
-/// As JSON it is the answer's data, without an envelope.
+/// Reports `shown` with the server's warnings. The JSON output is the response's data, without an envelope.
 pub fn report(answer: &Answer, shown: String) -> Report {
     let data = object(answer.data());
     let mut report = Report::new(shown, &json!(data)).with_fields(data.clone());

@@ -20,7 +20,7 @@ use crate::{input, terminal};
 
 const INVITATIONS: &str = "sys/invitations";
 const IN_SCRIPTS: &str = "give password=@FILE totp_secret=@FILE passcode=CODE";
-/// How often a person at a terminal is asked, with the same QR code.
+/// Maximum number of times that a person at a terminal is asked, with the same QR code.
 const ATTEMPTS_MAX: usize = 3;
 
 #[derive(Subcommand)]
@@ -128,11 +128,13 @@ async fn create(request: &InviteRequest, client: &Client) -> Result<Report, Fail
     let sent = client.send(Request::post(INVITATIONS, request.to_body())).await;
     let answer = sent
         .map_err(|error| Failure::with_permission_hint(error, "Maintainers and administrators can invite"))?;
+
     let rows: Vec<_> =
         items(&answer.data()["invitations"]).iter().map(|row| with_address(row, client)).collect();
     let data = json!({ "invitations": rows });
     let created = Invitations::<InvitationLink>::from_json(&data)?.invitations;
-    // All have the same role and the same end.
+
+    // All invitations of one request have the same role and the same expiry.
     let first = InvitationSummary::from_json(rows.first().unwrap_or(&Value::Null))?;
     let links: Vec<_> = created.iter().map(|one| [cell(&one.invitation.name), cell(&one.link)]).collect();
     let shown = format!(
@@ -142,7 +144,8 @@ async fn create(request: &InviteRequest, client: &Client) -> Result<Report, Fail
         role(&first),
         time_cell(&first.expire_time)
     );
-    // `-field` must not drop the links of the others.
+
+    // Each field has a line for every invitation, so that `-field` does not drop the links of the others.
     let of_all = |field: &str| Vec::from_iter(rows.iter().map(|row| cell(&row[field]))).join("\n");
     let fields = ["id", "name", "code", "link"].map(|field| (field.to_owned(), Value::from(of_all(field))));
     let mut report = Report::new(shown, &data).with_fields(Map::from_iter(fields));
@@ -155,14 +158,16 @@ async fn create(request: &InviteRequest, client: &Client) -> Result<Report, Fail
 pub async fn reset(args: Reset, client: &Client) -> Result<Report, Failure> {
     let name = terminal::printable(&args.name);
     terminal::confirm(&format!("Lock {name} out until they have used the new link?"), args.yes)?;
+
     let body = ResetRequest { ttl: Deferred::from_flag(args.ttl) }.to_body();
     let sent = client.send(Request::post(format!("identity/reset/{}", args.name), body).long_running()).await;
     let answer = sent
         .map_err(|error| Failure::with_permission_hint(error, "Only administrators can reset an account"))?;
-    // The server's time ran out before it made the link.
+    // An empty link means that the server's time ran out before it made the link.
     if ResetLink::from_json(answer.data())?.created.link.is_empty() {
         return Err(Failure::refused(answer.warnings().join("\n")));
     }
+
     let data = with_address(answer.data(), client);
     let InvitationLink { invitation, link, .. } = ResetLink::from_json(&data)?.created;
     let shown = format!(
@@ -178,7 +183,8 @@ pub async fn reset(args: Reset, client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// The server's JSON of a new link, with a whole URL: only the client knows by which address the cluster is reached.
+/// Returns the server's JSON of a new link, completed to a whole URL. Only the client knows by which address
+/// the cluster is reached.
 fn with_address(created: &Value, client: &Client) -> Value {
     let mut whole = created.clone();
     whole["link"] = format!("{}{}", address(client), cell(&created["link"])).into();
@@ -222,7 +228,8 @@ async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
     let is_meant = |one: &&InvitationSummary| one.id == name || one.name == name.to_lowercase();
     let (used, unused): (Vec<_>, Vec<_>) =
         invitations.iter().filter(is_meant).partition(|one| one.state == "accepted");
-    // An old link must not pass for the one that was used: the server refuses that one, and says what to do.
+    // If only expired links are unused, include the used ones, so that revoking an old link does not pass for
+    // revoking the used one. The server refuses a used link, and says what to do.
     let meant =
         if unused.iter().all(|one| one.state == "expired") { [used, unused].concat() } else { unused };
     let Some(first) = meant.first() else {
@@ -230,9 +237,11 @@ async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
             "you manage no invitation with this name or ID: see 'conclave invitation list'",
         ));
     };
+
     for one in &meant {
         client.send(Request::delete(format!("{INVITATIONS}/{}", cell(&one.id)))).await?;
     }
+
     if meant.iter().any(|one| one.reset) {
         let name = cell(&first.name);
         return Ok(Report::done(format!(
@@ -242,7 +251,8 @@ async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
     Ok(Report::done(format!("Success! Revoked the invitation of {}", cell(&first.name))))
 }
 
-/// The link does not choose the cluster: later commands would send the new token to the configured one.
+/// Accepts an invitation or a reset link, and logs in. The link does not choose the cluster, because later
+/// commands would send the new token to the configured cluster.
 async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
     let link = if args.link == "-" { input::line(std::io::stdin().lock())? } else { args.link };
     let link = link.trim_matches(|sign: char| !sign.is_ascii_alphanumeric());
@@ -257,15 +267,18 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
             terminal::quoted(origin)
         )));
     }
+
     let mut given = input::data(&args.data)?;
     if !given.keys().all(|name| ["password", "totp_secret", "passcode"].contains(&name.as_str())) {
         return Err(Failure::usage("the command takes only password=, totp_secret= and passcode="));
     }
     given.insert("code".to_owned(), code.into());
+
     let lookup = InvitationCode { code: code.to_owned().into() };
     let found = client.send(Request::post("sys/invitation/lookup", lookup.to_body())).await?;
     let OpenInvitation { invitation, totp: offer } = OpenInvitation::from_json(found.data())?;
     let name = cell(&invitation.name);
+
     if !given.contains_key("totp_secret") {
         if given.contains_key("passcode") || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
             return Err(Failure::usage(format!(
@@ -281,11 +294,13 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
         );
         given.insert("totp_secret".to_owned(), offer.secret.as_str().into());
     }
+
     let (login_path, sent) = submit(&given, &client).await?;
     let joined = format!("Success! You are {name}, {}", role(&invitation));
     if args.no_login {
         return Ok(Report::done(joined));
     }
+
     let log_in = async {
         let pending = client.send(Request::put(&login_path, json!({ "password": sent["password"] }))).await?;
         let passcode = cell(&sent["passcode"]).split_whitespace().collect();
@@ -300,6 +315,7 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
     log_in.await.map_err(|failure: Failure| {
         failure.with_hint(&format!("Your account is ready. Log in with: {later}"))
     })?;
+
     let mut report = Report::done(format!("{joined}, and logged in.\nNext time: {later}"));
     if Session::has_token_in_environment()? {
         report.warn(OVERRIDDEN);
@@ -307,7 +323,8 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Prompts for what is missing. Returns the path to log in at, and what was accepted.
+/// Prompts for the missing values, and sends them to accept the invitation. Returns the path to log in at,
+/// and the values that the server accepted.
 async fn submit(given: &Map<String, Value>, client: &Client) -> Result<(String, Value), Failure> {
     let mut attempts_left = if given.contains_key("passcode") { 1 } else { ATTEMPTS_MAX };
     loop {
@@ -319,6 +336,7 @@ async fn submit(given: &Map<String, Value>, client: &Client) -> Result<(String, 
         if body["passcode"].is_null() {
             body["passcode"] = change_password::prompt("Passcode of the app", IN_SCRIPTS)?.into();
         }
+
         match client.send(Request::post("sys/invitation/accept", body.clone())).await {
             Err(error) if error.status() == Some(400) && attempts_left > 0 => {
                 eprintln!("{}", terminal::printable_lines(&error.to_string()));

@@ -101,6 +101,7 @@ fn state(state: &AutopilotState) -> String {
         let shown = if value.is_null() { String::new() } else { plain(&value) };
         format!("{title:width$}{shown}\n")
     };
+
     let mut text = line("Healthy:", &state.healthy, 33);
     text += &line("Failure Tolerance:", &state.failure_tolerance, 33);
     text += &line("Leader:", &state.leader, 33);
@@ -110,6 +111,7 @@ fn state(state: &AutopilotState) -> String {
             text.extend(names.iter().map(|name| format!("   {name}\n")));
         }
     }
+
     text += "Servers:\n";
     for (id, server) in &state.servers {
         text += &format!("   {id}\n");
@@ -131,7 +133,8 @@ fn state(state: &AutopilotState) -> String {
     text
 }
 
-/// Vault's command prints the names of its Go fields, `FailureTolerance` for `failure_tolerance`, and scripts read them.
+/// Renames fields as Vault's command prints them, because scripts read those names. They are the names of its
+/// Go fields, such as `FailureTolerance` for `failure_tolerance`.
 fn with_go_names(fields: &Value) -> Value {
     let renamed = |(name, value): (&String, &Value)| match name.as_str() {
         "id" => ("ID".to_owned(), value.clone()),
@@ -144,7 +147,7 @@ fn with_go_names(fields: &Value) -> Value {
     object(fields).iter().map(renamed).collect()
 }
 
-/// The words of a field's name, each with a capital letter.
+/// Joins the words of a field's name, each with a capital letter.
 fn go_name(name: &str) -> String {
     let capitalized = |word: &str| match word.split_at_checked(1) {
         Some((first, rest)) => first.to_uppercase() + rest,

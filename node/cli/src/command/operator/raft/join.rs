@@ -1,4 +1,5 @@
-//! `conclave operator raft join`, `bar` and `unbar`: admission without a join token, and names that get none.
+//! `conclave operator raft join`, `bar` and `unbar`: admits a node without a join token, and bars names from
+//! admission.
 
 use clap::Args;
 use conclave_api::cluster::join::{BarredNodes, RaftJoinRequest, RaftJoinResult};
@@ -49,6 +50,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         ..RaftJoinRequest::default()
     };
     let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", request.to_body()).await?;
+
     let has_joined = RaftJoinResult::from_json(&answer)?.joined == Some(true);
     let text = table::columns(["Key", "Value"], &[["Joined".to_owned(), has_joined.to_string()]]);
     let mut report = Report::new(text, &answer);
@@ -58,6 +60,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
+/// Returns a flag's PEM text, which `@FILE` reads from a file.
 fn pem(given: Option<String>) -> Result<Option<String>, Failure> {
     let Some(path) = given.as_deref().and_then(|given| given.strip_prefix('@')) else { return Ok(given) };
     std::fs::read_to_string(path)

@@ -1,4 +1,5 @@
-//! `conclave operator site lost`: what the old site had beyond the promoted one.
+//! `conclave operator site lost`: shows, saves or deletes the data that the old site had and the promoted
+//! site lacks.
 
 use std::path::PathBuf;
 
@@ -40,6 +41,7 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
     let client = session.client()?;
     let answer = client.send(Request::get(PATH).long_running()).await?;
     let LostFolders { folders: all, unanswered } = LostFolders::from_json(answer.data())?;
+
     let is = |wanted: &Option<String>, found: &str| wanted.as_ref().is_none_or(|wanted| found == wanted);
     let named: Vec<_> =
         all.iter().filter(|one| is(&args.node, &one.node) && is(&args.folder, &one.summary.folder)).collect();
@@ -48,6 +50,8 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
         .map(|one| format!("It is not known what {} has: {}", cell(&one.node), cell(&one.error)))
         .collect();
     let Some(&best) = named.first() else { return nothing(&args, &all, &warnings) };
+
+    // The server lists the most advanced data first. Only the data of that epoch is chosen.
     let (chosen, mut others): (Vec<_>, Vec<_>) = named.into_iter().partition(|one| epoch(one) == epoch(best));
     let is_unsure = !warnings.is_empty() || !others.is_empty();
     others.dedup_by(|one, before| epoch(one).is_some() && epoch(one) == epoch(before));
@@ -55,7 +59,9 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
         None => format!("There is also data of an earlier epoch, with other changes: {}", flags(one)),
         Some(error) => format!("Left out {}, which may have more: {}", flags(one), cell(error)),
     }));
-    // Else `chosen` may not be what was listed: now, or when the command is repeated.
+
+    // If a member is silent or other data exists, the user must name the data to delete. Otherwise `chosen`
+    // may not be the data that was listed, now or when the command is repeated.
     if args.drop && is_unsure && args.node.is_none() && args.folder.is_none() {
         let known: Vec<_> = chosen.into_iter().map(flags).collect();
         return Err(Failure::refused(format!(
@@ -64,6 +70,7 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
             known.join("\n")
         )));
     }
+
     let mut report = if args.drop {
         drop_all(&chosen, answer.data(), args.yes, &client).await?
     } else {
@@ -80,6 +87,7 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
             None => list(best, &holder, answer.data()).await?,
         }
     };
+
     warnings.into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
@@ -103,6 +111,7 @@ fn flags(folder: &LostFolder) -> String {
     format!("-node={} -folder={}", quoted(&cell(&folder.node)), quoted(&cell(&folder.summary.folder)))
 }
 
+/// Reports that no data matches, and why. `unknown` has a warning for each member that did not answer.
 fn nothing(args: &Lost, all: &[LostFolder], unknown: &[String]) -> Result<Report, Failure> {
     const NONE: &str = "No member keeps data from before a promotion";
     if !unknown.is_empty() {
@@ -131,6 +140,7 @@ async fn list(folder: &LostFolder, holder: &Client, overview: &Value) -> Result<
     for name in ["folders", "unanswered"] {
         pages.data[name] = overview[name].clone();
     }
+
     let LostChanges { changes, hidden, .. } = LostChanges::from_json(&pages.data)?;
     if hidden > 0 {
         pages.warnings.push(format!(
@@ -138,6 +148,7 @@ async fn list(folder: &LostFolder, holder: &Client, overview: &Value) -> Result<
             counted(hidden, "change")
         ));
     }
+
     let cells = |row: &LostChange| {
         let both = if row.changed_here { " [also changed here]" } else { "" };
         let change = format!("{}{both}", cell(&row.change));
@@ -162,6 +173,7 @@ async fn list(folder: &LostFolder, holder: &Client, overview: &Value) -> Result<
         cells,
         empty,
     );
+
     let mut shown = format!(
         "The data of {} ({}) reaches until {}.\n\n{table}",
         cell(&folder.node),
@@ -195,12 +207,14 @@ async fn drop_all(
         &format!("Delete the data of {names} for good, with all writes and keys that only it has?"),
         yes,
     )?;
-    // The most advanced last, so that a failure leaves the data that has everything.
+
+    // Delete the most advanced data last, so that a failure leaves the data that has everything.
     for one in folders.iter().rev() {
         let query = LostFolderQuery { node: Some(one.node.clone()) };
         let request = with_query(Request::delete(format!("{PATH}/{}", one.summary.folder)), &query.to_body());
         client.send(request.once().long_running()).await?;
     }
+
     let dropped: Vec<_> = folders.iter().map(|one| as_sent(one, overview)).collect();
     Ok(Report::new(format!("Success! Deleted the data of {names}\n"), &json!({ "dropped": dropped })))
 }

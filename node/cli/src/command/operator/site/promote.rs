@@ -47,6 +47,7 @@ async fn promote(args: Promote, session: &Session, local: &Local) -> Result<Repo
         let data = recover_root::prove(args.own_node, session, recover, Some(body)).await?;
         return Ok(Report::new(render(&ZonePromotion::from_json(&data)?), &json!({ "data": data })));
     }
+
     let path = if args.with_keys { "sys/recover-root/promote" } else { "sys/cluster/promote" };
     if args.with_keys {
         let keys =

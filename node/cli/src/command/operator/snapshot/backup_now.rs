@@ -14,7 +14,7 @@ use crate::output::Report;
 
 const API: &str = "sys/storage/raft/snapshot-auto";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long no node may begin. A node that has stopped keeps its claim for a minute.
+/// Time limit for some node to begin the backup. A node that has stopped keeps its claim for a minute.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Args)]
@@ -28,6 +28,7 @@ pub async fn run(args: Backup, client: &Client) -> Result<Report, Failure> {
         Some(name) => name,
         None => only_schedule(client).await?,
     };
+
     let before = loop {
         let asked = client.send(Request::post(format!("{API}/start/{name}"), json!({}))).await;
         let before = asked.map_err(|error| Failure::at(&format!("{API}/config/{name}"), error))?;
@@ -35,9 +36,10 @@ pub async fn run(args: Backup, client: &Client) -> Result<Report, Failure> {
         if !is_running(&before) {
             break before;
         }
-        // That one has an earlier state.
+        // The running backup has an earlier state of the cluster, so wait for its end and ask again.
         wait(&name, client, |status| !is_running(status)).await?;
     };
+
     let is_made = |status: &BackupScheduleStatus| status.last_snapshot_start != before.last_snapshot_start;
     let after = wait(&name, client, |status| {
         is_made(status) || status.consecutive_errors != before.consecutive_errors
@@ -49,6 +51,7 @@ pub async fn run(args: Backup, client: &Client) -> Result<Report, Failure> {
         let error = status.last_snapshot_error;
         return Err(Failure::refused(format!("Error: the backup failed at the node {node}: {error}")));
     }
+
     let bytes = status.last_snapshot_size;
     let node = status.last_snapshot_node;
     let url = status.last_snapshot_url;
@@ -78,7 +81,8 @@ async fn only_schedule(client: &Client) -> Result<String, Failure> {
     }
 }
 
-/// The first status that `is_awaited`, however long a backup takes.
+/// Polls the schedule's status until `is_awaited` accepts it, however long a backup takes. Fails if no backup
+/// runs for `START_TIMEOUT`.
 async fn wait(
     name: &str,
     client: &Client,
@@ -93,6 +97,7 @@ async fn wait(
         if is_awaited(&status) {
             return Ok(answer);
         }
+
         if is_running(&status) {
             idle_since = Instant::now();
         } else if idle_since.elapsed() > START_TIMEOUT {

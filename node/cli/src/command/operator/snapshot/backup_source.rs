@@ -21,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A backup on this machine.
 pub enum BackupFile {
     Given(PathBuf),
-    /// It is deleted when this is dropped.
+    /// A temporary file, which is deleted when this value is dropped.
     Downloaded(NamedTempFile),
 }
 
@@ -40,15 +40,18 @@ impl BackupFile {
         };
         let url = Url::parse(&url)
             .map_err(|error| Failure::usage(format!("the backup's URL is invalid: {error}")))?;
+
         let tls = aws::tls(&variables).config(&url).await.map_err(failed)?;
         let client = Client::new(tls, Settings::default()).map_err(failed)?;
         let mut file = tempfile::Builder::new().prefix("downloaded-backup-").tempfile().map_err(|error| {
             let folder = std::env::temp_dir();
             Failure::local(format!("cannot download the backup to {} (TMPDIR): {error}", folder.display()))
         })?;
-        // A URL with a query is presigned.
+
+        // A URL with a query is presigned, and must not be signed again.
         let may_sign = url.query().is_none();
-        // Another URL may be anybody's, and gets a role's session token only if it asks for credentials.
+        // Try without a signature first, unless the source is `s3://` or an access key is set. Any other URL
+        // may be anybody's, so it gets a role's session token only if it asks for credentials.
         if !may_sign || !(text.starts_with("s3:") || variables.get("AWS_ACCESS_KEY_ID").is_some()) {
             match client.download(&get(url.clone()), &mut file).await.map_err(failed)? {
                 200 => return Ok(Self::Downloaded(file)),
@@ -56,9 +59,10 @@ impl BackupFile {
                 status => return Err(refused(status)),
             }
         }
+
         let (request, missing) = match chain.credentials().await {
             Ok(credentials) => (signed(url, &credentials, &region().await), None),
-            // The object may be public.
+            // Without credentials, try anyway: the object may be public.
             Err(error) => (get(url), Some(error.to_string())),
         };
         match (client.download(&request, &mut file).await.map_err(failed)?, missing) {
@@ -76,7 +80,7 @@ impl BackupFile {
     }
 }
 
-/// The URL of `BUCKET/KEY`.
+/// Returns the URL of the S3 object `BUCKET/KEY`.
 fn url_of(object: &str, region: &str, variables: &Variables) -> Result<String, Failure> {
     let named = object
         .split_once('/')
@@ -85,11 +89,14 @@ fn url_of(object: &str, region: &str, variables: &Variables) -> Result<String, F
         named.ok_or_else(|| Failure::usage("give the address of one backup: s3://BUCKET/KEY"))?;
     let key = key.split('/').map(aws_signature::encode).collect::<Vec<_>>().join("/");
     let bucket = aws_signature::encode(bucket);
+
     if let Some(endpoint) = aws::endpoint("S3", variables) {
         return Ok(format!("{}/{bucket}/{key}", endpoint.trim_end_matches('/')));
     }
+
     let host = aws::host("s3", &aws_signature::encode(region), variables);
-    // The wildcard of AWS's certificate stands for one label.
+    // A bucket with a dot goes into the path, because the wildcard of AWS's certificate stands for only one
+    // label.
     Ok(if bucket.contains('.') {
         format!("https://{host}/{bucket}/{key}")
     } else {
@@ -97,7 +104,7 @@ fn url_of(object: &str, region: &str, variables: &Variables) -> Result<String, F
     })
 }
 
-/// The region that one of AWS's hosts names.
+/// Returns the region in the name of one of AWS's hosts.
 fn region_in(host: &str) -> Option<&str> {
     let host =
         PARTITIONS.iter().find_map(|partition| host.strip_suffix(partition.domain)?.strip_suffix('.'))?;

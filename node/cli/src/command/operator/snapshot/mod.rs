@@ -141,6 +141,7 @@ fn render(report: VerifiedBackup) -> String {
     for (name, number) in &report.records {
         rows.push([capitalized(name), number.to_string()]);
     }
+
     let mut shown = table::columns(["Key", "Value"], &rows);
     if let Some(seal) = report.opened_by {
         return format!(
@@ -191,17 +192,20 @@ pub async fn download(from: &str, path: &Path, client: &Client) -> Result<Report
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    // Created with mode 0600, and removed if anything fails before the end.
+
+    // The temporary file is created with mode 0600, and is removed if anything fails before the end.
     let partial = tempfile::Builder::new()
         .prefix(".snapshot-")
         .tempfile_in(folder)
         .map_err(|error| fault("write", error))?;
     let copy = partial.as_file().try_clone().map_err(|error| fault("write", error))?;
     let mut sink = tokio::fs::File::from_std(copy);
+
     let length_bytes = client.download(from, &mut sink).await?;
     if length_bytes == 0 {
         return Err(Failure::refused("the server sent an empty backup: no file was written"));
     }
+
     sink.sync_all().await.map_err(|error| fault("write", error))?;
     partial.persist(path).map_err(|error| fault("write", error.error))?;
     Ok(Report::done(format!("Success! Saved a snapshot of {length_bytes} bytes to {}", path.display())))
@@ -211,6 +215,7 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     if args.only.iter().chain(&args.to).any(|path| trimmed(path).is_empty()) {
         return Err(Failure::usage("the path is empty: give a secret, a folder or a mount"));
     }
+
     let progress = Progress::start("Fetching the backup");
     let backup = BackupFile::of(&args.file).await?;
     drop(progress);
@@ -221,12 +226,15 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
         })
     };
     let file = open().await?;
+
     if let Some(only) = &args.only {
         let options =
             PartRestoreQuery { to: args.to.unwrap_or_default(), dry_run: args.dry_run, exact: args.exact };
         return part::restore(trimmed(only), options, file, client).await;
     }
-    // At a path of its own, since a server of an earlier release would ignore a parameter, and restore.
+
+    // The dry run has a path of its own, since a server of an earlier release would ignore a parameter, and
+    // restore.
     let predict = async |file: tokio::fs::File| {
         let _progress = Progress::start(COMPARING);
         let query = RestoreDryRunQuery { exact: args.exact, force: args.force };
@@ -240,14 +248,17 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
             "",
         );
     }
+
     if terminal::asks(args.yes) {
-        // The caller may lack the right to a dry run, and a pipe can be read only once.
+        // The question may have to do without a preview: the caller may lack the right to a dry run, and a
+        // pipe can be read only once.
         let predicted = if backup.path().is_file() { predict(open().await?).await.ok() } else { None };
         let preview =
             predicted.map(|answer| restore_report::preview(answer.data())).transpose()?.unwrap_or_default();
         let question = "Replace all secrets, policies and tokens of the cluster with the backup? -only=PATH restores a part instead.";
         terminal::confirm(&format!("{preview}{question}"), args.yes)?;
     }
+
     let progress = Progress::start("Restoring the backup");
     let options = RestoreOptions { exact: args.exact, dry_run: false };
     let query = query_pairs(&RestoreQuery { options, report: true }.to_body());
@@ -260,13 +271,14 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     )
 }
 
-/// What the operator must do if the restore has left the cluster sealed or held.
+/// Says what the operator must do if the restore has left the cluster sealed or held.
 async fn next_steps(client: &Client) -> String {
     let mut done = String::new();
     let status = client.first_node().send(Request::get("sys/seal-status")).await;
     let Some(status) = status.ok().and_then(|answer| SealStatus::from_json(answer.body()).ok()) else {
         return done;
     };
+
     if status.sealed {
         done.push_str(
             "\n\nThe backup is from another cluster, whose keys unseal this one from now on. Nodes with a copy\n\
@@ -296,9 +308,11 @@ async fn undo(args: Undo, client: &Client) -> Result<Report, Failure> {
         };
         return Ok(Report::new(shown.to_owned(), answer.data()));
     }
+
     let send = async |dry_run: bool| {
         let _progress = Progress::start(if dry_run { COMPARING } else { "Undoing the restore" });
-        // As an upload, it has no time limit and is never sent twice: a second undo would undo the first.
+        // The request is sent as an empty upload, which has no time limit and is never sent twice: a second
+        // undo would undo the first.
         let empty =
             tempfile::tempfile().map_err(|error| Failure::local(format!("cannot create a file: {error}")))?;
         let query = query_pairs(&RestoreOptions { exact: args.exact, dry_run }.to_body());
@@ -307,6 +321,7 @@ async fn undo(args: Undo, client: &Client) -> Result<Report, Failure> {
     if args.dry_run {
         return restore_report::report("Would undo the last restore", send(true).await?.data(), "");
     }
+
     if terminal::asks(args.yes) {
         let preview = restore_report::preview(send(true).await?.data())?;
         terminal::confirm(
@@ -314,11 +329,12 @@ async fn undo(args: Undo, client: &Client) -> Result<Report, Failure> {
             args.yes,
         )?;
     }
+
     let answer = send(false).await?;
     restore_report::report("Success! Undid the last restore", answer.data(), &next_steps(client).await)
 }
 
-/// A request's fields as an upload takes them.
+/// Converts a request's fields to the query parameters that an upload takes.
 fn query_pairs(fields: &Value) -> Vec<(String, String)> {
     object(fields).iter().map(|(name, field)| (name.clone(), value::plain(field))).collect()
 }

@@ -23,6 +23,7 @@ pub async fn restore(
         client.upload_with_query(&format!("sys/storage/raft/snapshot-part/{path}"), &query, file).await?;
     let RestoredPart { to, paths, secrets, versions, objects, is_mount, .. } =
         RestoredPart::from_json(answer.data())?;
+
     let contents = format!("{} with {}", counted(secrets, "secret"), counted(versions, "version"));
     let what = match (is_mount, secrets) {
         (true, 0) => "the mount".to_owned(),
@@ -39,6 +40,7 @@ pub async fn restore(
         true => format!("Would restore {what} at: {to}\n{paths}"),
         false => format!("Success! Restored {what} at: {to}\n{paths}"),
     };
+
     let mut report = Report::new(shown, answer.data());
     answer.warnings().into_iter().for_each(|warning| report.warn(warning));
     Ok(report)

@@ -17,7 +17,7 @@ pub fn report(headline: &str, data: &Value, next_steps: &str) -> Result<Report, 
     Ok(report)
 }
 
-/// To go before a question.
+/// Formats the result of a dry run, to show before the question for confirmation.
 pub fn preview(data: &Value) -> Result<String, Failure> {
     let restore = RestoreReport::from_json(data)?;
     let warnings: Vec<_> =
@@ -51,6 +51,7 @@ fn sections(restore: &RestoreReport) -> String {
         ("Newer, and removed with all newer secrets and settings", counts(&merge.removed)),
         ("Newer mounts, removed", names(&merge.removed_mounts)),
     ];
+
     let mut shown = String::new();
     for (title, lines) in sections {
         if !lines.is_empty() {
