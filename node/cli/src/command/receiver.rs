@@ -55,6 +55,7 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
             let answer = client.send(Request::post(format!("{API}/{name}"), settings(&fields)?)).await?;
             let key = Option::<WebhookKey>::from_json(answer.data())?;
             let key = key.as_ref().map(|key| key.secret_key.as_str());
+
             if let Err(failure) = test(client, &name).await {
                 let remedy = if key.is_some() {
                     "Correct it by the same command, with secret_key= to get a new signing key or give your own"
@@ -63,6 +64,7 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
                 };
                 return Err(failure.with_hint(&format!("The receiver was saved. {remedy}")));
             }
+
             let key = key
                 .map(|key| format!("Messages are signed with this key, which is not shown again: {key}\n"))
                 .unwrap_or_default();
@@ -93,7 +95,8 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
     }
 }
 
-/// A URL is text, so its file may be saved by any editor.
+/// Parses a receiver's settings. The file of `url=@FILE` is read as text, so that any editor may have saved
+/// it.
 fn settings(fields: &[String]) -> Result<Value, Failure> {
     let with_url = |field: &String| {
         let Some(file) = field.strip_prefix("url=@") else { return Ok(field.clone()) };

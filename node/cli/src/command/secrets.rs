@@ -133,7 +133,7 @@ impl Marks {
         }
     }
 
-    /// The request for a new mount with these marks.
+    /// Builds the request for a new mount with these flags.
     pub(super) fn request(&self, mount_type: &str, settings: TuneRequest) -> MountRequest {
         MountRequest {
             r#type: mount_type.to_owned(),
@@ -186,6 +186,7 @@ async fn disable(path: &str, deletion: &Deletion, client: &Client) -> Result<Rep
             &format!("Success! Disabled the secrets engine (if it existed) at: {path}/"),
         ));
     }
+
     let mut message = format!("Nothing was disabled: no secrets engine is mounted at {path}/");
     if let Ok(location) = Location::find(client, None, path).await {
         message.push_str(&format!(", which lies in the mount {}/", location.at("").shown()));
@@ -306,8 +307,9 @@ pub(super) async fn relocate(
     if !id.is_empty() {
         wait_for_move(&id, client).await?;
     }
+
     let mut report = Report::done(success);
-    // The first only says that the mount moves, here as in Vault.
+    // The first warning only says that the mount moves, here as in Vault.
     answer.warnings().into_iter().skip(1).for_each(|warning| report.warn(warning));
     Ok(report)
 }

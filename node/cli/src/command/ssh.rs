@@ -23,7 +23,7 @@ use super::{logical, trimmed};
 use crate::input;
 use crate::output::Report;
 
-/// Those that `vault ssh` asks for, so roles that work with it allow them.
+/// The extensions that `vault ssh` asks for, so roles that work with that command allow them.
 const EXTENSIONS: [&str; 5] = [
     "permit-X11-forwarding",
     "permit-agent-forwarding",
@@ -31,12 +31,12 @@ const EXTENSIONS: [&str; 5] = [
     "permit-pty",
     "permit-user-rc",
 ];
-/// Vault takes only the first.
+/// The default keys in `~/.ssh`, in order of preference. Vault tries only the first.
 const KEYS: [&str; 3] = ["id_rsa", "id_ed25519", "id_ecdsa"];
 /// ssh's own exit code for a failure.
 const CODE_SSH: u8 = 255;
 const SSHPASS: &str = "sshpass";
-/// With which sshpass ends in silence when ssh asks about a host's key.
+/// The exit code with which sshpass silently ends when ssh asks about a host's key.
 const CODE_UNKNOWN_HOST: u8 = 6;
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -103,6 +103,7 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
     let destination = Destination::of(&program, &args.arguments)?;
     let mount = trimmed(&args.mount_point);
     let role = &args.role;
+
     match args.mode {
         Mode::Ca => {
             let (private, public) = key_paths(&args)?;
@@ -118,6 +119,7 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             if args.no_exec {
                 return Ok(logical::report(&signed));
             }
+
             let signed = SshSignedKey::from_json(signed.data())?;
             let certificate = temporary(required(&signed.signed_key, "signed_key")?.as_bytes())?;
             let mut ssh = Command::new(&program);
@@ -131,18 +133,22 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             if args.no_exec {
                 return Ok(logical::report(&made));
             }
+
             let otp = SshOtp::from_json(made.data())?;
             let mut ssh = with_password(&program, required(&otp.key, "key")?);
+            // Use the role's port, unless the arguments or ssh's configuration have chosen one.
             if destination.port == "22" && !args.arguments.iter().any(|word| word == "22" || word == "-p22") {
                 let port = if otp.port == 0 { 22 } else { otp.port };
                 ssh.args(["-p", &port.to_string()]);
             }
             let is_typed = ssh.get_program() == SSHPASS;
             let ended = connect(ssh, &args, client).await;
-            // If the login has failed, the password still works.
+
+            // Revoke the password, because it still works if the login has failed.
             let Envelope { lease_id, .. } = lenient(made.body());
             let lease = LeaseIdRequest { lease_id }.to_body();
             let revoked = client.send(Request::put("sys/leases/revoke", lease)).await;
+
             let mut report = ended?;
             if is_typed && report.code() == CODE_UNKNOWN_HOST {
                 report.warn(
@@ -160,6 +166,7 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
 }
 
 impl Destination {
+    /// Asks `ssh -G` where it would connect with these arguments.
     fn of(program: &str, arguments: &[OsString]) -> Result<Self, Failure> {
         let output = Command::new(program).arg("-G").args(arguments).stdin(Stdio::null()).output();
         let output = output.map_err(|error| Failure::local(format!("cannot run {program}: {error}")))?;
@@ -182,14 +189,15 @@ impl Destination {
     }
 }
 
-/// A flag, or else its variable.
+/// Returns the value of a flag, or else of its environment variable.
 fn setting(flag: Option<&String>, name: &str) -> Option<String> {
     let of_variable = |prefix: &str| std::env::var(format!("{prefix}_SSH_{name}")).ok();
     let given = flag.cloned().or_else(|| ["CONCLAVE", "VAULT", "BAO"].into_iter().find_map(of_variable));
     given.filter(|value| !value.is_empty())
 }
 
-/// The private key and the public key. A shell leaves the tilde of `-flag=~/file` as it is.
+/// Returns the paths of the private key and the public key. `~/` is expanded here, because a shell leaves the
+/// tilde of `-flag=~/file` as it is.
 fn key_paths(args: &Ssh) -> Result<(String, String), Failure> {
     let home = std::env::var("HOME").unwrap_or_default();
     let full =
@@ -203,12 +211,14 @@ fn key_paths(args: &Ssh) -> Result<(String, String), Failure> {
             .map(|name| format!("{home}/.ssh/{name}"))
             .find(|private| PathBuf::from(format!("{private}.pub")).is_file()),
     };
+
     let private = private.ok_or_else(|| Failure::usage("there is no key to sign: set --private-key-path"))?;
     let public = public.unwrap_or_else(|| format!("{private}.pub"));
     Ok((private, public))
 }
 
-/// ssh takes a password only at a terminal, where sshpass types it.
+/// Returns the command that runs ssh with `password`. ssh takes a password only at a terminal, where sshpass
+/// types it. Without sshpass, the password is printed for the user to type.
 fn with_password(program: &str, password: &str) -> Command {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     if !std::env::split_paths(&folders).any(|folder| folder.join(SSHPASS).is_file()) {
@@ -220,7 +230,7 @@ fn with_password(program: &str, password: &str) -> Command {
     command
 }
 
-/// Runs ssh, and ends with its exit code.
+/// Runs ssh, and returns a report with its exit code.
 async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report, Failure> {
     let mut known_hosts = None;
     let mut revoked = None;
@@ -235,25 +245,28 @@ async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report
             required(&authority.public_key, "public_key")?
         );
         let file = known_hosts.insert(temporary(line.as_bytes())?);
-        // Of an option that is given twice, ssh takes the first.
+        // These options come first, because ssh takes the first of an option that is given twice.
         ssh.args(["-o", "StrictHostKeyChecking=yes", "-o", &option("UserKnownHostsFile", file.path())]);
         if let Some(krl) = revocation_list(client, trimmed(&mount)).await? {
             ssh.args(["-o", &option("RevokedHostKeys", revoked.insert(temporary(&krl)?).path())]);
         }
     }
+
     if let Some(value) = setting(args.strict_host_key_checking.as_ref(), "STRICT_HOST_KEY_CHECKING") {
         ssh.args(["-o", &format!("StrictHostKeyChecking={value}")]);
     }
     if let Some(file) = setting(args.user_known_hosts_file.as_ref(), "USER_KNOWN_HOSTS_FILE") {
         ssh.args(["-o", &format!("UserKnownHostsFile={file}")]);
     }
+
     let status = ssh.args(&args.arguments).status();
     drop((known_hosts, revoked));
     let status = status.map_err(|error| Failure::local(format!("cannot run ssh: {error}")))?;
     Ok(Report::silent().with_code(status.code().and_then(|code| code.try_into().ok()).unwrap_or(CODE_SSH)))
 }
 
-/// `None`: the server is Vault, which has none.
+/// Downloads the mount's key revocation list. Returns `None` for a 403 or 404, as from Vault, which has no
+/// such list.
 async fn revocation_list(client: &Client, mount: &str) -> Result<Option<Vec<u8>>, Failure> {
     let path = format!("{mount}/krl");
     let mut krl = Vec::new();
@@ -277,7 +290,8 @@ async fn write(client: &Client, path: &str, body: Value) -> Result<Answer, Failu
     client.send(Request::put(path, body)).await.map_err(|error| Failure::at(path, error))
 }
 
-/// A missing member is read as empty, and ssh must not run with that.
+/// Fails if a field of the response is empty. A missing field is read as empty, and ssh must not run with
+/// that.
 fn required<'a>(text: &'a str, field: &str) -> Result<&'a str, Failure> {
     if text.is_empty() { Err(Failure::refused(format!("the answer has no {field}"))) } else { Ok(text) }
 }

@@ -16,7 +16,7 @@ use crate::command::common::change;
 use crate::input;
 use crate::output::Report;
 
-/// What wrapping adds to a key at most, in bytes (RFC 5649).
+/// Maximum number of bytes that wrapping adds to a key (RFC 5649).
 const WRAP_BYTES_MAX: usize = 15;
 
 #[derive(Subcommand)]
@@ -50,22 +50,24 @@ pub async fn run(command: Transit, client: &Client) -> Result<Report, Failure> {
     let key = from_base64(given["key"].as_str().unwrap_or_default());
     let key = key.ok_or_else(|| Failure::usage("the key must be in base64"))?;
     let mut body = input::data(&args.options)?;
+
     let answer = client.send(Request::get(format!("{mount}/wrapping_key"))).await?;
     let wrapped = wrap(&key, &TransitWrappingKey::from_json(answer.data())?.public_key);
     let wrapped = wrapped.ok_or_else(|| Failure::refused("the server's wrapping key is no RSA key"))?;
     body.insert("ciphertext".to_owned(), STANDARD.encode(wrapped).into());
     body.insert("hash_function".to_owned(), "SHA256".into());
+
     let answer = change::send(client, Request::post(format!("{path}/{endpoint}"), body.into())).await?;
     Ok(change::done(&answer, &format!("Success! Imported the key to: {path}")))
 }
 
-/// Also the inside of a PEM block.
+/// Decodes base64, which may be the inside of a PEM block.
 fn from_base64(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with("-----"));
     STANDARD.decode(lines.collect::<String>()).ok().filter(|bytes| !bytes.is_empty()).map(Zeroizing::new)
 }
 
-/// A new AES key under the RSA key, and then `key` under the AES key.
+/// Encrypts a new AES key with the RSA key in `pem`, and `key` with the AES key. Returns both, in that order.
 fn wrap(key: &[u8], pem: &str) -> Option<Vec<u8>> {
     let public =
         OaepPublicEncryptingKey::new(PublicEncryptingKey::from_der(&from_base64(pem)?).ok()?).ok()?;

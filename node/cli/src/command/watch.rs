@@ -1,4 +1,5 @@
-//! `conclave watch`: prints changes of secrets until it is ended. If a node fails, it goes on at another.
+//! `conclave watch`: prints changes of secrets until it is stopped. If a node fails, the watch continues at
+//! another.
 
 use std::io::Write as _;
 
@@ -38,6 +39,7 @@ pub async fn run(args: Watch, session: &Session) -> Result<Report, Failure> {
             Err(error) => return Err(Failure::with_permission_hint(error, RIGHTS)),
         };
         is_cut_off = false;
+
         let line = match (&event, session.format) {
             (Event::Changed(changed), Format::Json) => changed.body.to_string(),
             (Event::Changed(changed), Format::Yaml) => format!("---\n{}", yaml::write(&changed.body)),
@@ -52,6 +54,7 @@ pub async fn run(args: Watch, session: &Session) -> Result<Report, Failure> {
                 continue;
             }
         };
+
         // The reader of the output may have gone.
         if writeln!(std::io::stdout(), "{line}").is_err() {
             return Ok(Report::text(String::new()));

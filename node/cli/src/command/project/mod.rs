@@ -254,9 +254,11 @@ async fn write(
     client: &Client,
 ) -> Result<Report, Failure> {
     let typed = args.project.trim_matches('/');
-    // A mistaken "orders/prod" must not enable a mount, or move a project.
+    // Only `adopt` takes a mount before the name: a mistaken "orders/prod" must not enable a mount, or move a
+    // project.
     let (mount, name) = typed.rsplit_once('/').filter(|_| mode == "adopt" && args.mount.is_none()).unzip();
     let name = api::name(name.unwrap_or(typed)).map_err(Failure::usage)?;
+
     let request = ProjectRequest {
         mode: mode.to_owned(),
         description: args.description.clone(),
@@ -273,6 +275,7 @@ async fn write(
     if confirms && !args.dry_run {
         confirm_losses(&path, &request, client).await?;
     }
+
     let mut report = overview(&send(client, Request::post(path, request.to_body())).await?)?;
     report.lead(&match args.dry_run {
         true => format!("Nothing was changed. The project {name} would have:\n\n"),
@@ -281,11 +284,13 @@ async fn write(
     Ok(report)
 }
 
-/// A list replaces the earlier one, though it is easily taken for an addition. So a script must agree too.
+/// Asks for confirmation if an update would drop an environment or one of its settings. A list replaces the
+/// earlier one, though it is easily taken for an addition. So a script must agree too, with `-yes`.
 async fn confirm_losses(path: &str, request: &ProjectRequest, client: &Client) -> Result<(), Failure> {
     let body = ProjectRequest { dry_run: true, ..request.clone() }.to_body();
     let after = ProjectSummary::from_json(send(client, Request::post(path, body)).await?.data())?;
     let before = ProjectSummary::from_json(send(client, Request::get(path)).await?.data())?;
+
     let mut losses = Vec::new();
     for old in &before.environments {
         let new = after.environments.iter().find(|new| new.name == old.name);
@@ -299,6 +304,7 @@ async fn confirm_losses(path: &str, request: &ProjectRequest, client: &Client) -
             losses.extend(is_lost.then(|| format!("-{flag} leaves out {}: {effect}.\n", cell(&old.name))));
         }
     }
+
     match losses.concat().as_str() {
         "" => Ok(()),
         losses if terminal::asks(false) => terminal::confirm(&format!("{losses}Update the project?"), false),
@@ -328,6 +334,7 @@ async fn list(client: &Client) -> Result<Report, Failure> {
         (true, false) => "You are in no project. Ask a maintainer to add you\n".to_owned(),
         (false, _) => table::columns(headings, &Vec::from_iter(projects.key_info.values().map(row))),
     };
+
     let as_sent: Value = projects.keys.iter().map(|name| answer.data()["key_info"][name].clone()).collect();
     Ok(Report::new(shown, &as_sent))
 }
@@ -348,6 +355,7 @@ fn overview(answer: &Answer) -> Result<Report, Failure> {
     let project = ProjectDetails::from_json(answer.data())?;
     let ProjectSummary { name, mount, environments, .. } = &project.summary;
     let flag = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
+
     let headings = ["Environment", "Folder", "Production", "Approve changes", "Also reads"];
     let lasting = section(headings, environments.iter().filter(|one| one.preview.is_none()), |one| {
         let folder = format!("{}{}/{}/", cell(mount), cell(name), cell(&one.name));
@@ -366,6 +374,7 @@ fn overview(answer: &Answer) -> Result<Report, Failure> {
     });
     let former_names =
         section(["Former name", "Leads to"], rename::former_names(&project.summary), |row| row);
+
     let teams = section(["Team", "Role"], &project.teams, |one| [&one.name, &one.role].map(cell));
     let groups = section(["Group", "Login", "Role"], &project.groups, |one| {
         [&one.name, &one.mount, &one.role].map(cell)
@@ -379,6 +388,7 @@ fn overview(answer: &Answer) -> Result<Report, Failure> {
     let shared = section(["Shared secret", "Read by"], &project.shared_with, |one| {
         [&one.path, &one.environment].map(cell)
     });
+
     let sections = Vec::from_iter(
         [lasting, previews, members(&project), teams, groups, services, shared, former_names]
             .into_iter()
@@ -391,7 +401,7 @@ fn overview(answer: &Answer) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// `None` for an empty list.
+/// Formats `list` as a table. Returns `None` if the list is empty.
 fn section<T, const N: usize>(
     headings: [&str; N],
     list: impl IntoIterator<Item = T>,
@@ -431,6 +441,7 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
         }
         Member::Remove(person) => (person, Request::delete(path(person, "members")), "was removed from"),
     };
+
     let answer = send(client, request).await?;
     let role = match ProjectMember::from_json(answer.data())?.role.as_str() {
         "" => String::new(),
@@ -469,7 +480,8 @@ async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
         Request::post(environment.path("shared"), body)
     };
     let answer = send(client, request).await?;
-    // The answer is one of these two, and the other is empty.
+
+    // The response is either a proposal or the shared paths. The other type parses as empty.
     let ProposedShare { outcome, id } = ProposedShare::from_json(answer.data())?;
     let SharedPaths { shared } = SharedPaths::from_json(answer.data())?;
     let shown = match cell(&shared).as_str() {

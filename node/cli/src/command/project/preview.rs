@@ -60,6 +60,7 @@ pub async fn run(command: Preview, client: &Client) -> Result<Report, Failure> {
             return Ok(report(&answer, format!("Success! Removed the preview {}\n", named.preview)));
         }
     };
+
     let request =
         PreviewRequest { preview: named.fields(), from, ttl: Deferred::from_flag(ttl), extend_only };
     let answer = client.send(Request::post(API, request.to_body())).await?;

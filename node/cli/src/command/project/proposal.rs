@@ -113,6 +113,7 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
     if reason.is_none() && !dry_run {
         return Err(Failure::usage("tell the approvers why: add -reason=TEXT"));
     }
+
     let action = match (args.rollback, args.destroy) {
         (Some(_), _) => "rollback",
         (_, Some(_)) => "destroy",
@@ -130,6 +131,7 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
     };
     let names = args.rename.as_deref().map_or(Some(("", "")), |names| names.split_once('='));
     let (key, to) = names.ok_or_else(|| Failure::usage("give both names of the key: -rename=OLD=NEW"))?;
+
     let edit = EditRequest {
         action: action.to_owned(),
         secret: secret.map(str::to_owned),
@@ -153,6 +155,7 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
         dry_run,
         ..ChangeRequest::default()
     };
+
     let (answer, result) = send(client, project, &change).await?;
     Ok(report(&answer, &result, &diff(client, &result.changes, None, false).await?))
 }
@@ -162,6 +165,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     let to = without_mount(client, &args.to).await?;
     let secret = args.secret.as_deref().or(secret);
     let to = to.split_once('/').filter(|(named, _)| *named == project).map_or(to, |(_, to)| to);
+
     let promotion = |secret: Option<&str>| EditRequest {
         action: "promote".to_owned(),
         secret: secret.map(str::to_owned),
@@ -170,6 +174,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     };
     let is_partial = secret.is_some() || !args.keys.is_empty();
     let selected = is_partial.then(|| Value::Array(vec![promotion(secret).to_body()]));
+    // A dry run gives the diff to show.
     let change = ChangeRequest {
         environment: to.to_owned(),
         changes: selected.as_ref(),
@@ -184,11 +189,12 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     if dry_run || preview.changes.is_empty() {
         return Ok(report(&answer, &preview, &shown));
     }
+
     let is_proposed = preview.needs_approval && !emergency;
     if is_proposed && reason.is_none() {
         return Err(Failure::usage("this change needs approval: add -reason=TEXT to ask for it"));
     }
-    // The server refuses a lockout, and says why.
+    // No question is asked about a lockout: the server refuses it, and says why.
     let is_refused = !preview.lockouts.is_empty() && !force && !is_proposed;
     let asks = terminal::asks(args.yes) && !is_refused;
     if asks {
@@ -198,7 +204,8 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
         let question = format!("{}\n{}{act} {project}/{to}?", std::mem::take(&mut shown), warnings.concat());
         terminal::confirm(&question, false)?;
     }
-    // With the versions of the diff: if a secret has changed since it was shown, the server refuses.
+
+    // Pin the versions of the diff, so that the server refuses if a secret has changed since it was shown.
     let pin = |ChangeRow { edit, .. }: &ChangeRow| EditRequest {
         from_version: edit.from_version,
         base_version: Some(edit.base_version),
@@ -215,6 +222,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
         ..change
     };
     let (answer, result) = send(client, project, &change).await?;
+
     let mut report = report(&answer, &result, &shown);
     if !asks && args.keys.is_empty() && result.outcome == "written" {
         result.changes.iter().filter_map(overwrite_warning).for_each(|warning| report.warn(&warning));
@@ -234,16 +242,19 @@ fn overwrite_warning(ChangeRow { edit, .. }: &ChangeRow) -> Option<String> {
     })
 }
 
-/// Takes a path as `kv` has it too, if it begins with the mount of the project that it names.
+/// Removes the mount from a path that is typed as for `kv`. That happens only if the path begins with the
+/// mount of the project that it names.
 async fn without_mount<'t>(client: &Client, typed: &'t str) -> Result<&'t str, Failure> {
     let typed = trimmed(typed);
     let [first, second, _] = typed.splitn(3, '/').collect::<Vec<_>>()[..] else { return Ok(typed) };
+
     let answer = client.send(Request::get(api::API)).await?;
     let projects = ProjectList::from_json(answer.data())?.projects.key_info;
-    // A project may have the name of a mount.
+    // A project may have the name of a mount, so `PROJECT/ENV` takes precedence.
     if projects.get(first).is_some_and(|project| project.environments.iter().any(|one| one.name == second)) {
         return Ok(typed);
     }
+
     let below = projects.iter().find_map(|(name, project)| {
         let rest = typed.strip_prefix(&project.mount)?;
         (rest.split('/').next() == Some(name)).then_some(rest)
@@ -251,6 +262,7 @@ async fn without_mount<'t>(client: &Client, typed: &'t str) -> Result<&'t str, F
     Ok(below.unwrap_or(typed))
 }
 
+/// Splits `PROJECT/ENV[/SECRET]` into its parts.
 fn split(target: &str) -> Result<(&str, &str, Option<&str>), Failure> {
     let mut parts = trimmed(target).splitn(3, '/');
     let named = parts.next().zip(parts.next());
@@ -286,20 +298,22 @@ pub fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
         _ if change.needs_approval => format!("Would change {secrets}, after approval"),
         _ => format!("Would change {secrets}"),
     };
+
     let mut fields = object(answer.data()).clone();
     fields.insert("id".to_owned(), request_id.to_json());
     let updated: Vec<_> =
         change.updated.iter().map(|what| format!("The rename includes {}\n", cell(what))).collect();
     let shown = format!("{diff}{}\n{result}\n", updated.concat());
     let mut report = Report::answer(answer, shown.trim_start()).with_fields(fields);
-    // After a write, the server warns of the same.
+
+    // Only a preview needs these warnings. After a write, the server sends its own.
     for lockout in change.lockouts.iter().filter(|_| change.outcome == "preview") {
         report.warn(format!("This needs -force. {lockout}"));
     }
     report
 }
 
-/// The changes of a request, or else of a preview, as text.
+/// Formats the changes of `request` as text, or those of a preview if there is no request.
 pub async fn diff(
     client: &Client,
     changes: &[ChangeRow],
@@ -311,6 +325,7 @@ pub async fn diff(
         let path = format!("sys/projects/{}/requests/{}/values", cell(&request.project), cell(&request.id));
         proposed = ProposedValues::from_json(client.send(Request::get(path)).await?.data())?.values;
     }
+
     let mut parts = Vec::new();
     for row in changes {
         let edit = &row.edit;
@@ -336,7 +351,8 @@ pub async fn diff(
     Ok(parts.join("\n"))
 }
 
-/// The keys of a version as they were written; null if it is gone, or if it `is_optional` and may not be read.
+/// Reads the keys of a version as they were written. Returns null if the version is gone, or if it may not be
+/// read and `is_optional` is set.
 async fn read(
     client: &Client,
     path: &str,
@@ -380,6 +396,7 @@ fn heading(row: &ChangeRow) -> String {
     ];
     notes.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
     notes.extend((!edit.conflicts.is_empty()).then(|| format!("conflicts: {}", cell(&edit.conflicts))));
+
     let promoted = edit
         .promoted_references
         .iter()

@@ -76,13 +76,16 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
             ));
         }
     };
+
     let request = |dry_run| {
         let body = RenameRequest { to: to.clone(), environment: old.environment.clone(), force, dry_run };
         Request::post(format!("{API}/{}/rename", old.project), body.to_body()).long_running()
     };
-    // The response comes from the rename's last step, which no longer sees whose access changes.
+    // The response comes from the rename's last step, which no longer sees whose access changes. So a dry run
+    // collects those warnings first.
     let access_changes = if force && !dry_run { Some(send(client, request(true)).await?) } else { None };
     let answer = send(client, request(dry_run)).await?;
+
     let project = ProjectSummary::from_json(answer.data())?;
     let previous = previous_place(&project, old.environment.is_some().then_some(to.as_str()));
     let new =
@@ -101,6 +104,7 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
             cell(&project.mount)
         )
     };
+
     let mut report = report(&answer, shown);
     for warning in access_changes.iter().flat_map(|dry_run| dry_run.warnings()) {
         report.warn(warning);
@@ -108,7 +112,7 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// The name before the last rename. It is not the typed name if another rename came first.
+/// Returns the name before the last rename. That is not the typed name if another rename came first.
 fn previous_place(project: &ProjectSummary, environment: Option<&str>) -> Option<Place> {
     let Some(name) = environment else {
         return Some(Place { project: cell(project.former_names.last()?), environment: None });
@@ -125,7 +129,8 @@ pub async fn release(Release { old, force }: Release, client: &Client) -> Result
     Ok(report(&answer, format!("Success! The name {} no longer works\n", old.shown())))
 }
 
-/// Each with the present name, as cells of a table.
+/// Returns each former name of the project and of its environments with the present name, as cells of a
+/// table.
 pub fn former_names(project: &ProjectSummary) -> impl Iterator<Item = [String; 2]> {
     let own = project.former_names.iter().map(|former| [former, &project.name].map(cell));
     let folder = |name: &String| cell(&format!("{}/{name}", project.name));

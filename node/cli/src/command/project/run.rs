@@ -22,7 +22,7 @@ use crate::{git, git_hook};
 
 /// Files of personal overrides, with the environment in place of the star.
 pub const OVERRIDES: &str = ".conclave.*.local";
-/// For a question that only improves an error message.
+/// Time limit for a request that only improves an error message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
@@ -51,8 +51,10 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     if !args.path.is_empty() {
         return run_command(args.process, &args.path, None, reader).await;
     }
+
     let nearest = session.project_files()?;
     let mut environment = args.env.or_else(project_file::environment_variable);
+    // A service knows its own environment, and needs no project file.
     if is_service && (environment.is_none() || nearest.project.is_none()) {
         let own = reader.service_environment().await?;
         let asked = environment.get_or_insert_with(|| own.environment.clone());
@@ -65,6 +67,7 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
             return run_command(args.process, &paths, None, reader).await;
         }
     }
+
     let (file, project) = nearest.project.as_ref().ok_or_else(|| {
         Failure::usage("name a secret with -path, or write a project file: conclave setup PROJECT")
     })?;
@@ -72,7 +75,7 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     let paths = project.paths(environment).map_err(Failure::usage)?;
     let overrides = overrides(file, environment)?;
 
-    // A pull can change what the file selects, so that is never silent.
+    // A pull can change which secrets the file selects, so they are always named.
     let mut notice = format!("Using {}", paths.join(", "));
     let addresses = client.addresses();
     if nearest.cluster.as_ref().is_some_and(|(_, cluster)| !cluster.has_any(&addresses)) {
@@ -101,7 +104,7 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     Err(explain(failure, &client, &Project { environment: environment.clone(), ..project.clone() }).await)
 }
 
-/// `None`: the service may read the environment `asked`.
+/// Returns advice if the service may not read the environment `asked`.
 fn wrong_environment(own: &ServiceEnvironment, asked: &str) -> Option<String> {
     let ServiceEnvironment { project, environment, other_environments, .. } = own;
     let is_readable = asked == environment || other_environments.iter().any(|other| other == asked);
@@ -110,7 +113,7 @@ fn wrong_environment(own: &ServiceEnvironment, asked: &str) -> Option<String> {
     })
 }
 
-/// Adds what the server's answer leaves open.
+/// Adds a hint to `failure` where the server's response leaves the cause or the remedy open.
 pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Failure {
     let name = &project.name;
     let environment = project.environment.as_str();
@@ -118,6 +121,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
     if message.contains("invalid token") || message.contains("has no token") {
         return failure.with_hint("Log in: conclave login");
     }
+
     if message.starts_with("No value found") {
         let summary = ask::<ProjectSummary>(client, &format!("{API}/{name}")).await;
         let environments = summary.map(|summary| summary.environments).unwrap_or_default();
@@ -134,6 +138,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
             ))
         });
     }
+
     if message.contains("conclave access request") {
         let list = ask::<ApprovalList>(client, &format!("{API}/{name}/requests")).await;
         let mut own =
@@ -160,7 +165,8 @@ async fn ask<T: Response>(client: &Client, path: &str) -> Option<T> {
     T::from_json(answer.ok()?.ok()?.data()).ok()
 }
 
-/// A warning, if a file of overrides has another name of the same environment. The cluster is asked only if there are other files.
+/// Returns a warning if a file of overrides has another name of the same environment, as after a rename. The
+/// cluster is asked only if there are other files of overrides.
 async fn misnamed_overrides(
     client: &Client,
     file: &Path,
@@ -177,6 +183,7 @@ async fn misnamed_overrides(
     if others.is_empty() {
         return None;
     }
+
     let summary = ask::<ProjectSummary>(client, &format!("{API}/{project}")).await?;
     let used = summary.environments.iter().find(|one| has_name(&one.name, &one.former_names, environment))?;
     let other = others.iter().find(|name| has_name(&used.name, &used.former_names, name))?;
@@ -188,7 +195,7 @@ async fn misnamed_overrides(
     ))
 }
 
-/// The variables of the user's own file beside the project file.
+/// Reads the variables of the user's file of overrides, which is beside the project file.
 fn overrides(file: &Path, environment: &str) -> Result<Map<String, Value>, Failure> {
     let name = OVERRIDES.replace('*', environment);
     let path = file.with_file_name(&name);
@@ -196,12 +203,15 @@ fn overrides(file: &Path, environment: &str) -> Result<Map<String, Value>, Failu
     if !project_file::is_present(&path).map_err(refuse)? {
         return Ok(Map::new());
     }
-    // One that came with a clone could set LD_PRELOAD, or send a password to another host.
+
+    // Refuse a file that git tracks: one that came with a clone could set LD_PRELOAD, or send a password to
+    // another host.
     let tracked = git::output(file.parent().unwrap_or(file), &["ls-files", "--", &format!(":(icase){name}")]);
     if tracked.is_ok_and(|names| !names.is_empty()) {
         return Err(refuse(format!(
             "personal overrides must not be in git. If they are yours: git rm --cached {name}"
         )));
     }
+
     Ok(env_file::read(&path)?.values)
 }

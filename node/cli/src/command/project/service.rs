@@ -146,7 +146,7 @@ impl Named {
         Request::post(format!("{}/secret", self.path()), body).long_running()
     }
 
-    /// What to say after a new secret.
+    /// Returns the advice to show with a new secret.
     fn rotation_hint(&self, keeps_old: bool) -> String {
         let Self { environment, service } = self;
         match keeps_old {
@@ -207,6 +207,7 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
         .service_address
         .unwrap_or_else(|| Vec::from_iter(urls.map(|url| url.trim_end_matches('/'))).join(","));
     let cluster = ClusterAddress { address: address.clone() };
+
     let must_write = matches!(&command, Service::Add(args) if args.write);
     let mut hint = String::new();
     let (request, lead) = match command {
@@ -238,13 +239,16 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
             (Request::delete(named.path()).long_running(), format!("Success! Removed {}", named.shown()))
         }
     };
+
     let answer = api::finished(send(client, request).await?)?;
     let setup = ServiceSetup::from_json(answer.data())?;
+    // A server of an earlier release ignores the request for write access.
     if must_write && !setup.service.write {
         return Err(Failure::refused(
             "the service was added, but can only read: remove it, upgrade the cluster, and add it again",
         ));
     }
+
     let report = match lines.tool {
         Some(tool) => manifest(&answer, &setup, &tool)?,
         None => with_instructions(&answer, &setup, lead, &hint),
@@ -259,7 +263,7 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Nothing else is printed, so that `kubectl apply` can read it.
+/// Reports the manifest for `tool` and nothing else, so that `kubectl apply` can read it.
 fn manifest(answer: &Answer, setup: &ServiceSetup, tool: &str) -> Result<Report, Failure> {
     let found = setup.instructions.iter().rfind(|one| one.tool == tool).map(|one| &one.text);
     let text = found.ok_or_else(|| {

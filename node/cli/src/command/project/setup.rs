@@ -53,14 +53,16 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     let paths = project.paths(&project.environment).map_err(Failure::usage)?;
     let cluster = cluster(args, session, &client).await?;
 
-    // In a monorepo, the cluster is named once.
+    // In a monorepo the cluster is named once, so it is left out if a file above names it.
     let above = Nearest::find(project_file::folders(&folder).skip(1)).map_err(Failure::usage)?.cluster;
     let is_inherited = above.is_some_and(|(_, above)| above == cluster);
     let text =
         ProjectFile { project: Some(project), cluster: (!is_inherited).then(|| cluster.clone()) }.print();
     ProjectFile::parse(&text).map_err(Failure::usage)?;
+
     trust::grant(&cluster)?;
-    // The login that has just served must go on serving in this folder.
+    // The token that has just worked must go on working in this folder, so it is stored for the file's
+    // cluster.
     if let (false, Some(token)) = (Session::has_token_in_environment()?, session.token()?) {
         token_file::store_at(&trust::token_path(&cluster)?, token.expose())?;
     }
@@ -91,6 +93,7 @@ async fn project(
     let answer = client.send(Request::get("sys/projects")).await?;
     let projects = ProjectList::from_json(answer.data())?.projects.key_info;
     let names: Vec<_> = projects.keys().map(String::as_str).collect();
+
     let given = args.project.as_deref().map(trimmed);
     let (given, environment) = match given.and_then(|given| given.split_once('/')) {
         Some((name, environment)) => (Some(name), args.env.as_deref().or(Some(environment))),
@@ -107,6 +110,7 @@ async fn project(
         }
         _ => Failure::usage(format!("name one of your projects: {}", names.join(", "))),
     })?;
+
     let before = before.filter(|project| has_name(&summary.name, &summary.former_names, &project.name));
     let secrets = match before {
         _ if !args.secret.is_empty() => Some(args.secret.clone()),
@@ -120,7 +124,7 @@ pub fn has_name(present: &str, former: &[String], wanted: &str) -> bool {
     present == wanted || former.iter().any(|name| name == wanted)
 }
 
-/// What a new project file would say.
+/// Returns the project as a new project file would describe it.
 pub async fn defaults(client: &Client, name: &str, environment: Option<&str>) -> Result<Project, Failure> {
     let answer =
         client.send(Request::get(format!("{API}/{name}"))).await.map_err(|error| match error.status() {
@@ -148,6 +152,7 @@ async fn complete(
         let all: Vec<_> = environments.iter().map(|one| one.name.clone()).collect();
         Failure::usage(format!("name an environment of {name} with -env: {}", all.join(", ")))
     })?;
+
     let mount = trimmed(&summary.mount).to_owned();
     let secrets = match given_secrets {
         Some(secrets) => secrets,
@@ -156,7 +161,8 @@ async fn complete(
     Ok(Project { name: name.to_owned(), mount, environment, secrets })
 }
 
-/// An adopted folder may have other secrets than the default one.
+/// Chooses the secrets of `environment`: the default one, unless the environment has only others, as an
+/// adopted folder may.
 async fn secrets(client: &Client, project: &str, environment: &str) -> Result<Vec<String>, Failure> {
     let list = async |path: String| match client.send(Request::list(path)).await {
         Err(error) if error.status() == Some(404) => Ok(Vec::new()),
@@ -167,11 +173,13 @@ async fn secrets(client: &Client, project: &str, environment: &str) -> Result<Ve
     if list(format!("{project}/")).await?.iter().any(|name| name == environment) {
         names.insert(0, SECRET_ITSELF.to_owned());
     }
+
     let is_usual = names.is_empty() || names.iter().any(|name| name == SECRET_DEFAULT);
     Ok(if is_usual { vec![SECRET_DEFAULT.to_owned()] } else { names })
 }
 
-/// The connection that has just worked. Of a file that was not used for it, only the way to log in is kept.
+/// Describes the connection that has just worked, for the project file. If an existing file was not used for
+/// that connection, only its way to log in is kept.
 async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Cluster, Failure> {
     let used = session.with_project_cluster(session.environment()?)?;
     let pem = match (used.ca_cert, used.ca_cert_pem) {
@@ -192,6 +200,7 @@ async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Clus
         ca_cert: pem.as_deref().map(certificates),
         ..session.project_files()?.cluster.clone().unwrap_or_default().1
     };
+
     if args.login_method.is_some() {
         (cluster.login_method, cluster.login_path, cluster.login_role) =
             (args.login_method, args.login_path, args.login_role);
@@ -205,13 +214,14 @@ async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Clus
     Ok(cluster)
 }
 
-/// Only the certificates: the file may have a private key too.
+/// Extracts the certificates from a PEM file, which may have a private key too.
 fn certificates(pem: &str) -> String {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     let bodies = pem.split(BEGIN).skip(1).filter_map(|rest| rest.split_once("-----"));
     bodies.flat_map(|(body, _)| [BEGIN, body, "-----END CERTIFICATE-----\n"]).collect()
 }
 
+/// Adds the pattern for files of overrides to the `.gitignore` at `path`, unless it is there.
 fn ignore_overrides(path: &Path) -> Result<(), String> {
     let text = if project_file::is_present(path)? { text_file::read(path)? } else { String::new() };
     if text.lines().any(|line| line.trim() == OVERRIDES) {

@@ -1,4 +1,4 @@
-//! `conclave team`: people who get their roles together. And a person's projects.
+//! `conclave team`: manages teams, whose members get their roles together. Also lists a person's projects.
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
@@ -146,6 +146,7 @@ async fn set_role(args: Projects, role: Option<&str>, client: &Client) -> Result
     let Projects { named: Named { team }, projects } = args;
     let state = role.map_or_else(|| "no role".to_owned(), |role| format!("the role {role}"));
     let outcome = |done: &[String]| format!("The team {team} now has {state} in {}", done.join(", "));
+
     for (index, project) in projects.iter().enumerate() {
         let path = format!("{API}/{project}/teams/{team}");
         let request = match role {
@@ -156,11 +157,12 @@ async fn set_role(args: Projects, role: Option<&str>, client: &Client) -> Result
         if sent.is_err() && index > 0 {
             eprintln!("{}. The command stopped at {project}", outcome(&projects[..index]));
         }
-        // At once, so that a later failure does not hide them.
+        // Warnings are printed at once, so that a later failure does not hide them.
         for warning in sent?.warnings() {
             eprintln!("Warning: in {project}: {}", printable(warning));
         }
     }
+
     let shown = format!("Success! {}\n", outcome(&projects));
     Ok(Report::new(shown, &json!({ "name": team, "role": role, "projects": projects })))
 }
@@ -173,6 +175,7 @@ pub async fn memberships(args: &Person, client: &Client) -> Result<Report, Failu
                 "Ask an administrator. 'conclave project list' shows your own roles",
             )
         })?;
+
     let Memberships { name, teams, projects, .. } = Memberships::from_json(answer.data())?;
     let row = |one: &Membership| {
         let way = match (&one.team, &one.group) {

@@ -22,7 +22,7 @@ use crate::command::common::lock_out::Guard;
 use crate::input;
 use crate::output::{Report, table, value};
 
-/// Vault's warning, and this server's.
+/// The warning about an unknown accessor, from Vault and from this server.
 const NO_SUCH_ACCESSOR: &str = "No token found with this accessor";
 
 #[derive(Subcommand)]
@@ -193,7 +193,7 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-/// The token's new lifetime. `None`: the answer is wrapped.
+/// Returns the token's new lifetime in seconds, or `None` if the response is wrapped.
 fn granted_s(answer: &Answer) -> Result<Option<i64>, Failure> {
     let Envelope { auth, .. } = Envelope::from_json(answer.body())?;
     Ok(auth.and_then(|auth| i64::try_from(auth.lease_duration).ok()))

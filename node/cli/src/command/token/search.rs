@@ -48,7 +48,8 @@ impl Selection {
         [&self.user, &self.role, &self.entity, &self.mount].into_iter().all(Option::is_none)
     }
 
-    /// Tells a mistyped name from one whose tokens are gone already. False if the caller may not ask.
+    /// Whether the selection has a name that the server does not know. This tells a mistyped name from one
+    /// whose tokens are gone already. Returns false if the caller may not ask.
     async fn has_unknown_name(&self, client: &Client) -> bool {
         for name in [&self.user, &self.role, &self.entity].into_iter().flatten() {
             let Err(error) = client.send(Request::get(format!("sys/access/of/{name}"))).await else {
@@ -108,6 +109,7 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
                     .with_hint(&format!("Revoked {} before: repeat the command", counted(revoked, "token"))),
             })?;
         lock_out::pass_on_warning(&answer);
+
         let batch = RevokedTokens::from_json(answer.data())?;
         total = total.or(batch.total);
         revoked += batch.revoked;
@@ -119,7 +121,9 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
         }
         fields.after = batch.next;
     }
-    // Children end with their parent, so later batches do not find them any more.
+
+    // Children are revoked with their parent, so later batches do not find them any more. The first total
+    // counts them.
     let revoked = revoked.max(total.unwrap_or_default());
     if revoked == 0 {
         let mut report =
@@ -132,6 +136,7 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
         }
         return Ok(report);
     }
+
     Ok(Report::new(
         format!("Success! Revoked {}\n", counted(revoked, "token")),
         &json!({ "revoked": revoked }),

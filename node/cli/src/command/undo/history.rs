@@ -120,6 +120,7 @@ pub async fn list(path: &str, client: &Client) -> Result<Report, Failure> {
         let by = authorship.by.as_ref().map_or_else(|| "unknown".to_owned(), cell);
         [number, time_cell(&authorship.time), by, cell(&authorship.operation), changed]
     };
+
     let mut rows = Vec::new();
     for row in &versions {
         let number = match row.version == row.last_version {
@@ -129,6 +130,7 @@ pub async fn list(path: &str, client: &Client) -> Result<Report, Failure> {
         rows.push(cells(number, &row.authorship, cell(&row.changed)));
     }
     rows.extend(deleted.iter().map(|deletion| cells("n/a".to_owned(), deletion, "n/a".to_owned())));
+
     let mut report = report(&answer, table::columns(["Version", "Written", "By", "How", "Changed"], &rows));
     if deleted.is_some() {
         report.warn(format!("It is in the trash: conclave trash restore {}", quoted(trimmed(path))));
@@ -155,7 +157,8 @@ impl Rollback {
     pub async fn run(self, path: &str, client: &Client) -> Result<Report, Failure> {
         let route = route("rollback", path)?;
         let version = self.version;
-        // The trial gives the version to replace, which a policy with cas_required asks for.
+
+        // A dry run gives the version to replace, which a policy with `cas_required` asks for.
         let trial = HistoryRollbackRequest { version: Some(version), cas: None, dry_run: true };
         let mut answer = send(Request::post(&route, trial.to_body()), path, client).await?;
         if !self.dry_run {
@@ -163,6 +166,7 @@ impl Rollback {
             let body = HistoryRollbackRequest { cas, dry_run: false, ..trial }.to_body();
             answer = self.guard.send(client, Request::post(&route, body).long_running()).await?;
         }
+
         let HistoryRollback { path, version: newest, changes, .. } =
             HistoryRollback::from_json(answer.data())?;
         let path = cell(&path);
@@ -201,7 +205,7 @@ fn render(changes: &[FieldChange]) -> String {
     let mut text = String::new();
     for change in changes {
         let mut sides = [&change.from, &change.to].map(lines);
-        // They differ in their type, or in the ends of their lines.
+        // Sides with equal lines differ in their type or in their line ends, which their JSON shows.
         if sides[0] == sides[1] {
             sides = [&change.from, &change.to].map(|side| vec![side.to_string()]);
         }
@@ -214,7 +218,7 @@ fn render(changes: &[FieldChange]) -> String {
     text
 }
 
-/// Each item of a list has lines of its own.
+/// Splits a field's value into lines. Each item of a list has lines of its own.
 fn lines(field: &Value) -> Vec<String> {
     match field {
         Value::Null => Vec::new(),

@@ -39,6 +39,7 @@ pub async fn protect(args: Protect, client: &Client) -> Result<Report, Failure> 
         };
         return Ok(Report::new(shown, answer.data()));
     };
+
     let answer = change::send(client, Request::post(api_path(&path)?, json!({}))).await?;
     let path = printable(&path);
     let done = format!("Success! Protected from deletion: {path}");
@@ -64,6 +65,7 @@ pub async fn check(secrets: &[String], client: &Client) -> Result<(), Failure> {
     // If the list cannot be read, the server still refuses each protected secret.
     let Ok(answer) = client.send(Request::get(API)).await else { return Ok(()) };
     let Ok(ProtectedPaths { paths }) = ProtectedPaths::from_json(answer.data()) else { return Ok(()) };
+
     // A mount's own path ends in a slash, and so covers no secret.
     let covers = |path: &&str| {
         let mut rests = secrets.iter().filter_map(|secret| secret.strip_prefix(*path));
@@ -72,7 +74,8 @@ pub async fn check(secrets: &[String], client: &Client) -> Result<(), Failure> {
     match paths.iter().map(String::as_str).find(covers) {
         None => Ok(()),
         Some(path) => {
-            // Within quotation marks, the quotes of a name would be taken for their end.
+            // A path that needs quotes gets no quotation marks around the command, since its quotes would be
+            // taken for their end.
             let remedy = match crate::terminal::quoted(path) {
                 word if word == path => format!("'conclave unprotect {path}' allows it"),
                 word => format!("to allow it, run: conclave unprotect {word}"),

@@ -65,12 +65,12 @@ pub struct Selection {
     dry_run: bool,
 }
 
-/// What the batches of a request have done.
+/// The totals over all batches of a restore or a purge.
 #[derive(Default)]
 struct Totals {
     mounts: u64,
     secrets: u64,
-    /// The paths of policies, roles, keys and the like; `None`: it was about mounts or secrets.
+    /// The paths of policies, roles, keys and the like. `None` if the request was about mounts or secrets.
     objects: Option<Vec<String>>,
     in_use: u64,
     warnings: Vec<String>,
@@ -123,6 +123,7 @@ async fn list(prefix: Option<String>, client: &Client) -> Result<Report, Failure
             cell(&entry.id),
         ]
     };
+
     let headings = ["Path", "Type", "Deleted", "By", "Kept Until", "ID"];
     let shown = table_or(headings, &trash.entries, cells, "The trash has nothing that you may list");
     let mut report = found.report(shown);
@@ -147,6 +148,7 @@ async fn retention(duration: Option<String>, client: &Client) -> Result<Report, 
             seconds
         }
     };
+
     let state = match seconds {
         0 => "The trash is off: deletions are final".to_owned(),
         _ => format!("The trash keeps what is deleted for {}", period(seconds)),
@@ -166,6 +168,7 @@ impl Selection {
         if trimmed(&self.path).is_empty() {
             return Err(Failure::usage("the path is empty: 'conclave trash list' shows the paths"));
         }
+
         let progress = Progress::start("Working");
         let mut totals = Totals::default();
         let mut after = None;
@@ -183,6 +186,7 @@ impl Selection {
                     _ => error.into(),
                 }
             })?;
+
             let batch = TrashBatch::from_json(answer.data())?;
             totals.mounts += batch.mounts.unwrap_or(u64::from(batch.mount));
             totals.secrets += batch.secrets;
@@ -192,6 +196,7 @@ impl Selection {
             totals.in_use += batch.in_use.unwrap_or(0);
             totals.warnings.extend(change::warnings(&answer).map(str::to_owned));
             totals.warnings.dedup();
+
             if batch.next.is_none() {
                 return Ok(totals);
             }
@@ -209,6 +214,7 @@ impl Selection {
             (false, 0) => format!("Nothing was {} at: {path}\n", done.to_lowercase()),
             (false, _) => format!("Success! {done} {what} at: {path}\n"),
         };
+
         let mut data =
             json!({ "mounts": mounts, "secrets": secrets, "in_use": in_use, "dry_run": self.dry_run });
         if let Some(paths) = &totals.objects {
@@ -216,6 +222,7 @@ impl Selection {
             data["paths"] = json!(paths);
             shown.push_str(&other_paths(paths, &self.path));
         }
+
         let mut report = Report::new(shown, &data);
         totals.warnings.into_iter().for_each(|warning| report.warn(warning));
         if in_use > 0 && totals.objects.is_some() {
@@ -247,7 +254,7 @@ impl Totals {
     }
 }
 
-/// A line for each of the paths that is not the one which was typed.
+/// Returns a line for each of `paths`, except the path that was typed.
 pub fn other_paths(paths: &[impl Encode + PartialEq<str>], typed: &str) -> String {
     paths.iter().filter(|path| *path != trimmed(typed)).map(|path| format!("  {}\n", cell(path))).collect()
 }
