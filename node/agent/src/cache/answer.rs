@@ -20,11 +20,13 @@ use super::lease::Lease;
 use super::lifetime::{Refresh, lifetime};
 use super::revocation::Revocable;
 
+/// The first byte of an answer on disk. The bare JSON body that earlier releases stored never begins with it.
 const FORMAT: u8 = 0;
 /// Caps durations from the server, so that adding one to a time cannot overflow.
 pub const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// By key: literal texts and the names of other keys, in turn.
+/// How values refer to other keys of their secret. Each key maps to a list in which literal text alternates
+/// with the name of another key.
 pub type Templates = BTreeMap<String, Vec<String>>;
 
 /// What repeating the request would return.
@@ -34,10 +36,10 @@ pub enum Kind {
     Watched,
     /// Possibly other data, without any event.
     Read,
-    /// A new credential. The cached one may end with the token that it was issued to.
+    /// A new credential. The cached credential may expire with the token that it was issued to.
     #[serde(rename = "Made")]
     Issued,
-    /// A new certificate. The cached one outlives the token.
+    /// A new certificate. The cached certificate outlives the token.
     Certificate,
 }
 
@@ -45,35 +47,38 @@ pub enum Kind {
 pub struct Answer {
     #[serde(skip)]
     pub body: Bytes,
-    /// The API paths that it was read from. Age limits and change events are matched against them.
+    /// The API paths that the answer was read from. Age limits and change events are matched against them.
     pub paths: Vec<String>,
     pub kind: Kind,
-    /// When the cluster last confirmed that it is current.
+    /// When the cluster last confirmed that the answer is current.
     #[serde(rename = "vouched_at")]
     pub verified_at: SystemTime,
     /// The expiry of a secret that has no lease.
     pub expires_at: Option<SystemTime>,
     pub lease: Option<Lease>,
-    /// A fingerprint of the token that it was issued to, if that is known.
+    /// A fingerprint of the token that the answer was issued to, if that token is known.
     pub holder: Option<String>,
-    /// How long it is used before it is read again, if it has no lease.
+    /// How long an answer without a lease is used before it is read again.
     #[serde(skip)]
     pub refresh_after: Duration,
     /// A hash of the data alone: two bodies always differ in their request ID.
     #[serde(skip)]
     pub digest: Vec<u8>,
+    /// The certificate in the answer, if its revocation status can be looked up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revocable: Option<Revocable>,
-    /// For `conclave run`: how values are made from other keys of their secret. `None`: not known.
+    /// For `conclave run`: how values are built from other keys of their secret, or `None` if that is
+    /// unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub templates: Option<Templates>,
-    /// How old the node said that it may be.
+    /// The maximum age that the responding node reported, if it served a stale read.
     #[serde(skip)]
     pub stale_for: Option<Duration>,
 }
 
 impl Answer {
-    /// `response`: the cluster's reply to a request for `path` at the time `at`. `body`: the part of it that is cached.
+    /// Builds an answer from `response`, the cluster's reply to a request for `path` at the time `at`. `body`
+    /// is the part of the reply that is cached.
     pub fn new(path: &str, body: Bytes, response: &Json, at: SystemTime, refresh: Refresh) -> Self {
         let envelope: Envelope = lenient(response);
         let lease = Lease::of(&envelope, at, refresh.threshold);
@@ -84,10 +89,13 @@ impl Answer {
             || (data["keys"].is_array() && path.contains("/metadata/"))
             // KV version 1 sets `lease_duration` as a refresh hint.
             || envelope.lease_duration > 0;
-        // Of references, as Vault's API names them, and as the route for AWS's agent does.
+
+        // The answer also depends on the targets of its references. Vault's API and the route for AWS's agent
+        // list them in different fields.
         let targets = metadata.targets.keys().map(String::as_str);
         let for_aws =
             response["targets"].as_array().into_iter().flatten().filter_map(|one| one["data_path"].as_str());
+
         Self {
             body,
             paths: std::iter::once(path).chain(targets).chain(for_aws).map(str::to_owned).collect(),
@@ -125,12 +133,12 @@ impl Answer {
         self.ends_at().is_some_and(|end| time_until(end).is_zero())
     }
 
-    /// The paths whose events have it read again, or its certificate looked up.
+    /// Returns the paths whose events cause the answer to be read again, or its certificate to be looked up.
     pub fn watched_paths(&self) -> &[String] {
         self.revocable.as_ref().map_or(&self.paths, |revocable| std::slice::from_ref(&revocable.path))
     }
 
-    /// Whether it can be checked for changes without getting a new credential.
+    /// Whether the answer can be checked for changes without having a new credential issued.
     pub fn can_be_checked(&self) -> bool {
         self.is_read() || self.revocable.is_some()
     }
@@ -144,29 +152,31 @@ impl Answer {
         [&[FORMAT][..], &head, b"\n", &self.body].concat()
     }
 
-    /// `path` is needed for the format of earlier releases, which has no metadata.
+    /// Parses a stored answer. `path` is needed for the format of earlier releases, which has no metadata.
     pub(super) fn decode(kept: Kept, path: &str, refresh: Refresh) -> Option<Self> {
         let content = Bytes::from(kept.content);
         if content.first() != Some(&FORMAT) {
             let response = serde_json::from_slice(&content).unwrap_or_default();
             return Some(Self::new(path, content, &response, SystemTime::now() - kept.age, refresh));
         }
+
         let end = content.iter().position(|byte| *byte == b'\n')?;
         Some(Self { body: content.slice(end + 1..), ..serde_json::from_slice(&content[1..end]).ok()? })
     }
 }
 
+/// Parses the age from the warning with which a node marks a stale read.
 fn stale_for(warning: &str) -> Option<Duration> {
     let (age_ms, _) = warning.strip_prefix(WARNING_STALE)?.split_once(' ')?;
     Some(Duration::from_millis(age_ms.parse().ok()?).min(DURATION_MAX))
 }
 
-/// Zero if that time has passed.
+/// Returns the time left until `time`, or zero if it has passed.
 pub fn time_until(time: SystemTime) -> Duration {
     time.duration_since(SystemTime::now()).unwrap_or_default()
 }
 
-/// A TTL from the server. A negative one is zero.
+/// Converts a TTL from the server to a duration. A negative TTL becomes zero.
 pub fn seconds(ttl_s: impl TryInto<u64>) -> Duration {
     Duration::from_secs(ttl_s.try_into().unwrap_or(0)).min(DURATION_MAX)
 }

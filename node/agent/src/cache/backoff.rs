@@ -18,7 +18,7 @@ impl Backoff {
         Self { first, longest: longest.max(first), next: first }
     }
 
-    /// The next pause; the one after it is twice as long.
+    /// Returns the next pause, with jitter, and doubles the following pause up to the maximum.
     pub fn pause(&mut self) -> Duration {
         let pause = self.next;
         self.next = pause.saturating_mul(2).min(self.longest);
@@ -34,7 +34,8 @@ impl Backoff {
     }
 }
 
-/// Up to a quarter less, so that many agents do not come back in the same moment.
+/// Shortens a pause by a random amount of up to a quarter, so that many agents do not retry at the same
+/// moment.
 pub fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(1.0 - rand::random::<f64>() / 4.0)
 }

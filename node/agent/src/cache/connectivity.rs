@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::backoff::{Backoff, jittered};
 
-/// Between two health checks while the cluster is up.
+/// The time between two health checks while the cluster is up.
 const INTERVAL: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -24,7 +24,8 @@ const OUTAGE_MIN: Duration = Duration::from_secs(1);
 const HEALTH_LAG: Duration = Duration::from_secs(5);
 /// For this long, a response outweighs failing health checks: a node with a full disk still serves reads.
 const RESPONSE_GRACE: Duration = Duration::from_secs(12);
-/// Of background requests. One that takes longer than `TURN_MAX` no longer counts, so that a hung database holds up no others.
+/// The number of background requests that may run at once. A request that takes longer than `TURN_MAX` no
+/// longer counts, so that a hung database does not hold up other requests.
 const TURNS: usize = 64;
 const TURN_MAX: Duration = Duration::from_secs(2);
 
@@ -44,7 +45,7 @@ pub struct Connectivity {
 }
 
 impl Connectivity {
-    /// Starts health checks, which go on for as long as somebody has the result.
+    /// Starts health checks, which continue until the last reference to the returned value is dropped.
     pub fn open(client: Client) -> Arc<Self> {
         let connectivity = Arc::new(Self::new());
         tokio::spawn(Arc::clone(&connectivity).monitor(client));
@@ -60,13 +61,15 @@ impl Connectivity {
         }
     }
 
-    /// Makes a background request when its turn has come. After a restart or an outage, those of all volumes are due at once.
+    /// Makes a background request once its turn has come. Concurrency is limited because the requests of all
+    /// volumes are due at once after a restart or an outage.
     pub async fn in_turn<F: Future>(&self, request: impl FnOnce() -> F) -> F::Output {
         let turn = self.turns.acquire().await;
         let mut request = Box::pin(request());
         if let Ok(output) = tokio::time::timeout(TURN_MAX, &mut request).await {
             return output;
         }
+
         drop(turn);
         request.await
     }
@@ -79,6 +82,7 @@ impl Connectivity {
         self.outage.borrow().as_ref().map(|outage| outage.reason.clone())
     }
 
+    /// Records that the cluster has responded, which ends any outage.
     pub fn record_response(&self) {
         *self.responded_at.lock() = Some(Instant::now());
         self.end();
@@ -103,13 +107,13 @@ impl Connectivity {
         }
     }
 
-    /// Resolves during an outage.
+    /// Resolves when an outage begins, or at once during an outage.
     pub async fn lost(&self) {
         // The channel cannot close: `self` owns the sender.
         let _open = self.outage.subscribe().wait_for(Option::is_some).await.is_ok();
     }
 
-    /// Resolves when the present outage ends, or else the next.
+    /// Resolves when the current outage ends. If there is none, waits for the end of the next outage.
     pub async fn restored(&self) {
         self.lost().await;
         let _open = self.outage.subscribe().wait_for(Option::is_none).await.is_ok();
@@ -132,6 +136,7 @@ impl Connectivity {
         }
     }
 
+    /// Runs health checks until this task holds the last reference.
     async fn monitor(self: Arc<Self>, client: Client) {
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut failing_since = None;
@@ -155,10 +160,12 @@ impl Connectivity {
                     }
                 }
             }
+
             if failing_since.is_some() || !self.is_up() {
                 backoff.wait().await;
                 continue;
             }
+
             backoff.reset();
             tokio::time::sleep(PAUSE_MIN).await;
             let _is_due = tokio::time::timeout(jittered(INTERVAL), self.probe_now.notified()).await;

@@ -9,26 +9,29 @@ use super::answer::Answer;
 use super::backoff::Backoff;
 use super::fault::Fault;
 
-/// The same backoff as that of deliveries, so that each of their retries finds a newer result.
+/// Deliveries use the same backoff, so that each of their retries finds a newer result.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// If more changes arrive while a request is in flight, the request is repeated.
+/// The length of the change log. If more changes arrive while a request is in flight, the request is
+/// repeated.
 const CHANGES_KEPT: usize = 256;
 
 pub struct Entry {
     pub answer: Option<Answer>,
     /// The failure of the last request.
     pub fault: Option<Fault>,
-    /// A request has completed since the entry was created, or since its answer was found to have ended.
+    /// Whether a request has completed since the entry was created, or since its answer was found to have
+    /// ended.
     pub is_settled: bool,
-    /// When the cluster gave the answer; `None`: it was loaded from disk.
+    /// When the cluster gave the answer, or `None` if the answer was loaded from disk.
     pub read_at: Option<Instant>,
-    /// When the request for that answer began.
+    /// When the request for the current answer began.
     pub asked_at: Option<Instant>,
-    /// A change may have affected the answer since it was read.
+    /// Whether a change may have affected the answer since it was read.
     pub is_invalidated: bool,
     /// When the next request is due.
     pub due: Instant,
+    /// Whether the maintenance task has a request for this entry queued or in flight.
     pub is_busy: bool,
     pub backoff: Backoff,
     pub saved_at: Option<Instant>,
@@ -53,6 +56,8 @@ impl Entry {
         }
     }
 
+    /// Returns the paths whose changes affect this entry. Without an answer, these are the paths of the
+    /// failure.
     pub fn paths(&self) -> &[String] {
         let of_answer = self.answer.as_ref().map(Answer::watched_paths);
         of_answer.or_else(|| Some(&self.fault.as_ref()?.paths)).unwrap_or_default()
@@ -66,7 +71,8 @@ impl Entry {
         self.has_lease() || self.answer.as_ref().is_none_or(Answer::can_be_checked)
     }
 
-    /// Schedules a new read, or a lookup of the lease or certificate, by `due`. It never causes a new credential to be issued.
+    /// Schedules a new read, or a lookup of the lease or certificate, no later than `due`. Invalidation never
+    /// causes a new credential to be issued.
     pub fn invalidate(&mut self, due: Instant) {
         if self.can_be_checked() {
             self.is_invalidated = true;
@@ -78,8 +84,9 @@ impl Entry {
 /// Recent changes, so that a response can be checked against those that arrived while its request was in flight.
 #[derive(Default)]
 pub struct ChangeLog {
-    /// `None`: anything may have changed.
+    /// The changed paths, oldest first. `None` means that anything may have changed.
     latest: VecDeque<Option<String>>,
+    /// The number of changes ever added, including those that were dropped from `latest`.
     count: usize,
 }
 
@@ -109,7 +116,8 @@ impl ChangeLog {
         Mark { changes: self.count, at: Instant::now() }
     }
 
-    /// Whether a change after `since` may affect one of these paths. If the log no longer reaches back that far, it may.
+    /// Whether a change after `since` may affect one of `paths`. Also true if the log no longer reaches back
+    /// that far.
     pub fn affect(&self, since: Mark, paths: &[String]) -> bool {
         let count = self.count - since.changes;
         let affects = |changed: &Option<String>| changed.as_ref().is_none_or(|path| affects_any(path, paths));

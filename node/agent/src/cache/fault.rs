@@ -11,7 +11,7 @@ pub enum Cause {
     InvalidToken,
     /// The token is valid, and its policies do not allow this.
     Forbidden,
-    /// `InvalidToken` or `Forbidden`: OpenBao does not say which.
+    /// Either `InvalidToken` or `Forbidden`, from a server such as OpenBao that does not say which.
     Denied,
     /// Any other refusal, including "not found".
     Refused,
@@ -29,7 +29,7 @@ pub struct Fault {
 }
 
 impl Cause {
-    /// `errors`: the server's messages, in any form.
+    /// Classifies a response by its status. `errors` holds the server's error messages, in any format.
     pub fn of(status: u16, errors: &str) -> Self {
         match status {
             403 if errors.contains("invalid token") || errors.contains("log in again") => Self::InvalidToken,
@@ -84,6 +84,7 @@ impl From<Failure> for Fault {
             _ if failure.code() == CODE_LOCAL => Cause::Local,
             _ => Cause::Other,
         };
+
         Self::new(cause, message)
     }
 }

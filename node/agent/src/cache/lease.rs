@@ -24,34 +24,36 @@ pub struct Lease {
     #[serde(rename = "lasts")]
     ttl: Duration,
     is_renewable: bool,
-    /// False once a lookup was forbidden.
+    /// Whether the token may look up the lease. False once a lookup was forbidden.
     #[serde(rename = "is_checked")]
     pub allows_lookup: bool,
-    /// When it must be renewed, or replaced if it is not renewable.
+    /// When the lease must be renewed, or replaced if it is not renewable.
     pub due_at: SystemTime,
     pub ends_at: SystemTime,
 }
 
 impl Lease {
-    /// The lease in a response from the time `at`. `threshold`: the fraction of the TTL after which one that is not
-    /// renewable is replaced.
+    /// Returns the lease of a response from the time `at`, if it has one. A lease that is not renewable is
+    /// replaced after the fraction `threshold` of its TTL.
     pub fn of(envelope: &Envelope, at: SystemTime, threshold: f64) -> Option<Self> {
         let id = envelope.lease_id.clone();
         let ttl = seconds(envelope.lease_duration);
         if id.is_empty() || ttl.is_zero() {
             return None;
         }
+
         let is_renewable = envelope.renewable;
         let due_at = at + ttl.mul_f64(if is_renewable { RENEWAL_PART } else { threshold });
         Some(Self { id, ttl, is_renewable, allows_lookup: true, due_at, ends_at: at + ttl })
     }
 
-    /// Whether it is about to end and cannot be renewed, so that a new secret is needed.
+    /// Whether the lease is about to expire and cannot be renewed, so that a new secret is needed.
     pub fn is_exhausted(&self) -> bool {
         !self.is_renewable && time_until(self.due_at).is_zero()
     }
 
-    /// The current state of the lease, after a renewal if one is due. `None`: it has ended. An error leaves that open.
+    /// Renews the lease if that is due, or else looks it up, and returns its current state. Returns `None` if
+    /// the lease has ended. After an error, its state is unknown.
     pub async fn confirmed(mut self, client: &Client, threshold: f64) -> Result<Option<Self>, Fault> {
         if self.is_renewable && time_until(self.due_at).is_zero() {
             let began = SystemTime::now();
@@ -73,9 +75,11 @@ impl Lease {
                 }
             }
         }
+
         if !self.allows_lookup {
             return Ok(Some(self));
         }
+
         let body = LeaseIdRequest { lease_id: self.id.clone() }.to_body();
         match client.send(Request::put("sys/leases/lookup", body)).await.map_err(Fault::from) {
             Ok(answer) => Ok(self.looked_up(answer.data())),
@@ -96,13 +100,16 @@ impl Lease {
         self.ends_at = at + granted;
     }
 
-    /// Another client may have renewed the lease for a different time. A lookup also finds a lease whose revocation is pending.
+    /// Updates the lease from the data of a lookup, or returns `None` if the lease has ended.
     fn looked_up(mut self, data: &Json) -> Option<Self> {
         let info: LeaseInfo = lenient(data);
         let left = seconds(info.ttl);
+        // A lookup also finds a lease whose revocation is pending.
         if left.is_zero() || (self.is_renewable && info.renewable == Some(false)) {
             return None;
         }
+
+        // Another client may have renewed the lease for a different time.
         if left.abs_diff(time_until(self.ends_at)) > TTL_TOLERANCE {
             let now = SystemTime::now();
             (self.due_at, self.ends_at) = (now + left.mul_f64(RENEWAL_PART), now + left);

@@ -28,7 +28,8 @@ impl Default for Refresh {
 }
 
 impl Refresh {
-    /// Leaves the time that a restart, a rollout, or the CSI driver's next poll, takes.
+    /// Returns settings that replace secrets early, to leave time for a restart, a rollout or the CSI
+    /// driver's next poll.
     pub fn early() -> Self {
         Self { threshold: 2.0 / 3.0, ..Self::default() }
     }
@@ -43,8 +44,10 @@ impl Refresh {
             // The password of a static role, which an operator may also rotate earlier.
             return Duration::from_secs(left_s).saturating_add(REFRESH_MIN).min(self.interval);
         }
+
         let after = lifetime(answer, now).map_or(self.interval, |lifetime| lifetime.mul_f64(self.threshold));
-        // Nothing tells of the revocation of an SSH certificate, so none is kept for long.
+        // No event reports the revocation of an SSH certificate, so such a certificate is never kept for
+        // long.
         if has("signed_key") { after.min(self.interval) } else { after }
     }
 }
@@ -52,7 +55,8 @@ impl Refresh {
 /// The time until the certificate, secret ID or token in this answer expires.
 pub fn lifetime(answer: &Json, now: Timestamp) -> Option<Duration> {
     let data = &answer["data"];
-    // The answer can be any engine's, so its members must tell its type.
+
+    // The answer can come from any engine, so its type must be inferred from its fields.
     let has = |field: &str| !data[field].is_null();
     let now_s = i128::from(now.as_second());
     let lifetime_s = if has("certificate") {

@@ -32,13 +32,14 @@ const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 pub struct Caller {
     pub token: Secret<String>,
     pub client: Client,
+    /// The fingerprint of the token.
     pub holder: String,
 }
 
 /// What the check of a certificate means for its answer.
 #[derive(PartialEq, Eq)]
 enum Verdict {
-    /// It has no certificate, or the certificate's time is over.
+    /// The answer has no certificate to check, or its certificate is due for replacement.
     NotChecked,
     Keep,
     Revoked,
@@ -50,6 +51,7 @@ impl<Q: Query> Store<Q> {
         Some(Caller { client: self.client.with_token(&token).ok()?, holder: holder(&token), token })
     }
 
+    /// Refreshes and watches the cached answers, and starts over whenever the state of the login changes.
     pub async fn maintain(&self) -> Infallible {
         let mut access = self.token.access.subscribe();
         let mut has_warned = false;
@@ -64,8 +66,10 @@ impl<Q: Query> Store<Q> {
                 }
                 _ => {}
             }
+
             let caller = self.caller();
             self.switch_token(caller.as_ref());
+
             let watching = async {
                 match &caller {
                     Some(caller) if matches!(self.settings.purpose, Purpose::Delivery | Purpose::Proxy) => {
@@ -89,9 +93,11 @@ impl<Q: Query> Store<Q> {
         let Some(caller) = caller else { return };
         let is_foreign =
             |answer: &Answer| answer.kind == Kind::Issued && answer.holder.as_ref() != Some(&caller.holder);
+
         if self.is_proxy() {
             self.forget(is_foreign);
         }
+
         for entry in self.entries.lock().values_mut() {
             entry.is_busy = false;
             entry.backoff.reset();
@@ -100,9 +106,11 @@ impl<Q: Query> Store<Q> {
                 entry.due = Instant::now();
             }
         }
+
         self.changed(None);
     }
 
+    /// Sends the requests that are due, and expires answers. Without a caller, it only expires answers.
     async fn refresh_due(&self, caller: Option<&Caller>) -> Infallible {
         let permits = Semaphore::new(REQUESTS_AT_ONCE);
         let mut in_flight = FuturesUnordered::new();
@@ -120,6 +128,7 @@ impl<Q: Query> Store<Q> {
                     }
                 });
             }
+
             let is_fetching = !in_flight.is_empty();
             tokio::select! {
                 () = async { while in_flight.next().await.is_some() {} }, if is_fetching => {}
@@ -135,6 +144,7 @@ impl<Q: Query> Store<Q> {
         let now = Instant::now();
         let (mut due, mut next) = (Vec::new(), now + TICK);
         let is_connected = has_token && self.connectivity.is_up();
+
         let mut entries = self.entries.lock();
         let count = entries.len();
         entries.retain(|query, entry| {
@@ -145,19 +155,23 @@ impl<Q: Query> Store<Q> {
             if entry.answer.is_none() && self.is_proxy() {
                 return false;
             }
+
             if let Some(answer) = &entry.answer {
                 next = answer.ends_at().map_or(next, |end| next.min(now + time_until(end)));
-                // It cannot be read again or looked up, so it counts as current until it ends.
+                // An answer that cannot be read again or looked up counts as current until it expires.
                 let is_final =
                     !answer.is_read() && answer.lease.as_ref().is_none_or(|lease| !lease.allows_lookup);
                 if is_final && is_connected && entry.read_at.is_some() {
                     self.mark_verified(query, entry, count);
                 }
             }
+
+            // After an outage, failed requests are retried without waiting for their backoff.
             if is_restored && entry.fault.is_some() {
                 entry.backoff.reset();
                 entry.due = now;
             }
+
             if has_token && !entry.is_busy {
                 entry.is_busy = entry.due <= now;
                 match entry.is_busy {
@@ -170,6 +184,7 @@ impl<Q: Query> Store<Q> {
         (due, next)
     }
 
+    /// Brings one entry up to date: confirms its certificate or lease, or else sends its query again.
     async fn refresh(&self, query: &Q, caller: &Caller) {
         // A one-shot cache does not reuse a lease, because nothing would renew it.
         if self.settings.purpose != Purpose::Once {
@@ -184,14 +199,17 @@ impl<Q: Query> Store<Q> {
                 return;
             }
         }
+
         let before = match self.entries.lock().get(query) {
             None => return,
             Some(entry) if self.is_proxy() && entry.answer.as_ref().is_none_or(|one| !one.is_read()) => {
+                // The proxy never has a new credential issued unless a client asks for one.
                 return;
             }
             // After a failure or a restart the mount may have changed, so the path is resolved again.
             Some(entry) => entry.answer.clone().filter(|_| entry.fault.is_none() && entry.read_at.is_some()),
         };
+
         let mark = self.changes.lock().mark();
         let lenient = self.accepting_stale(query, caller);
         match query.fetch(lenient.as_ref().unwrap_or(caller), before.as_ref(), self.settings.refresh).await {
@@ -206,6 +224,9 @@ impl<Q: Query> Store<Q> {
                 if matches!(fault.cause, Cause::Refused | Cause::Forbidden | Cause::Denied) {
                     self.connectivity.record_response();
                 }
+
+                // If the path has changed while the request was in flight, the failure may be outdated
+                // already.
                 let is_outdated = !fault.paths.is_empty() && self.changes.lock().affect(mark, &fault.paths);
                 self.fail(query, fault);
                 if let Some(entry) = self.entries.lock().get_mut(query) {
@@ -215,14 +236,16 @@ impl<Q: Query> Store<Q> {
         }
     }
 
-    /// The caller for a query that has never had an answer: only then can a cut-off node's not be older than what is known.
+    /// Returns a caller that accepts stale reads, if the query has never had an answer. In any other case, a
+    /// node that is cut off could return data that is older than what the cache has already seen.
     fn accepting_stale(&self, query: &Q, caller: &Caller) -> Option<Caller> {
         self.entries.lock().get(query).filter(|entry| entry.answer.is_none() && entry.read_at.is_none())?;
         let client = caller.client.with_stale_fallback()?;
         Some(Caller { client, token: caller.token.clone(), holder: caller.holder.clone() })
     }
 
-    /// Looks up the certificate of the cached answer. If that stays in use, the next check is scheduled.
+    /// Checks whether the certificate of the cached answer was revoked. If the certificate stays in use,
+    /// schedules the next check.
     async fn check_certificate(&self, query: &Q, caller: &Caller) -> Verdict {
         let revocable = self.entries.lock().get(query).and_then(|entry| {
             let answer = entry.answer.as_ref()?;
@@ -232,6 +255,7 @@ impl<Q: Query> Store<Q> {
         let Some(revocable) = revocable.filter(|one| time_until(one.replace_at) >= REFRESH_MIN) else {
             return Verdict::NotChecked;
         };
+
         let mark = self.changes.lock().mark();
         let is_revoked = is_revoked(&caller.client, &revocable.path, &revocable.authority_key_id).await;
         if is_revoked == Some(true) {
@@ -241,30 +265,36 @@ impl<Q: Query> Store<Q> {
             );
             return Verdict::Revoked;
         }
+
         let is_outdated = self.changes.lock().affect(mark, std::slice::from_ref(&revocable.path));
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(query) else { return Verdict::NotChecked };
         let Some(answer) = &mut entry.answer else { return Verdict::NotChecked };
         answer.revocable = Some(Revocable { is_in_doubt: false, ..revocable });
         entry.due = self.next_check(answer);
+
+        // Check again soon if the status is unknown, or may have changed during the lookup.
         if is_outdated || is_revoked.is_none() {
             entry.due = entry.due.min(Instant::now() + entry.backoff.pause());
         } else if entry.fault.is_none() {
             entry.backoff.reset();
             entry.read_at = Some(Instant::now());
         }
+
         if !entry.has_lease() && !std::mem::replace(&mut entry.is_settled, true) {
             self.updates.send_replace(());
         }
         Verdict::Keep
     }
 
-    /// Whether the cached answer has a lease that the cluster confirms, and that is not exhausted. An error leaves that open.
+    /// Renews or looks up the lease of the cached answer. Returns whether there is a lease that the cluster
+    /// confirms and that is not exhausted. After an error, the state of the lease is unknown.
     pub async fn confirm_lease(&self, query: &Q, caller: &Caller) -> Result<bool, Cause> {
         let own = |answer: &&Answer| answer.holder.as_ref() == Some(&caller.holder);
         let before =
             self.entries.lock().get(query).and_then(|entry| entry.answer.as_ref().filter(own)?.lease.clone());
         let Some(before) = before else { return Ok(false) };
+
         let confirmed = before.clone().confirmed(&caller.client, self.settings.refresh.threshold).await;
         let lease = confirmed.map_err(|fault| {
             let cause = fault.cause;
@@ -274,6 +304,7 @@ impl<Q: Query> Store<Q> {
         if before.allows_lookup {
             self.connectivity.record_response();
         }
+
         let mut entries = self.entries.lock();
         let count = entries.len();
         let Some(entry) = entries.get_mut(query) else { return Ok(false) };
@@ -288,9 +319,12 @@ impl<Q: Query> Store<Q> {
             entry.is_settled = false;
             return Ok(false);
         };
+
+        // The lookup may have been denied because the token itself is no longer valid.
         if before.allows_lookup && !lease.allows_lookup {
             self.token.recheck();
         }
+
         if lease != before {
             entry.saved_at = None;
         }
@@ -298,6 +332,7 @@ impl<Q: Query> Store<Q> {
         answer.lease = Some(lease);
         entry.due = self.next_check(answer);
         self.mark_verified(query, entry, count);
+
         if is_usable {
             entry.backoff.reset();
             entry.read_at = Some(Instant::now());
@@ -308,11 +343,14 @@ impl<Q: Query> Store<Q> {
         Ok(is_usable)
     }
 
-    /// `has_warned`: the log already says that changes cannot be watched.
+    /// Keeps a watch for changed secrets open. `has_warned` records whether the log already says that changes
+    /// cannot be watched.
     async fn watch(&self, client: &Client, has_warned: &mut bool) -> Infallible {
+        // There is nothing to watch until the cache has an entry.
         while self.entries.lock().is_empty() {
             let _has_changed = self.updates.subscribe().changed().await;
         }
+
         let mut watch = client.watch(&self.settings.scope);
         let mut after_outage = Backoff::new(WATCH_PAUSE_MIN, WATCH_PAUSE_MAX);
         let mut after_refusal = Backoff::new(REFUSED_PAUSE_MIN, REFUSED_PAUSE_MAX);
@@ -327,6 +365,7 @@ impl<Q: Query> Store<Q> {
                 self.follow(&mut watch).await;
                 continue;
             };
+
             let fault = Fault::from(error);
             self.token.failed(fault.cause);
             if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) {
@@ -337,6 +376,7 @@ impl<Q: Query> Store<Q> {
                 }
                 continue;
             }
+
             // The token may have expired. Then a new login cancels this wait, and no wrong warning is logged.
             sleep(if fault.cause == Cause::Denied { TICK * 2 } else { Duration::ZERO }).await;
             if !self.is_proxy() && !std::mem::replace(has_warned, true) {
@@ -362,7 +402,8 @@ impl<Q: Query> Store<Q> {
                 Ok(Progress::Quiet) => self.connectivity.record_response(),
                 Ok(Progress::Event(Event::Changed(changed))) => {
                     let kind = &changed.event_type;
-                    // Dropped at once: if the refresh failed, the proxy would serve the deleted secret as stale.
+                    // A deleted secret is dropped at once. Otherwise the proxy would serve it as stale if the
+                    // refresh failed.
                     if self.is_proxy() && (kind.contains("delete") || kind.contains("destroy")) {
                         self.forget(|answer| affects_any(&changed.path, &answer.paths));
                     }
@@ -375,6 +416,7 @@ impl<Q: Query> Store<Q> {
                 }
                 Ok(Progress::Interrupted) | Err(_) => return self.set_watched(false),
             }
+
             self.token.set_watched(true);
             if verified_at.elapsed() >= TICK {
                 verified_at = Instant::now();
@@ -388,6 +430,7 @@ impl<Q: Query> Store<Q> {
         *self.watched_since.lock() = is_watched.then(Instant::now);
     }
 
+    /// Marks the watched answers that no event has invalidated as confirmed by the cluster.
     fn verify_watched(&self) {
         let mut entries = self.entries.lock();
         let count = entries.len();

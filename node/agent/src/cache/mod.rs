@@ -50,13 +50,13 @@ pub use self::token::{Access, CHECK_INTERVAL, TokenState, look_up};
 
 /// A request whose answer can be cached and fetched again.
 pub trait Query: Clone + Ord + Send + Sync + 'static {
-    /// Its key in the disk cache.
+    /// Returns the query's key in the disk cache.
     fn name(&self) -> Vec<u8>;
 
-    /// The path as the caller gave it.
+    /// Returns the path as the caller gave it.
     fn path(&self) -> String;
 
-    /// `before`: the previous answer, unless a request has failed since.
+    /// Sends the request to the cluster. `before` is the previous answer, unless a request has failed since.
     fn fetch<'a>(
         &'a self,
         caller: &'a Caller,
@@ -67,13 +67,14 @@ pub trait Query: Clone + Ord + Send + Sync + 'static {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Answers are in files or processes, so those that expire are replaced.
+    /// Answers are delivered to files or processes, so expiring answers are replaced.
     Delivery,
-    /// The same, but the holder asks for changes by [`Cache::confirm`]: nothing is watched, and leases are seldom looked up.
+    /// Like `Delivery`, but the owner of the cache asks for changes by [`Cache::confirm`]. Nothing is
+    /// watched, and leases are seldom looked up.
     Volume,
     /// One read, without a watch.
     Once,
-    /// Answers are served to clients on request, so those that expire are dropped.
+    /// Answers are served to clients on request, so expiring answers are dropped.
     Proxy,
 }
 
@@ -85,21 +86,21 @@ pub struct Settings {
     pub purpose: Purpose,
     pub offline_max: OfflineMax,
     pub refresh: Refresh,
-    /// Only changes at this path and below are watched; empty: all.
+    /// Only changes at this path and below are watched. An empty scope watches everything.
     pub scope: String,
 }
 
 /// How a cache reaches the cluster.
 #[derive(Clone)]
 pub struct Upstream {
-    /// Without a token.
+    /// A client without a token.
     pub client: Client,
     pub connectivity: Arc<Connectivity>,
     pub token: TokenState,
 }
 
 impl Upstream {
-    /// `fixed_token`: `None` if a login provides the tokens.
+    /// Starts health checks of the cluster. `fixed_token` is `None` if a login provides the tokens.
     pub fn new(client: Client, fixed_token: Option<Secret<String>>) -> Self {
         Self { connectivity: Connectivity::open(client.clone()), client, token: TokenState::new(fixed_token) }
     }
@@ -124,19 +125,19 @@ impl Drop for Task {
     }
 }
 
-/// A client for an [`Upstream`]. It fails over to another node within about a second. It gets no stale answers, which would pass
-/// for confirmations of tokens and secrets.
+/// Builds a client for an [`Upstream`]. The client fails over to another node within about a second. It
+/// accepts no stale reads, because they would be mistaken for confirmations of tokens and secrets.
 pub fn connect(environment: Environment) -> Result<Client, Failure> {
     Ok(Client::builder().environment(environment).build()?.with_fast_failover().without_stale_fallback())
 }
 
 pub struct CacheHit {
     pub body: Bytes,
-    /// Since the cluster last confirmed it.
+    /// The time since the cluster last confirmed the answer.
     pub age: Duration,
-    /// The cluster cannot confirm it at present.
+    /// True if the cluster cannot confirm the answer at present.
     pub is_stale: bool,
-    /// Until it expires, if it has no lease.
+    /// The time until the answer expires, if it has no lease.
     pub time_left: Option<Duration>,
     pub templates: Option<Templates>,
 }
@@ -175,6 +176,7 @@ impl<Q: Query> Cache<Q> {
             due: tokio::sync::Notify::new(),
             has_save_failed: false.into(),
         });
+
         let own = Arc::clone(&store);
         Self { store, _maintenance: Task::spawn(async move { own.maintain().await }) }
     }
@@ -183,12 +185,12 @@ impl<Q: Query> Cache<Q> {
         &self.store.token
     }
 
-    /// Signals each new answer and each failure.
+    /// Returns a receiver that is notified of each new answer and each failure.
     pub fn updates(&self) -> watch::Receiver<()> {
         self.store.updates.subscribe()
     }
 
-    /// Migrates an answer from the storage of an earlier release, unless there is a newer one.
+    /// Migrates an answer from the storage of an earlier release, unless a newer answer is stored.
     pub fn adopt(&self, query: &Q, answer: Answer) {
         let store = &self.store;
         if store.persistence.find(&query.name()).is_none() {
@@ -196,8 +198,9 @@ impl<Q: Query> Cache<Q> {
         }
     }
 
-    /// The cluster's answer, or the cached one if that does not arrive within `fallback_delay`. The query is kept
-    /// current from now on. Fails if the cluster refuses it, or if there is an outage and no cached answer may be used.
+    /// Returns the cluster's answer, or the cached answer if the cluster does not respond within
+    /// `fallback_delay`. The query is kept current from now on. Fails if the cluster refuses the query, or if
+    /// there is an outage and no cached answer may be used.
     pub async fn get(&self, query: &Q, fallback_delay: Duration) -> Result<CacheHit, Fault> {
         let store = &self.store;
         let has_last = self.last(query).is_some();
@@ -206,6 +209,7 @@ impl<Q: Query> Cache<Q> {
             tokio::time::sleep(fallback_delay).await;
             access.wait_for(|access| access.token().is_none()).await.is_ok()
         };
+
         tokio::select! {
             biased;
             () = self.settled(query) => {}
@@ -216,7 +220,8 @@ impl<Q: Query> Cache<Q> {
         self.current(query)
     }
 
-    /// As [`Cache::get`], but it also waits for a slow login or request if there is no cached answer to fall back to.
+    /// Like [`Cache::get`], but also waits for a slow login or request if there is no cached answer to fall
+    /// back to.
     pub async fn answer_within(&self, query: &Q, fallback_delay: Duration) -> Result<CacheHit, Fault> {
         match self.get(query, fallback_delay).await {
             Err(fault) if fault.cause == Cause::Outage => self.settled(query).await,
@@ -234,12 +239,12 @@ impl<Q: Query> Cache<Q> {
         }
     }
 
-    /// Takes up the renewal of an answer from before a restart.
+    /// Loads an answer from before a restart, so that its renewal resumes.
     pub fn resume(&self, query: &Q) {
         self.store.load_entry(&mut self.store.entries.lock(), query);
     }
 
-    /// The answers that expire, with their queries.
+    /// Returns the issued credentials and certificates that expire, with their queries.
     pub fn expiring(&self) -> Vec<(Q, Answer)> {
         let entries = self.store.entries.lock();
         let answers = entries.iter().filter_map(|(query, entry)| Some((query, entry.answer.as_ref()?)));
@@ -247,7 +252,8 @@ impl<Q: Query> Cache<Q> {
         expiring.map(|(query, answer)| (query.clone(), answer.clone())).collect()
     }
 
-    /// For a holder that ends while its credentials stay in use.
+    /// Warns of each credential that will expire without renewal. Call this when the cache is about to be
+    /// dropped while its credentials stay in use.
     pub fn warn_of_expiry(&self, remedy: &str) {
         for (query, answer) in self.expiring() {
             let left = format_duration(answer.ends_at().map(time_until).unwrap_or_default());
@@ -265,7 +271,7 @@ impl<Q: Query> Cache<Q> {
         while !is_settled() && !self.store.token.has_failed() && updates.changed().await.is_ok() {}
     }
 
-    /// As [`Cache::get`], without waiting.
+    /// Like [`Cache::get`], but without waiting.
     pub fn current(&self, query: &Q) -> Result<CacheHit, Fault> {
         let store = &self.store;
         let entries = store.entries.lock();
@@ -274,12 +280,15 @@ impl<Q: Query> Cache<Q> {
         let is_confirmed = store.connectivity.is_up()
             && entry.is_some_and(|entry| entry.read_at.is_some() && entry.fault.is_none());
         let fault = entry.and_then(|entry| entry.fault.clone());
+
         if store.token.is_refused() {
             return Err(fault.unwrap_or_else(|| store.token.refusal()));
         }
         if let Some(answer) = answer.filter(|answer| is_confirmed || store.may_serve(answer)) {
             return Ok(CacheHit::of(answer, !is_confirmed));
         }
+
+        // No answer may be served, so explain why.
         let mut fault = fault.unwrap_or_else(|| {
             let reason = store.connectivity.outage_reason().or_else(|| store.token.login_failure());
             let reason = reason.unwrap_or_else(|| "there is no valid token".to_owned());
@@ -293,19 +302,21 @@ impl<Q: Query> Cache<Q> {
         Err(fault)
     }
 
-    /// The cached answer, if it may be used during an outage.
+    /// Returns the cached answer, if it may be used during an outage.
     pub fn last(&self, query: &Q) -> Option<CacheHit> {
         let mut entries = self.store.entries.lock();
         let answer = self.store.load_entry(&mut entries, query)?.answer.as_ref()?;
         self.store.may_serve(answer).then(|| CacheHit::of(answer, true))
     }
 
-    /// An answer without a lease that needs no request: it was read recently, and no change event was missed since.
+    /// Returns an answer without a lease that can be served without a request, because it was read recently
+    /// and no change event was missed since.
     pub fn fresh(&self, query: &Q) -> Option<CacheHit> {
         let watched_since = (*self.store.watched_since.lock())?;
         let mut entries = self.store.entries.lock();
         let entry = entries.get_mut(query)?;
         entry.used_at = Instant::now();
+
         // Changes of policies cause no event, so even a watched answer is trusted for a limited time.
         let is_fresh =
             |read_at: Instant| read_at >= watched_since && read_at.elapsed() < PROXY_CHECK_INTERVAL;
@@ -315,13 +326,14 @@ impl<Q: Query> Cache<Q> {
         (!answer.has_ended()).then(|| CacheHit::of(answer, false))
     }
 
-    /// An answer with a lease, once the cluster has confirmed the lease; or as a stale answer, if that takes longer
-    /// than `fallback_delay`.
+    /// Returns an answer with a lease, once the cluster has confirmed the lease. If the confirmation takes
+    /// longer than `fallback_delay`, returns the answer as stale.
     pub async fn leased(&self, query: &Q, fallback_delay: Duration) -> Option<CacheHit> {
         let store = &self.store;
         if !store.load_entry(&mut store.entries.lock(), query)?.has_lease() {
             return None;
         }
+
         let caller = store.caller()?;
         let confirmed = tokio::select! {
             biased;
@@ -335,7 +347,8 @@ impl<Q: Query> Cache<Q> {
         }
     }
 
-    /// Call this before sending a request whose answer will be passed to [`Cache::insert`].
+    /// Returns the current position in the change log. Call this before sending a request whose answer will
+    /// be passed to [`Cache::insert`].
     pub fn mark(&self) -> Mark {
         self.store.changes.lock().mark()
     }
@@ -345,7 +358,7 @@ impl<Q: Query> Cache<Q> {
         self.store.insert(query, Answer { holder: Some(holder(token)), ..answer }, mark);
     }
 
-    /// Records the failure of such a request.
+    /// Records the failure of a request that the caller has sent itself.
     pub fn fail(&self, query: &Q, fault: Fault) {
         self.store.fail(query, fault);
     }

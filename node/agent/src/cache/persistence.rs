@@ -7,12 +7,12 @@ use aws_lc_rs::digest::{SHA256, digest};
 use conclave_client::{Kept, OfflineCache};
 use tokio::sync::watch;
 
-/// Records in memory, which another task copies to a lasting place.
+/// Records in memory, which another task copies to durable storage.
 pub type Mirror = watch::Sender<BTreeMap<String, Mirrored>>;
 
 pub struct Mirrored {
     pub content: Vec<u8>,
-    /// It was read or written since the start.
+    /// Whether the record was read or written since the agent started.
     pub is_used: bool,
 }
 
@@ -75,22 +75,23 @@ fn key(owner: &str, name: &[u8]) -> String {
     format!("{}.{}", fingerprint(owner.as_bytes()), fingerprint(name))
 }
 
+/// Returns the first 16 bytes of the SHA-256 hash, in hex.
 pub fn fingerprint(bytes: &[u8]) -> String {
     hex::encode(&digest(&SHA256, bytes).as_ref()[..16])
 }
 
-/// What is `None` stays in memory.
+/// The stores for a login and its answers. Data whose store is `None` is kept in memory only.
 #[derive(Clone, Default)]
 pub struct Persistence {
     pub login: Option<Partition>,
-    /// Credentials that were made for this holder.
+    /// Credentials that were issued to the owner of this cache.
     pub issued: Option<Partition>,
     /// Answers that can be read again, and are needed only during an outage.
     pub reads: Option<OfflineCache>,
 }
 
 impl Persistence {
-    /// All answers in one partition, and no login.
+    /// Stores all answers in one partition, and stores no login.
     pub fn of_answers(disk: Option<OfflineCache>) -> Self {
         Self { login: None, issued: disk.clone().map(Partition::Disk), reads: disk }
     }

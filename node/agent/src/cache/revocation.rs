@@ -1,4 +1,5 @@
-//! The status of a delivered certificate. An event of its path, or else the next check, shows that it was revoked.
+//! The revocation status of a delivered certificate. An event at its status path, or else the next periodic
+//! check, reveals a revocation.
 
 use std::time::SystemTime;
 
@@ -11,20 +12,22 @@ use serde_json::Value;
 
 use super::fault::{Cause, Fault};
 
-/// The certificate of an answer.
+/// The details of a cached certificate that are needed to check it for revocation.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Revocable {
-    /// `MOUNT/cert/SERIAL`: it has the time of the revocation, and is the path of its event.
+    /// The status path, `MOUNT/cert/SERIAL`. A read of it returns the revocation time, and the revocation
+    /// event carries this path.
     pub path: String,
-    /// In hex; empty: it is not known.
+    /// The ID of the issuer's key in hex, or empty if it is unknown.
     pub authority_key_id: String,
-    /// When it is replaced in any case.
+    /// When the certificate is replaced even if it is not revoked.
     pub replace_at: SystemTime,
-    /// The last check got no answer.
+    /// True if the last check got no response.
     pub is_in_doubt: bool,
 }
 
-/// The status path of a certificate that `issued_at` has answered with; `None`: that is no path of a PKI mount.
+/// Returns the status path of a certificate that was issued at the path `issued_at`, or `None` if that is not
+/// an issuing path of a PKI mount.
 pub fn status_path(issued_at: &str, serial: &str) -> Option<String> {
     let segments: Vec<&str> = issued_at.split('/').collect();
     let ([before @ .., "issue" | "sign" | "sign-verbatim", _] | [before @ .., "sign-verbatim"]) =
@@ -32,6 +35,7 @@ pub fn status_path(issued_at: &str, serial: &str) -> Option<String> {
     else {
         return None;
     };
+
     let mount = match before {
         [mount @ .., "issuer", _] if !mount.is_empty() => mount,
         mount => mount,
@@ -39,7 +43,8 @@ pub fn status_path(issued_at: &str, serial: &str) -> Option<String> {
     Some(format!("{}/cert/{serial}", mount.join("/")))
 }
 
-/// Whether it is revoked, or its issuer is revoked or gone. `None`: the cluster does not answer.
+/// Returns whether the certificate is revoked, or its issuer is revoked or gone. Returns `None` if the
+/// cluster does not respond.
 ///
 /// A certificate that the mount does not know, as with `no_store`, is not revoked.
 pub async fn is_revoked(client: &Client, path: &str, authority_key_id: &str) -> Option<bool> {
@@ -47,10 +52,11 @@ pub async fn is_revoked(client: &Client, path: &str, authority_key_id: &str) -> 
     if status.revocation_time > 0 {
         return Some(true);
     }
+
     let mount = path.rsplit_once("/cert/").map_or("", |(mount, _)| mount);
     let listed = ask(client, Request::list(format!("{mount}/issuers"))).await?;
     let issuers = lenient::<KeysWithInfo<PkiIssuerInfo>>(&listed).key_info;
-    // Vault's list does not have the keys.
+    // Vault's list of issuers has no key IDs, so the issuer cannot be identified there.
     let has_keys = issuers.values().any(|issuer| issuer.subject_key_id.is_some());
     let is_valid_issuer = |issuer: &PkiIssuerInfo| {
         issuer.subject_key_id.as_deref() == Some(authority_key_id) && !issuer.revoked
@@ -58,7 +64,8 @@ pub async fn is_revoked(client: &Client, path: &str, authority_key_id: &str) -> 
     Some(has_keys && !authority_key_id.is_empty() && !issuers.values().any(is_valid_issuer))
 }
 
-/// The data of the answer, which a refusal has none of. `None`: the cluster does not answer.
+/// Returns the data of the response, which is null after a refusal. Returns `None` if the cluster does not
+/// respond.
 async fn ask(client: &Client, request: Request) -> Option<Value> {
     match client.send(request).await {
         Ok(answer) => Some(answer.data().clone()),
