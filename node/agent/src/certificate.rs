@@ -23,26 +23,27 @@ pub struct Certificate {
     key: String,
     authorities: Vec<String>,
     common_name: String,
-    /// Its hosts, mail addresses, IP addresses and URIs.
+    /// The certificate's DNS names, email addresses, IP addresses and URIs.
     alternative_names: BTreeSet<String>,
-    /// In hex, with colons.
+    /// The serial number in hex, with colons.
     pub serial: String,
-    /// In hex; empty: it does not name its issuer's key.
+    /// The ID of the issuer's key in hex, or empty if the certificate does not name it.
     pub authority_key_id: String,
-    /// Unix seconds.
+    /// The start of the validity period. Like `not_after`, it is in Unix seconds.
     not_before: i64,
     not_after: i64,
 }
 
 impl Certificate {
-    /// The certificate in the data of an answer, if it has one in PEM.
+    /// Parses the certificate in the data of a response, if the data has one in PEM.
     pub fn issued(data: &Json) -> Option<Self> {
         let PkiLeaf { signed, key, ca_chain, .. } = lenient(data);
         let key = key.map(|key| key.private_key).unwrap_or_default();
         Self::parse(&[signed.certificate.as_str(), &key, &signed.issuing_ca, &ca_chain.concat()].concat())
     }
 
-    /// The certificate in a file, if it has the names of this request and the file also has its key, which the template may need.
+    /// Reads the certificate in a file, if it has the requested names. The file must also hold the private
+    /// key, which the template may need.
     pub fn stored(file: &Path, request: &BTreeMap<String, String>) -> Option<Self> {
         let stored = Self::parse(&std::fs::read_to_string(file).ok()?)?;
         (!stored.key.is_empty() && stored.has_names_of(request)).then_some(stored)
@@ -52,13 +53,15 @@ impl Certificate {
         let lists = ["alt_names", "ip_sans", "uri_sans"].into_iter().filter_map(|field| request.get(field));
         let wanted: BTreeSet<String> =
             lists.flat_map(|list| list.split(',')).map(normalized).filter(|name| !name.is_empty()).collect();
+
         // The server may repeat the common name among the others.
         let common_name = normalized(&self.common_name);
         request.get("common_name").is_none_or(|name| *name == self.common_name)
             && wanted.symmetric_difference(&self.alternative_names).all(|name| *name == common_name)
     }
 
-    /// `None` unless the text has exactly one leaf certificate.
+    /// Parses PEM blocks into a leaf, a key and CA certificates. Returns `None` unless the text has exactly
+    /// one leaf certificate.
     fn parse(text: &str) -> Option<Self> {
         let mut found = Self::default();
         for rest in text.split(BEGIN).skip(1) {
@@ -66,10 +69,12 @@ impl Certificate {
             let (label, _) = rest.split_once(DASHES)?;
             let block = format!("{BEGIN}{content}{END}{label}{DASHES}\n");
             let (_, pem) = parse_x509_pem(block.as_bytes()).ok()?;
+
             if label.ends_with("PRIVATE KEY") {
                 found.key = block;
                 continue;
             }
+
             let certificate = pem.parse_x509().ok()?;
             if certificate.is_ca() {
                 if !found.authorities.contains(&block) {
@@ -77,14 +82,17 @@ impl Certificate {
                 }
                 continue;
             }
+
             if !found.leaf.is_empty() && found.leaf != block {
                 return None;
             }
+
             let name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
             found.common_name = name.unwrap_or_default().to_owned();
             let names = certificate.subject_alternative_name().ok().flatten();
             found.alternative_names =
                 names.iter().flat_map(|names| &names.value.general_names).filter_map(name_text).collect();
+
             let digits = certificate.raw_serial().iter().skip_while(|byte| **byte == 0);
             found.serial = digits.map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
             let key_id =
@@ -93,6 +101,7 @@ impl Certificate {
                     _ => None,
                 });
             found.authority_key_id = key_id.map(|id| hex::encode(id.0)).unwrap_or_default();
+
             found.not_before = certificate.validity().not_before.timestamp();
             found.not_after = certificate.validity().not_after.timestamp();
             found.leaf = block;
@@ -100,18 +109,20 @@ impl Certificate {
         (!found.leaf.is_empty()).then_some(found)
     }
 
-    /// The time until the fraction `threshold` of its lifetime has passed; `None` if it has.
+    /// Returns the time until the fraction `threshold` of the certificate's lifetime has passed, or `None` if
+    /// it has passed already.
     pub fn good_for(&self, threshold: f64, now: Timestamp) -> Option<Duration> {
         let (lifetime_s, age_s) = (self.not_after - self.not_before, now.as_second() - self.not_before);
         Duration::try_from_secs_f64(lifetime_s as f64 * threshold - age_s as f64).ok()
     }
 
-    /// The time until it expires.
+    /// Returns the time until the certificate expires.
     pub fn left(&self, now: Timestamp) -> Duration {
         self.good_for(1.0, now).unwrap_or_default()
     }
 
-    /// As templates see it: `.Cert` is also `.Data.Cert`.
+    /// Returns the fields as templates see them. Each is also available below `Data`: `.Cert` equals
+    /// `.Data.Cert`.
     pub fn fields(&self) -> Json {
         let issuer = self.authorities.first().map_or("", String::as_str);
         let mut fields =
@@ -121,7 +132,7 @@ impl Certificate {
     }
 }
 
-/// A name in the one spelling by which requests and certificates are compared.
+/// Returns a name in the canonical form in which requests and certificates are compared.
 fn normalized(name: &str) -> String {
     let name = name.trim();
     match name.parse::<IpAddr>() {

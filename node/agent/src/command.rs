@@ -47,7 +47,8 @@ enum Mode {
     ChartHook(Hook),
 }
 
-/// Runs until a signal stops it, or everything was written if that was asked for. `environment`: how to reach the cluster.
+/// Runs the agent until a signal stops it or, if it was told to exit, until everything is written.
+/// `environment` says how to reach the cluster.
 pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Failure> {
     let hangups =
         signal(SignalKind::hangup()).map_err(|error| Failure::local(format!("cannot start: {error}")))?;
@@ -59,12 +60,14 @@ pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Fail
             Some(Mode::ChartHook(hook)) => kubernetes::hooks::run(hook).await.map(|()| 0),
         }
     };
+
     let ended = tokio::select! {
         // `work` is polled first, so that readiness is not reported before the configuration is read.
         biased;
         ended = work => ended,
         never = answer_service_manager(hangups) => match never {},
     };
+
     notify(State::Stopping);
     match ended.inspect_err(|failure| log::write_last(&failure.to_string()))? {
         0 => Ok(()),
@@ -89,13 +92,14 @@ fn notify(state: State) {
     }
 }
 
-/// Returns an exit code.
+/// Reads the configuration and runs the agent with it. Returns an exit code.
 async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bool) -> Result<i32, Failure> {
     let mut config = Config::read(&args.config, &args.log)?;
     log::open(std::mem::take(&mut config.log));
     for warning in &config.warnings {
         warn!("Warning: {warning}");
     }
+
     if is_for_kubernetes && config.kubernetes.secrets.is_empty() {
         return Err(Failure::usage("the configuration has no kubernetes_secret"));
     }
@@ -107,12 +111,14 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
         // A broken template ends the agent now, and not only after a login.
         template::check(content).map_err(|reason| Failure::usage(format!("{}: {reason}", content.name)))?;
     }
+
     if let Some(path) = &config.pid_file {
         let id = std::process::id().to_string();
         file::replace(path, id.as_bytes(), |_| Ok(()))
             .map_err(|error| Failure::local(format!("cannot write {}: {error}", path.display())))?;
     }
     let pid_file = config.pid_file.clone().filter(|path| !file::is_null(path));
+
     let reports = UsageReports::default();
     let ending = async {
         shutdown::requested().await;
@@ -126,6 +132,7 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
         () = ending => Ok(0),
         ended = supervisor::run(config, environment, &reports, exits) => ended,
     };
+
     reports.withdraw().await;
     // The file may have been removed already.
     let _gone = pid_file.map(std::fs::remove_file);

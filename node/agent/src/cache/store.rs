@@ -31,18 +31,21 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const LEASE_CHECK_MIN: Duration = Duration::from_millis(100);
 /// How often the proxy and the CSI provider check what a watch does not cover.
 pub const PROXY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The longest pause after a failure like an outage: only a database may be down, and then no health check signals its return.
+/// The longest pause after a failure that looks like an outage. It is short because only a database may be
+/// down, and then no health check signals the recovery.
 const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How often an unchanged answer is saved again to update its age. Each `SAVED_TOGETHER` entries lengthen it by as much again.
+/// How often an unchanged answer is saved again to update its age. The interval grows by this amount for
+/// every `SAVED_TOGETHER` entries in the cache.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 const SAVED_TOGETHER: usize = 25;
 /// The proxy spreads a refresh of many answers over this time, because all agents reconnect together after an outage.
 const SPREAD: Duration = Duration::from_secs(5);
+/// The number of entries from which a refresh is spread.
 const SPREAD_FROM: usize = 20;
 
 pub struct Store<Q> {
     pub settings: Settings,
-    /// Without a token.
+    /// A client without a token.
     pub client: Client,
     pub connectivity: Arc<Connectivity>,
     pub token: TokenState,
@@ -55,11 +58,11 @@ pub struct Store<Q> {
     pub updates: watch::Sender<()>,
     /// Wakes the maintenance task when an entry becomes due earlier than planned.
     pub due: Notify,
-    /// The last save has failed, and that was logged.
+    /// Whether the last save has failed, so that repeated failures are logged only once.
     pub has_save_failed: AtomicBool,
 }
 
-/// A fingerprint of a token, which is safe to store.
+/// Returns a fingerprint of a token, which is safe to store.
 pub fn holder(token: &Secret<String>) -> String {
     hex::encode(&digest(&SHA256, token.expose().as_bytes()).as_ref()[..8])
 }
@@ -73,18 +76,19 @@ impl<Q: Query> Store<Q> {
         self.settings.purpose == Purpose::Proxy
     }
 
-    /// Its maximum age during an outage.
+    /// Returns the maximum age of an answer during an outage, which is the lowest limit among its paths.
     pub fn offline_max(&self, answer: &Answer) -> Duration {
         answer.paths.iter().map(|path| (self.settings.offline_max)(path)).min().unwrap_or_default()
     }
 
-    /// Whether it may be served during an outage.
+    /// Whether the answer may be served during an outage.
     pub fn may_serve(&self, answer: &Answer) -> bool {
         let limit = self.offline_max(answer);
         !limit.is_zero() && answer.age() <= limit && !answer.has_ended() && !self.token.is_refused()
     }
 
-    /// The entry for a query, loaded from disk if it is not in memory. The proxy creates no entries without an answer.
+    /// Returns the entry for a query, and loads it from disk if it is not in memory. The proxy creates no
+    /// entries without an answer.
     pub fn load_entry<'e>(&self, entries: &'e mut BTreeMap<Q, Entry>, query: &Q) -> Option<&'e mut Entry> {
         if !entries.contains_key(query) {
             let entry = self.load(query);
@@ -94,6 +98,7 @@ impl<Q: Query> Store<Q> {
             entries.insert(query.clone(), entry);
             self.due.notify_one();
         }
+
         let entry = entries.get_mut(query)?;
         entry.used_at = Instant::now();
         Some(entry)
@@ -104,6 +109,7 @@ impl<Q: Query> Store<Q> {
         let kept = self.persistence.find(&query.name());
         entry.answer = kept.and_then(|kept| Answer::decode(kept, &query.path(), self.settings.refresh));
         let Some(answer) = &entry.answer else { return entry };
+
         // Leases end with the token that they were issued to, so a credential of another token must not be served.
         let has_lost_its_token = match &*self.token.access.borrow() {
             Access::Token(token) => answer.holder.as_ref().is_some_and(|known| *known != holder(token)),
@@ -124,6 +130,7 @@ impl<Q: Query> Store<Q> {
         if self.offline_max(answer).is_zero() {
             return;
         }
+
         let saved = disk.keep(&query.name(), &answer.encode());
         entry.saved_at = Some(Instant::now());
         let had_failed = self.has_save_failed.swap(saved.is_err(), Ordering::Relaxed);
@@ -136,13 +143,16 @@ impl<Q: Query> Store<Q> {
         }
     }
 
-    /// Records that the cluster has confirmed the entry's answer. `count`: the number of all entries.
+    /// Records that the cluster has confirmed the entry's answer. `count` is the number of entries in the
+    /// cache.
     pub fn mark_verified(&self, query: &Q, entry: &mut Entry, count: usize) {
         let Some(answer) = &mut entry.answer else { return };
         answer.verified_at = SystemTime::now();
+
         let batches = u32::try_from(1 + count / SAVED_TOGETHER).unwrap_or(u32::MAX);
         let interval = (SAVE_INTERVAL * batches).min(self.offline_max(answer) / 4);
-        // Each write to a mirror is a request to another server.
+        // Each write to a mirror is a request to another server, so a mirrored answer is not saved again
+        // merely to update its age.
         let keeps_age =
             answer.is_read() || !matches!(self.persistence.issued, Some(Partition::Mirror { .. }));
         if entry.saved_at.is_none_or(|at| keeps_age && at.elapsed() >= interval) {
@@ -171,22 +181,25 @@ impl<Q: Query> Store<Q> {
             answer.can_be_checked() && self.changes.lock().affect(mark, answer.watched_paths());
         let now = Instant::now();
         let due = if is_invalidated { now } else { self.next_check(&answer) };
+
         let mut entries = self.entries.lock();
         let count = entries.len();
         let entry = entries.entry(query.clone()).or_insert_with(Entry::new);
         let is_same = |before: &Answer| before.is_read() && before.digest == answer.digest;
         if answer.expires_at.is_some() {
-            // The same data may be on disk with a later end, or with none.
+            // The same data may be on disk with a later expiry, or with none.
             entry.saved_at = None;
         }
         if !entry.answer.as_ref().is_some_and(is_same) {
-            // A later request has overtaken this one. Its answer is probably the newer, and another read makes sure.
+            // A later request has overtaken this one. The cached answer is probably the newer of the two, and
+            // another read makes sure.
             if answer.is_read() && entry.answer.is_some() && entry.asked_at > Some(mark.at) {
                 entry.invalidate(now);
                 return self.due.notify_one();
             }
             entry.saved_at = None;
         }
+
         entry.asked_at = entry.asked_at.max(Some(mark.at));
         if is_invalidated || count == 0 {
             self.due.notify_one();
@@ -195,6 +208,7 @@ impl<Q: Query> Store<Q> {
         (entry.is_settled, entry.is_invalidated, entry.due) = (true, is_invalidated, due);
         entry.backoff.reset();
         self.mark_verified(query, entry, count);
+
         if self.is_proxy() && entries.len() > count {
             self.evict(&mut entries);
         }
@@ -211,7 +225,7 @@ impl<Q: Query> Store<Q> {
         self.fail(query, Fault::new(Cause::Outage, "the node that has answered is cut off from its cluster"));
     }
 
-    /// When the answer is next read again, or its lease renewed or looked up.
+    /// Returns when the answer is next read again, or its lease renewed or looked up.
     pub fn next_check(&self, answer: &Answer) -> Instant {
         let of_proxy = || jittered(PROXY_CHECK_INTERVAL);
         let mut after = match &answer.lease {
@@ -229,11 +243,13 @@ impl<Q: Query> Store<Q> {
                 None => answer.refresh_after,
             },
         };
+
         // Checking four times within the age limit leaves most of that limit for an outage.
         let limit = self.offline_max(answer);
         if !limit.is_zero() && (answer.is_read() || answer.lease.is_some()) {
             after = after.min(limit / 4);
         }
+
         let least = if answer.lease.is_some() { LEASE_CHECK_MIN } else { REFRESH_MIN };
         Instant::now() + after.clamp(least, DURATION_MAX)
     }
@@ -244,6 +260,7 @@ impl<Q: Query> Store<Q> {
         if self.token.is_refused() {
             return self.forget_all(&fault);
         }
+
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(query) else {
             if !matches!(fault.cause, Cause::Outage | Cause::InvalidToken) {
@@ -251,6 +268,7 @@ impl<Q: Query> Store<Q> {
             }
             return;
         };
+
         let mut pause = entry.backoff.pause();
         match fault.cause {
             Cause::Outage => {
@@ -271,6 +289,7 @@ impl<Q: Query> Store<Q> {
             }
             _ => self.drop_answer(query, entry),
         }
+
         entry.is_settled |= fault.cause != Cause::InvalidToken;
         (entry.fault, entry.due) = (Some(fault), Instant::now() + pause);
         if entry.answer.is_none() && self.is_proxy() {
@@ -279,7 +298,7 @@ impl<Q: Query> Store<Q> {
         self.updates.send_replace(());
     }
 
-    /// Drops the matching answers. Those for deliveries are fetched again.
+    /// Drops the matching answers. Except in the proxy, they are fetched again.
     pub fn forget(&self, is_gone: impl Fn(&Answer) -> bool) {
         self.entries.lock().retain(|query, entry| {
             if entry.answer.as_ref().is_some_and(&is_gone) {
@@ -291,7 +310,7 @@ impl<Q: Query> Store<Q> {
         self.due.notify_one();
     }
 
-    /// Also drops the answers on disk that were not loaded since the start.
+    /// Drops all answers, including the answers on disk that were not loaded since the start.
     pub fn forget_all(&self, reason: &Fault) {
         self.persistence.forget_answers();
         self.entries.lock().retain(|_, entry| {
@@ -304,9 +323,11 @@ impl<Q: Query> Store<Q> {
         self.updates.send_replace(());
     }
 
-    /// The secret at this path has changed; `None`: anything may have.
+    /// Invalidates the entries that a change of the secret at `path` may affect. `None` means that anything
+    /// may have changed.
     pub fn changed(&self, path: Option<&str>) {
         self.changes.lock().add(path);
+
         let mut entries = self.entries.lock();
         let is_spread = path.is_none() && self.is_proxy() && entries.len() >= SPREAD_FROM;
         let spread = if is_spread { SPREAD } else { Duration::ZERO };
@@ -318,19 +339,22 @@ impl<Q: Query> Store<Q> {
         }
     }
 
+    /// Drops the least recently used tenth of the entries if the cache exceeds its limits.
     fn evict(&self, entries: &mut BTreeMap<Q, Entry>) {
         let size = |entries: &BTreeMap<Q, Entry>| {
             entries.values().filter_map(|entry| Some(entry.answer.as_ref()?.body.len())).sum::<usize>()
         };
-        // Summing the sizes scans all entries, so it is done for every hundredth only.
+        // Summing the sizes scans all entries, so it is done only at every hundredth entry.
         if entries.len() <= ANSWERS_MAX && (!entries.len().is_multiple_of(100) || size(entries) <= BYTES_MAX)
         {
             return;
         }
+
         let mut used: Vec<Instant> = entries.values().map(|entry| entry.used_at).collect();
         let tenth = used.len() / 10;
         let limit = *used.select_nth_unstable(tenth).1;
-        // From disk too: without an entry, a deletion of the secret would go unnoticed.
+        // The answers are dropped from disk too, because a deletion of the secret would go unnoticed without
+        // an entry.
         for (query, mut entry) in entries.extract_if(.., |_, entry| entry.used_at <= limit) {
             self.drop_answer(&query, &mut entry);
         }

@@ -15,12 +15,14 @@ use super::fault::{Cause, Fault};
 
 /// How often the agent checks its own token while no watch is open.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// For a token that may not look itself up: each check is refused, and ten refusals in a minute raise an alert.
+/// The check interval for a token that may not look itself up. It is longer because each check is refused,
+/// and ten refusals in a minute raise an alert.
 const REFUSED_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 /// The shortest time between two checks.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
-/// A watch gets a heartbeat every ten seconds and ends with its token, so a recent one proves that the token is valid.
+/// How long a sign of life from the watch replaces a check of the token. A watch gets a heartbeat every ten
+/// seconds and ends with its token, so a recent heartbeat proves that the token is valid.
 const WATCH_TRUST: Duration = Duration::from_secs(12);
 
 /// The state of the agent's login.
@@ -28,7 +30,8 @@ const WATCH_TRUST: Duration = Duration::from_secs(12);
 pub enum Access {
     /// A login is in progress.
     Pending,
-    /// The same, after the cluster has refused the previous token, whose leases have ended with it.
+    /// A login is in progress after the cluster has refused the previous token, whose leases have ended with
+    /// it.
     Revoked,
     /// The login got no response.
     Offline,
@@ -61,7 +64,7 @@ pub struct TokenState {
 }
 
 impl TokenState {
-    /// `fixed`: `None` if a login provides the tokens.
+    /// Creates the state for a fixed token, or for tokens from a login if `fixed` is `None`.
     pub fn new(fixed: Option<Secret<String>>) -> Self {
         let access = watch::Sender::new(fixed.clone().map_or(Access::Pending, Access::Token));
         Self {
@@ -94,7 +97,7 @@ impl TokenState {
         *self.login_failure.lock() = fault.map(|fault| format!("the login has failed: {fault}"));
     }
 
-    /// The fault of all queries while the token or the login is refused.
+    /// Returns the fault that all queries get while the token or the login is refused.
     pub fn refusal(&self) -> Fault {
         let unexplained =
             "the cluster refuses the token or the login, so nothing that was read before is used";
@@ -106,7 +109,8 @@ impl TokenState {
         self.check_now.notify_one();
     }
 
-    /// A request with the token has failed.
+    /// Records that a request with the token has failed, and refuses or rechecks the token if it may be
+    /// invalid.
     pub fn failed(&self, cause: Cause) {
         match cause {
             Cause::InvalidToken if self.fixed.is_some() => self.refuse(),
@@ -137,6 +141,7 @@ impl TokenState {
                     }
                 }
             }
+
             match connectivity.in_turn(|| look_up(client)).await.map_err(|fault| fault.cause) {
                 Ok(_) => {
                     was_allowed = true;
@@ -156,7 +161,7 @@ impl TokenState {
         }
     }
 
-    /// Keeps `access` up to date for a fixed token. `client`: without a token.
+    /// Keeps `access` up to date for a fixed token. `client` must have no token.
     pub async fn monitor_fixed(
         &self,
         client: &Client,
@@ -167,12 +172,14 @@ impl TokenState {
         else {
             return std::future::pending().await;
         };
+
         let mut access = self.access.subscribe();
         loop {
             tokio::select! {
                 () = self.until_refused(&client, connectivity, interval) => self.refuse(),
                 _ = async { access.wait_for(|access| access.token().is_none()).await.is_ok() } => {}
             }
+
             // Restoring a backup can make the token valid again.
             let mut backoff = Backoff::new(interval, REFUSED_PAUSE_MAX);
             backoff.wait().await;

@@ -11,15 +11,17 @@ use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, kill_proc
 use tokio::process::{Child, Command};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A process that is blocked on a broken disk does not even end on SIGKILL.
+/// How long to wait after SIGKILL. A process that is blocked on a broken disk does not exit even then.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-/// macOS has no `/proc`, and its system calls for the same cannot be made without `unsafe`. There, `ps` is asked.
+/// Whether processes are listed from `/proc`. macOS has no `/proc`, and its equivalent system calls need
+/// `unsafe`, so `ps` is used there.
 const HAS_PROC: bool = cfg!(target_os = "linux");
 
 pub struct Group {
     leader: Pid,
     is_own_group: bool,
-    /// Without a group of their own: the descendants seen so far, whose parents may have exited since.
+    /// The descendants seen so far, whose parents may have exited since. Only used without a separate process
+    /// group.
     seen: Vec<Process>,
 }
 
@@ -32,6 +34,7 @@ impl Group {
         if is_own_group {
             command.process_group(0);
         }
+
         let child = command.spawn()?;
         let leader = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let leader = leader.ok_or_else(|| io::Error::other("it has no process id"))?;
@@ -39,12 +42,13 @@ impl Group {
         Ok((child, Self { leader, is_own_group, seen }))
     }
 
-    /// Whether they get what is typed at this process's terminal, such as Ctrl-C.
+    /// Whether the processes receive what is typed at this process's terminal, such as Ctrl-C.
     pub fn shares_terminal(&self) -> bool {
         !self.is_own_group
     }
 
-    /// Errors are ignored, here and below: they mean that the process has just exited.
+    /// Signals the child and all its descendants. Errors are ignored, because they mean that a process has
+    /// just exited.
     pub fn signal(&mut self, signal: Signal) {
         if self.is_own_group {
             let _ended = kill_process_group(self.leader, signal);
@@ -62,7 +66,7 @@ impl Group {
         let _ended = kill_process(self.leader, signal);
     }
 
-    /// Resolves when none of them runs.
+    /// Resolves when the child and all its descendants have exited.
     pub async fn ended(&mut self) {
         while !self.members().is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -74,7 +78,7 @@ impl Group {
         let _stuck = tokio::time::timeout(KILL_TIMEOUT, self.ended()).await;
     }
 
-    /// The processes that are still running.
+    /// Returns the processes that are still running, and reaps the orphans that have exited.
     fn members(&mut self) -> Vec<Process> {
         let mut all = Process::all();
         if self.is_own_group {
@@ -86,6 +90,8 @@ impl Group {
             let (mut found, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(was_seen);
             // A process that has left the group is a daemon, and is meant to keep running.
             others.retain(|other| other.group == getpgrp().as_raw_pid());
+
+            // Add the descendants of the known processes, breadth first.
             let mut next = 0;
             while let Some(parent) = found.get(next).map(|parent| parent.id.as_raw_pid()) {
                 found.extend(others.extract_if(.., |other| other.parent == parent));
@@ -94,6 +100,7 @@ impl Group {
             self.seen.clone_from(&found);
             all = found;
         }
+
         for orphan in all.iter().filter(|process| !process.is_running && process.id != self.leader) {
             // As the first process of a container, this one inherits orphans and must reap them.
             let _not_our_child = waitpid(Some(orphan.id), WaitOptions::NOHANG);
@@ -108,7 +115,7 @@ struct Process {
     id: Pid,
     parent: i32,
     group: i32,
-    /// The start time, which distinguishes it from a later process with the same ID.
+    /// The start time, which distinguishes the process from a later one with the same ID.
     started: String,
     is_running: bool,
 }
@@ -124,11 +131,13 @@ impl Process {
             .collect()
     }
 
-    /// The fields are those of `proc_pid_stat(5)`, from the third on.
+    /// Reads the state of one process. On Linux, it parses the fields of `proc_pid_stat(5)` from the third
+    /// on.
     fn read(id: Pid) -> Option<Self> {
         if !HAS_PROC {
             return Self::from_ps(&["-p", &id.as_raw_pid().to_string()]).pop();
         }
+
         let line = std::fs::read(format!("/proc/{}/stat", id.as_raw_pid())).ok()?;
         let line = String::from_utf8_lossy(&line);
         let fields: Vec<&str> = line.rsplit_once(')')?.1.split_whitespace().take(20).collect();
@@ -138,7 +147,7 @@ impl Process {
             parent: parent.parse().ok()?,
             group: group.parse().ok()?,
             started: started.to_owned(),
-            // Its ports are free only once its last thread has ended.
+            // A process frees its ports only once its last thread has ended.
             is_running: !matches!(state, "Z" | "X") || !matches!(threads, "0" | "1"),
         })
     }
@@ -147,9 +156,11 @@ impl Process {
         let columns =
             ["pid=", "ppid=", "pgid=", "state=", "lstart="].into_iter().flat_map(|name| ["-o", name]);
         let mut ps = std::process::Command::new("/bin/ps");
-        // In a group of its own, so that Ctrl-C cannot cut the list short. In UTC, since a laptop's time zone changes.
+        // `ps` gets its own process group, so that Ctrl-C cannot cut the list short. It prints UTC, because a
+        // change of a laptop's time zone would otherwise change the start times.
         ps.args(selection).args(columns).env_clear().env("TZ", "UTC").process_group(0);
         let table = ps.output().map(|output| output.stdout).unwrap_or_default();
+
         let parse = |line: &str| {
             let mut fields = line.split_whitespace();
             Some(Self {

@@ -19,19 +19,22 @@ use self::group::Group;
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const PAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// Refuses names and values that no environment can hold, so that a running command is not stopped for them. It quotes no value.
+/// Refuses names and values that no environment can hold, so that a running command is not stopped for a
+/// restart that must fail. Error messages quote no value.
 pub fn check(variables: &[(String, String)]) -> Result<(), Failure> {
-    // Linux's limits: see execve(2). The block size of /proc is that of a page.
+    // These are Linux's limits, from execve(2). The block size of `/proc` equals the page size.
     let page = rustix::fs::statvfs("/proc").ok().and_then(|found| usize::try_from(found.f_bsize).ok());
     let one_max = 32 * page.unwrap_or(PAGE_BYTES_MAX).min(PAGE_BYTES_MAX);
     let stack = getrlimit(Resource::Stack).current.and_then(|bytes| usize::try_from(bytes).ok());
     let (all_max, mut total) = ((stack.unwrap_or(usize::MAX) / 4).clamp(one_max, 6 << 20), 0);
+
     for (name, value) in variables {
         if name.is_empty() || name.contains(['=', '\0']) {
             return Err(Failure::refused(
                 "a field cannot be an environment variable: its name is empty, or has a '='",
             ));
         }
+
         let size = name.len() + value.len() + "=\0".len();
         total += size;
         let reason = if value.contains('\0') {
@@ -62,9 +65,9 @@ pub struct Child {
     group: Group,
     /// The signals to forward.
     signals: Vec<(Signal, Received)>,
-    /// This process has received SIGTERM or SIGINT.
+    /// Whether this process has received SIGTERM or SIGINT.
     is_ending: bool,
-    /// The child and all its descendants were signalled to stop.
+    /// Whether the child and all its descendants were signalled to stop.
     are_all_signalled: bool,
 }
 
@@ -75,6 +78,8 @@ impl Child {
             fresh.env_remove(name);
         }
         fresh.args(command.get_args()).envs(variables.iter().map(|(name, value)| (name, value)));
+
+        // The handlers are installed before the child starts, so that no signal is missed.
         let pairs = [
             (Signal::TERM, SignalKind::terminate()),
             (Signal::INT, SignalKind::interrupt()),
@@ -85,6 +90,7 @@ impl Child {
         ];
         let signals = pairs.into_iter().map(|(passed, kind)| Ok((passed, signal(kind)?)));
         let signals = signals.collect::<io::Result<_>>()?;
+
         let (process, group) = Group::start(&mut fresh)?;
         WAS_STARTED.store(true, Ordering::Relaxed);
         Ok(Self { process, group, signals, is_ending: false, are_all_signalled: false })
@@ -95,7 +101,8 @@ impl Child {
         self.signals.retain(|(passed, _)| *passed != Signal::HUP);
     }
 
-    /// Waits for the exit code, in a shell's convention. If a signal has ended the child, its descendants are stopped too.
+    /// Waits for the child and returns its exit code, in a shell's convention. If a signal has ended the
+    /// child, its descendants are stopped too.
     pub async fn wait(&mut self) -> i32 {
         let status = loop {
             tokio::select! {
@@ -104,6 +111,7 @@ impl Child {
                 status = self.process.wait() => break status,
             }
         };
+
         if self.is_ending || status.as_ref().is_ok_and(|status| status.signal().is_some()) {
             if !self.are_all_signalled {
                 self.signal_all(Signal::TERM);
@@ -113,17 +121,20 @@ impl Child {
         status.map_or(1, code)
     }
 
-    /// Stops all its processes with this signal. Returns an exit code if the child must not be restarted: it had
-    /// already exited, or this process is shutting down.
+    /// Stops the child and its descendants with the signal `number`. Returns an exit code if the child must
+    /// not be restarted, because it had already exited or this process is shutting down.
     pub async fn stop(mut self, number: i32) -> Option<i32> {
         if self.is_ending || matches!(self.process.try_wait(), Ok(Some(_))) {
             return Some(self.wait().await);
         }
+
         self.signal_all(Signal::from_named_raw(number).unwrap_or(Signal::TERM));
         self.wait_for_all().await;
         // Fails only if the process has exited, which is the normal case.
         let _ended = self.process.start_kill();
         let status = self.process.wait().await;
+
+        // A signal that has arrived meanwhile may ask this process to shut down.
         while let Some(received) = next(&mut self.signals).now_or_never() {
             self.pass_on(received);
         }
@@ -133,8 +144,9 @@ impl Child {
     fn pass_on(&mut self, signal: Signal) {
         let ends = [Signal::TERM, Signal::INT].contains(&signal);
         self.is_ending |= ends;
-        // A terminal has already sent Ctrl-C to all of them. Other signals go to the child alone: to its workers they
-        // may be fatal.
+
+        // A terminal has already sent Ctrl-C to all the processes. Signals other than SIGTERM and SIGINT go
+        // to the child alone, because they may be fatal to its workers.
         if signal == Signal::TERM || (ends && !self.group.shares_terminal()) {
             self.signal_all(signal);
         } else if self.process.id().is_some() {
@@ -147,7 +159,7 @@ impl Child {
         self.are_all_signalled = true;
     }
 
-    /// Kills the processes that outlast the grace period.
+    /// Waits for the child and its descendants to exit, and kills those that outlast the grace period.
     async fn wait_for_all(&mut self) {
         let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
         loop {

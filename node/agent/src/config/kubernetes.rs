@@ -1,4 +1,5 @@
-//! The blocks `kubernetes_secret` and `kubernetes`: Secrets of Kubernetes that the agent keeps.
+//! The blocks `kubernetes_secret` and `kubernetes`, which configure the Kubernetes Secrets that the agent
+//! maintains.
 
 use std::path::PathBuf;
 
@@ -15,7 +16,7 @@ const OTHER_OWNERS: [(&str, &str); 2] = [("ConfigMap", "v1"), ("ServiceAccount",
 
 #[derive(Default)]
 pub struct Kubernetes {
-    /// The address and the credentials of the API; `None`: those of the pod.
+    /// The address of the API. If this, `ca_cert` or `token_path` is `None`, the pod's own setting is used.
     pub host: Option<String>,
     pub ca_cert: Option<PathBuf>,
     pub token_path: Option<PathBuf>,
@@ -23,7 +24,7 @@ pub struct Kubernetes {
     pub login_as: Option<(String, String)>,
     /// The Secret that keeps the login and the leases for the next pod.
     pub state_secret: Option<String>,
-    /// A Secret is deleted when its block or its source is gone.
+    /// Whether a Secret is deleted when its block or its source is gone.
     pub prunes: bool,
     pub secrets: Vec<KubernetesSecret>,
 }
@@ -33,7 +34,7 @@ pub struct KubernetesSecret {
     pub namespace: Option<String>,
     pub kind: String,
     pub owner: Option<ObjectName>,
-    /// The workloads that are restarted when it changes.
+    /// The workloads that are restarted when the Secret changes.
     pub restart: Vec<ObjectName>,
     /// A secret whose fields are all copied.
     pub path: Option<String>,
@@ -41,7 +42,7 @@ pub struct KubernetesSecret {
     pub data: Vec<(String, Content)>,
 }
 
-/// Such as `deployment/shop`.
+/// The kind and name of a Kubernetes object, written like `deployment/shop`.
 pub struct ObjectName {
     pub kind: &'static str,
     pub version: &'static str,
@@ -96,6 +97,7 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
         }
         section.end_strictly()?;
     }
+
     for (name, mut section) in root.labelled("kubernetes_secret")? {
         let data = section.section("data")?.map(Section::rest).transpose()?.unwrap_or_default();
         let data = data.into_iter().filter_map(|(key, text)| {
@@ -119,6 +121,7 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
             data: data.collect(),
             name,
         };
+
         section.end_strictly()?;
         if secret.path.is_none() && secret.data.is_empty() {
             return Err(Failure::usage(format!("kubernetes_secret {:?} needs a path, or data", secret.name)));

@@ -31,7 +31,9 @@ pub struct LogFlags {
 }
 
 pub fn read(root: &mut Section, flags: &LogFlags) -> Result<Settings, Failure> {
+    // The level is accepted for compatibility and has no effect.
     root.texts("log_level")?;
+
     let variable = ["CONCLAVE", "VAULT", "BAO"].into_iter().find_map(|prefix| {
         std::env::var(format!("{prefix}_LOG_FORMAT")).ok().filter(|value| !value.is_empty())
     });
@@ -44,6 +46,7 @@ pub fn read(root: &mut Section, flags: &LogFlags) -> Result<Settings, Failure> {
             false
         }
     };
+
     let age_max = flags.log_rotate_duration.as_deref().map(conclave_proto::duration::parse).transpose();
     let age_max =
         age_max.map_err(|_| Failure::usage("--log-rotate-duration must be a duration, such as 24h"))?;
@@ -53,5 +56,6 @@ pub fn read(root: &mut Section, flags: &LogFlags) -> Result<Settings, Failure> {
         bytes_max: flags.log_rotate_bytes.or(root.number("log_rotate_bytes")?).unwrap_or(0),
         files_max: files_max.filter(|count| *count != 0).map(|count| usize::try_from(count).unwrap_or(0)),
     };
+
     Ok(Settings { is_json, file: flags.log_file.clone().or(root.path("log_file")?), rotation })
 }

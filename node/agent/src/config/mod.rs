@@ -1,4 +1,5 @@
-//! The agent's configuration: that of Vault Agent, in HCL or JSON. A key that neither agent knows is refused by name.
+//! The agent's configuration, in the format of Vault Agent: HCL or JSON. A key that neither agent knows is
+//! refused by name.
 
 mod kubernetes;
 mod log;
@@ -39,20 +40,20 @@ pub struct Config {
     pub templates: Vec<Template>,
     pub refresh: Refresh,
     pub exit_on_failure: bool,
-    /// The number of retries before a failure ends the agent, where it does.
+    /// The number of retries before a fatal failure ends the agent.
     pub retries: u32,
     pub process: Option<Process>,
     pub proxy: Proxy,
     pub kubernetes: Kubernetes,
     pub log: crate::log::Settings,
-    /// For the log.
+    /// Warnings about the configuration, which are logged once the log is open.
     pub warnings: Vec<String>,
 }
 
 /// How to reach the cluster. The environment overrides it.
 #[derive(Default)]
 pub struct Connection {
-    /// Each may be several, separated by commas.
+    /// Each element may hold several addresses, separated by commas.
     pub addresses: Vec<String>,
     pub ca_cert: Option<PathBuf>,
     pub ca_path: Option<PathBuf>,
@@ -71,13 +72,13 @@ pub struct Method {
     pub exit_on_error: bool,
     /// The fraction of its TTL after which a token that cannot be renewed is replaced.
     pub renewal_threshold: Option<f64>,
-    /// It logs in again when its credentials change.
+    /// Whether the agent logs in again when its credentials change.
     pub reauthenticates: bool,
     pub options: Map<String, Value>,
 }
 
 impl Method {
-    /// With the default settings. `mount` may lack `auth/`.
+    /// Returns a method with the default settings. The prefix `auth/` is optional in `mount`.
     pub fn at(kind: &str, mount: &str) -> Self {
         let mount = mount.trim_matches('/');
         Self {
@@ -92,7 +93,8 @@ impl Method {
         }
     }
 
-    /// Stays the same when the token changes.
+    /// Returns a text that identifies this login's data in the cache. It stays the same when the token
+    /// changes.
     pub fn identity(&self) -> String {
         let role = self
             .options
@@ -103,7 +105,7 @@ impl Method {
     }
 }
 
-/// A file that gets the token.
+/// A file to which the token is written.
 pub struct Sink {
     pub path: PathBuf,
     pub mode: u32,
@@ -113,7 +115,7 @@ pub struct Sink {
     pub recipient: Option<Recipient>,
 }
 
-/// For whom a token is encrypted.
+/// The program for which a sink's token is encrypted.
 pub struct Recipient {
     /// The file with the public key.
     pub path: PathBuf,
@@ -132,6 +134,7 @@ impl Config {
             warnings.extend(fields.is_empty().then(|| format!("{} is empty", path.display())));
             merge(&mut all, fields);
         }
+
         let mut config = Self::of(all, flags)?;
         config.warnings.extend(warnings);
         Ok(config)
@@ -142,6 +145,7 @@ impl Config {
         let pid_file = root.path("pid_file")?;
         let exit_after_auth = root.boolean("exit_after_auth")?.unwrap_or(false);
         let log = log::read(&mut root, flags)?;
+
         for unused in ["disable_idle_connections", "disable_keep_alives"] {
             root.texts(unused)?;
         }
@@ -151,8 +155,10 @@ impl Config {
             telemetry.boolean("disable_hostname")?;
             telemetry.end()?;
         }
+
         let (connection, retries) = root.section("vault")?.map(connection).transpose()?.unwrap_or_default();
         let (method, sinks) = root.section("auto_auth")?.map(auto_auth).transpose()?.unwrap_or_default();
+
         let mut exit_on_failure = false;
         let mut refresh = if root.has("kubernetes_secret") { Refresh::early() } else { Refresh::default() };
         if let Some(mut section) = root.section("template_config")? {
@@ -163,10 +169,13 @@ impl Config {
             section.number::<i64>("max_connections_per_host")?;
             section.end()?;
         }
+
         let (templates, process) = template::read(&mut root)?;
         let proxy = proxy::read(&mut root)?;
         let kubernetes = kubernetes::read(&mut root)?;
         let warnings = root.end_all()?;
+
+        // Refuse combinations of blocks that cannot work together.
         if process.is_some() && !(templates.is_empty() && kubernetes.secrets.is_empty()) {
             return Err(Failure::usage(
                 "exec takes env_template blocks: it cannot be combined with template or kubernetes_secret",
@@ -182,6 +191,7 @@ impl Config {
         if method.is_none() && !sinks.is_empty() {
             return Err(Failure::usage("auto_auth has a sink and no method"));
         }
+
         Ok(Self {
             pid_file,
             exit_after_auth,
@@ -223,7 +233,7 @@ fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {
     }
 }
 
-/// With the number of retries, if that is set.
+/// Reads the `vault` block. Also returns the number of retries, if it is set.
 fn connection(mut section: Section) -> Result<(Connection, Option<u32>), Failure> {
     section.no_namespace()?;
     let connection = Connection {
@@ -235,6 +245,7 @@ fn connection(mut section: Section) -> Result<(Connection, Option<u32>), Failure
         server_name: section.text("tls_server_name")?,
         skip_verify: section.boolean("tls_skip_verify")?.unwrap_or(false),
     };
+
     let mut retries = None;
     if let Some(mut retry) = section.section("retry")? {
         // As in Vault Agent, 0 means the default and -1 means no retries.
@@ -242,6 +253,7 @@ fn connection(mut section: Section) -> Result<(Connection, Option<u32>), Failure
         retries = value.map(|count| u32::try_from(count).unwrap_or(0));
         retry.end()?;
     }
+
     section.end()?;
     Ok((connection, retries))
 }
@@ -260,6 +272,7 @@ fn auto_auth(mut section: Section) -> Result<(Option<Method>, Vec<Sink>), Failur
     }
     section.no_namespace()?;
     section.end()?;
+
     if methods.len() > 1 {
         return Err(Failure::usage("there can be one auto_auth.method"));
     }
@@ -286,11 +299,12 @@ fn method(kind: String, mut section: Section, reauthenticates: bool) -> Result<M
         kind,
         options,
     };
+
     section.end()?;
     Ok(method)
 }
 
-/// A TTL of zero turns wrapping off.
+/// Reads `wrap_ttl`. A TTL of zero turns wrapping off.
 fn wrap_ttl(section: &mut Section) -> Result<Option<String>, Failure> {
     let is_zero = |ttl: &str| conclave_proto::duration::parse(ttl).is_ok_and(|ttl| ttl.is_zero());
     Ok(section.text("wrap_ttl")?.filter(|ttl| !is_zero(ttl)))
@@ -300,12 +314,14 @@ fn sink(kind: &str, mut section: Section) -> Result<Sink, Failure> {
     if !kind.eq_ignore_ascii_case("file") {
         return Err(Failure::usage(format!("auto_auth.sink {kind:?} is not known: use \"file\"")));
     }
+
     let mut config =
         section.section("config")?.ok_or_else(|| Failure::usage("auto_auth.sink has no config"))?;
     let user = config.text("owner")?.or(config.text("uid")?);
     let group = config.text("group")?.or(config.text("gid")?);
     let (uid, gid) = crate::file::owner(user.as_deref(), group.as_deref())
         .map_err(|error| Failure::usage(format!("the owner or group of auto_auth.sink: {error}")))?;
+
     let sink = Sink {
         path: config.required("path")?.into(),
         mode: mode(&mut config, "mode")?.unwrap_or(TOKEN_MODE),
@@ -324,6 +340,7 @@ fn recipient(section: &mut Section) -> Result<Option<Recipient>, Failure> {
     let derives_key = section.boolean("derive_key")?.unwrap_or(false);
     let variable = section.text("aad_env_var")?;
     let aad = section.text("aad")?.or_else(|| std::env::var(variable?).ok());
+
     match (kind.as_deref(), path) {
         (None, None) if !derives_key && aad.is_none() => Ok(None),
         (Some("curve25519"), Some(path)) => {
@@ -333,7 +350,8 @@ fn recipient(section: &mut Section) -> Result<Option<Recipient>, Failure> {
     }
 }
 
-/// A file mode: an octal string such as `"0640"`, or a number. HCL parses an unquoted `0640` as the number 416.
+/// Reads a file mode, which is an octal string such as `"0640"` or a number. HCL parses an unquoted `0640` as
+/// the number 416.
 fn mode(section: &mut Section, field: &str) -> Result<Option<u32>, Failure> {
     let octal = |text: &str| u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
     let Some((text, is_number)) = section.scalar(field)? else { return Ok(None) };
