@@ -9,14 +9,15 @@ use conclave_toolkit::failure::Failure;
 
 use crate::cache::{Partition, Persistence};
 
-/// It cannot be read on another machine, or without the folder's key.
+/// A cache that cannot be read on another machine, or without the key in its folder.
 pub struct DiskCache {
     key: hmac::Key,
     answers: OfflineCache,
 }
 
 impl DiskCache {
-    /// Reads the key in this folder, and makes one if there is none. Age limits are left to the cache, which has one for each path.
+    /// Reads the key in this folder, or creates one if there is none. Age limits are left to `Cache`, which
+    /// has a limit for each path.
     pub fn open(folder: &Path) -> Result<Self, Failure> {
         let path = folder.join("key");
         let fault = |error: std::io::Error| Failure::local(format!("{}: {error}", path.display()));
@@ -31,6 +32,7 @@ impl DiskCache {
             }
             Err(error) => return Err(fault(error)),
         };
+
         // The machine ID makes a copy of the folder useless elsewhere. A container may have none.
         let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
         let root = hmac::Key::new(hmac::HMAC_SHA256, &key);
@@ -43,12 +45,13 @@ impl DiskCache {
         hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&self.key, purpose.as_bytes()).as_ref())
     }
 
-    /// The partition for clients with this token.
+    /// Returns the partition for clients with this token.
     pub fn of_token(&self, token: &str) -> OfflineCache {
         self.part(&format!("token {token}"))
     }
 
-    /// For a login and its answers. The login has its own partition, which survives when the answers are dropped.
+    /// Returns the partitions for a login and its answers. The login has its own partition, which survives
+    /// when the answers are dropped.
     pub fn of_login(&self, identity: &str) -> Persistence {
         let login = Some(Partition::Disk(self.part(&format!("login {identity}"))));
         Persistence { login, ..Persistence::of_answers(Some(self.part(&format!("agent {identity}")))) }
@@ -59,7 +62,7 @@ impl DiskCache {
     }
 }
 
-/// A list of what must be renewed after a restart.
+/// Loads a list of items that must be renewed after a restart. A missing or unreadable list is empty.
 pub fn load_list(partition: Option<&OfflineCache>, name: &[u8]) -> Vec<String> {
     let kept = partition.and_then(|partition| partition.find(name));
     kept.and_then(|kept| serde_json::from_slice(&kept.content).ok()).unwrap_or_default()

@@ -26,7 +26,7 @@ const FOLDERS: [&str; 6] = ["data/", "metadata/", "subkeys/", "delete/", "destro
 struct SecretPath {
     /// The API path.
     path: String,
-    /// Its name below the mount.
+    /// The secret's name below the mount.
     key: String,
 }
 
@@ -53,7 +53,8 @@ impl Fetched {
         }
     }
 
-    /// The paths for usage reports, with the versions that were read: also those of the targets of references.
+    /// Returns the paths for usage reports, each with the version that was read. The targets of references
+    /// are included.
     pub fn versions(&self, query: &Query) -> Vec<(String, u64)> {
         let VersionedSecret { metadata, .. } = lenient(&self.response["data"]);
         let targets = metadata.targets.into_iter().filter(|(_, version)| *version > 0);
@@ -67,12 +68,14 @@ impl Fetched {
         self.version(query, metadata.version).into_iter().chain(targets).collect()
     }
 
-    /// Of a KV secret or a static role. `kv_version` is 0 if the answer has none.
+    /// Returns the usage report path and the version of a KV secret or a static role. `kv_version` is 0 if
+    /// the answer has no KV version.
     fn version(&self, query: &Query, kv_version: u64) -> Option<(String, u64)> {
         // A template that pins a version is not reported as a consumer of the newest one.
         if !matches!(query, Query::Read { path } if !path.contains('?')) {
             return None;
         }
+
         let SecretPath { path, key } = &self.secret_path;
         let rotation: LastRotation = lenient(&self.response["data"]);
         let (mount, name, version) = match path.rsplit_once("static-creds/") {
@@ -101,7 +104,8 @@ impl Fetched {
                 });
                 Answer { kind: cache::Kind::Issued, revocable, ..answer }
             }
-            // A CRL is read without a right, so a policy may only show the events below `cert/`.
+            // Reading a CRL needs no permission, so a policy may reveal only the events below `cert/`. The
+            // answer therefore watches `cert/crls` too.
             Query::Read { .. } if self.response["data"]["crl"].is_string() => {
                 let path = &self.secret_path.path;
                 let of_mount = path.rsplit_once("/issuer/").map(|(mount, _)| format!("{mount}/cert/crls"));
@@ -149,11 +153,14 @@ impl cache::Query for Query {
                 let client = &client.without_stale_fallback();
                 return certificate(client, self, fields, file.as_deref(), refresh).await;
             }
+
             let secret_path = match before {
                 Some(before) => Fetched::decode(&before.body).secret_path,
                 None => resolve(client, self).await?,
             };
-            // Taken before the request, so that a lease is never assumed to end later than it does.
+
+            // The time is taken before the request, so that a lease is never assumed to end later than it
+            // does.
             let at = SystemTime::now();
             let response = read(client, self, &secret_path).await?;
             Ok(Fetched { secret_path, response }.answer(self, at, refresh))
@@ -161,15 +168,17 @@ impl cache::Query for Query {
     }
 }
 
-/// Moves an answer out of the cache format of earlier releases. `client`: offline.
+/// Moves an answer out of the cache format of earlier releases. `client` must be an offline client.
 pub async fn take_legacy(client: &Client, query: &Query, refresh: Refresh) -> Option<Answer> {
     if !query.is_read() {
         return None;
     }
+
     let literal = || SecretPath { path: cache::Query::path(query), key: String::new() };
     let secret_path = resolve(client, query).await.unwrap_or_else(|_| literal());
     let stored = client.send(request(query, &secret_path)).await;
     client.forget(request(query, &secret_path));
+
     let stored =
         stored.ok().filter(|stored| !stored.body().to_string().contains("\"conclave_encrypted\""))?;
     let at = SystemTime::now() - stored.offline_for()?;
@@ -189,7 +198,7 @@ fn request(query: &Query, secret_path: &SecretPath) -> Request {
     }
 }
 
-/// The body of the answer, decrypted.
+/// Sends the query, and returns the body of the response with its fields decrypted.
 async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Result<Json, Fault> {
     let SecretPath { path, key } = secret_path;
     let answer = match client.send(request(query, secret_path)).await {
@@ -204,6 +213,7 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
         }
         answer => answer.map_err(|error| Fault::at(path, error))?,
     };
+
     if !answer.body()["auth"].is_null() {
         return Ok(answer.into_body());
     }
@@ -211,6 +221,7 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
         let fault = Fault::new(Cause::Refused, format!("no secret exists at {path}"));
         return Err(Fault { paths: vec![path.clone()], ..fault });
     }
+
     let at = if answer.data()["metadata"].is_object() { "/data/data" } else { "/data" };
     let mut response = answer.into_body();
     if let Some(Json::Object(data)) = response.pointer_mut(at)
@@ -224,7 +235,8 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
     Ok(response)
 }
 
-/// The certificate in `file` while that is good and not revoked, else a new one.
+/// Returns the certificate in `file` if it is neither due for replacement nor revoked. Otherwise has a new
+/// certificate issued.
 async fn certificate(
     client: &Client,
     query: &Query,
@@ -234,6 +246,7 @@ async fn certificate(
 ) -> Result<Answer, Fault> {
     let secret_path = SecretPath { path: cache::Query::path(query), key: String::new() };
     let good_for = |certificate: &Certificate| certificate.good_for(refresh.threshold, Timestamp::now());
+
     let stored = file.and_then(|file| Certificate::stored(file, fields));
     let stored = stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN));
     let status_path = |certificate: &Certificate| cache::status_path(&secret_path.path, &certificate.serial);
@@ -241,6 +254,7 @@ async fn certificate(
         Some((path, stored)) => cache::is_revoked(client, &path, &stored.authority_key_id).await,
         None => Some(false),
     };
+
     let certificate = match stored.filter(|_| is_revoked != Some(true)) {
         Some(stored) => stored,
         None => {
@@ -252,6 +266,7 @@ async fn certificate(
             })?
         }
     };
+
     let (now, left) = (SystemTime::now(), certificate.left(Timestamp::now()));
     // Certificates are backdated, so a short-lived one may be past the threshold when it is issued.
     let refresh_after = good_for(&certificate).unwrap_or(left / 2);
@@ -277,6 +292,7 @@ async fn resolve(client: &Client, query: &Query) -> Result<SecretPath, Fault> {
         Err(fault) if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) => return Err(fault),
         Err(_) => return Ok(SecretPath { path, key: String::new() }),
     };
+
     let key = location.key();
     let named =
         FOLDERS.iter().find_map(|folder| format!("{key}/").starts_with(folder).then_some(folder.len()));

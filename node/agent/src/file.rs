@@ -19,7 +19,8 @@ const OTHERS_ENTER: u32 = 0o001;
 pub struct Destination {
     pub path: PathBuf,
     pub creates_folders: bool,
-    /// `None`: keep that of the existing file, or else use the default. The same holds for `user` and `group`.
+    /// The file's mode. `None` keeps the mode of the existing file, or else uses the default. The same holds
+    /// for `user` and `group`.
     pub mode: Option<u32>,
     pub user: Option<String>,
     pub group: Option<String>,
@@ -35,12 +36,14 @@ pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::R
     if folder == Path::new("/dev") {
         return Err(io::Error::other("it would replace a device: name a file, or /dev/null"));
     }
+
     // A temporary file has mode 0600, so the secret is not exposed before `prepare`.
     let mut temporary = NamedTempFile::with_prefix_in(".agent-", folder)?;
     temporary.write_all(content)?;
     prepare(temporary.as_file())?;
     temporary.as_file().sync_all()?;
     temporary.persist(path)?;
+
     // The rename is durable only once the folder is synced.
     File::open(folder)?.sync_all()
 }
@@ -51,7 +54,7 @@ pub fn folder_of(path: &Path) -> &Path {
 
 /// Whether this is `/dev/null`, the usual destination of a template that only calls `writeToFile`.
 pub fn is_null(path: &Path) -> bool {
-    // Its device number differs between systems.
+    // The device number of `/dev/null` differs between systems.
     let is_its_number = |number| std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == number);
     path.symlink_metadata()
         .is_ok_and(|found| found.file_type().is_char_device() && is_its_number(found.rdev()))
@@ -82,6 +85,7 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     };
     let present_mode = present.as_ref().map(|(_, metadata)| metadata.permissions().mode() & MODE_BITS);
     let mode = destination.mode.or(present_mode).unwrap_or(MODE);
+
     if let Some((content, metadata)) = &present {
         let is_owned = |wanted: Option<u32>, is: u32| wanted.is_none_or(|wanted| wanted == is);
         if content == text
@@ -103,9 +107,12 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     {
         std::fs::create_dir_all(folder)?;
     }
+
     replace(path, text, |file| {
         if let Some((_, before)) = &present {
-            // Only root may change the owner, and others only to their own groups. The new content is written even if that fails.
+            // Keep the previous owner and group unless others are configured. Only root may change the owner,
+            // and other users may choose only their own groups. The new content is written even if that
+            // fails.
             let kept = [
                 owner.1.is_some() || fchown(file, None, Some(Gid::from_raw(before.gid()))).is_ok(),
                 owner.0.is_some() || fchown(file, Some(Uid::from_raw(before.uid())), None).is_ok(),
@@ -117,11 +124,13 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
                 );
             }
         }
+
         if owner != (None, None) {
             fchown(file, owner.0.map(Uid::from_raw), owner.1.map(Gid::from_raw))?;
         }
         file.set_permissions(Permissions::from_mode(mode))
     })?;
+
     if destination.mode.is_none() && present.is_none() && is_open_to_all(folder_of(path)) {
         warn!(
             "Warning: all users of this machine can read {}: set perms in its template, such as perms = \"0600\"",
@@ -131,13 +140,14 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     Ok(true)
 }
 
-/// False only if this folder, or one above it, is known to keep other users out.
+/// Whether all users may reach the files in this folder. False only if the folder, or one above it, is known
+/// to keep other users out.
 fn is_open_to_all(folder: &Path) -> bool {
     let is_closed = |folder: &Path| folder.metadata().is_ok_and(|found| found.mode() & OTHERS_ENTER == 0);
     !folder.canonicalize().is_ok_and(|whole| whole.ancestors().any(is_closed))
 }
 
-/// The IDs of a user and a group, each given by name or by number.
+/// Returns the IDs of a user and a group, each given by name or by number.
 pub fn owner(user: Option<&str>, group: Option<&str>) -> io::Result<(Option<u32>, Option<u32>)> {
     let find = |name: Option<&str>, list: &str| name.map(|name| id_of(name, list)).transpose();
     Ok((find(user, "/etc/passwd")?, find(group, "/etc/group")?))
@@ -148,6 +158,7 @@ fn id_of(name: &str, list: &str) -> io::Result<u32> {
     if let Ok(number) = name.parse() {
         return Ok(number);
     }
+
     let known = std::fs::read_to_string(list)?;
     let number = known.lines().find_map(|line| {
         let mut fields = line.split(':');

@@ -35,7 +35,7 @@ pub struct Listener {
     pub socket: Socket,
     /// The files of the certificate and its key.
     pub tls: Option<(PathBuf, PathBuf)>,
-    /// Requests must have `X-Vault-Request`, which no web page can send.
+    /// Whether requests must have the header `X-Vault-Request`, which no web page can send.
     pub needs_header: bool,
     pub is_metrics_only: bool,
     pub allows_quit: bool,
@@ -47,10 +47,10 @@ pub enum Socket {
 }
 
 pub struct Cache {
-    /// `None`: in memory alone.
+    /// The folder of the disk cache, or `None` to cache in memory only.
     pub folder: Option<PathBuf>,
     pub offline_max: Duration,
-    /// Limits for single paths. A final `*` matches any text.
+    /// Overrides of `offline_max` for single paths. A final `*` in a path matches any text.
     pub paths: Vec<(String, Duration)>,
     /// Serve static secrets from memory until they change.
     pub has_static_secrets: bool,
@@ -59,14 +59,15 @@ pub struct Cache {
 /// The interface of AWS's agent for Secrets Manager.
 pub struct Aws {
     pub address: String,
-    /// Holds the token that requests must send.
+    /// The file with the token that requests must send.
     pub token_file: PathBuf,
-    /// Where the secrets are.
+    /// The mount that holds the secrets.
     pub mount: String,
 }
 
 impl Cache {
-    /// How old the answer for a path may be while no node responds.
+    /// Returns how old the answer for a path may be while no node responds. The longest matching pattern
+    /// wins.
     pub fn offline_max(&self, path: &str) -> Duration {
         let matches = |pattern: &str| match pattern.strip_suffix('*') {
             Some(prefix) => path.starts_with(prefix),
@@ -84,11 +85,13 @@ impl Cache {
 pub fn read(root: &mut Section) -> Result<Proxy, Failure> {
     let listeners = root.labelled("listener")?.into_iter().map(|(kind, section)| listener(&kind, section));
     let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
+
     let mut own_token = UseAgentToken::Never;
     if let Some(mut section) = root.section("api_proxy")? {
         own_token = use_agent_token(&mut section)?;
         section.end()?;
     }
+
     let cache = root.section("cache")?.map(|mut section| {
         let deprecated = use_agent_token(&mut section)?;
         if own_token == UseAgentToken::Never {
@@ -96,6 +99,7 @@ pub fn read(root: &mut Section) -> Result<Proxy, Failure> {
         }
         cache(section)
     });
+
     let aws = root.section("aws_secretsmanager")?.map(|mut section| {
         let aws = Aws {
             address: section.text("address")?.unwrap_or_else(|| AWS_ADDRESS.to_owned()),
@@ -105,6 +109,7 @@ pub fn read(root: &mut Section) -> Result<Proxy, Failure> {
         section.end_strictly()?;
         Ok::<_, Failure>(aws)
     });
+
     Ok(Proxy { listeners, own_token, cache: cache.transpose()?, aws: aws.transpose()? })
 }
 
@@ -133,6 +138,7 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
             return Err(Failure::usage(format!("listener {other:?} is not known: use \"tcp\" or \"unix\"")));
         }
     };
+
     let files = section.path("tls_cert_file")?.zip(section.path("tls_key_file")?);
     let is_plain = section.boolean("tls_disable")?.unwrap_or(false);
     let tls = match files {
@@ -144,16 +150,19 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
             ));
         }
     };
+
     let is_metrics_only = match section.text("role")?.as_deref() {
         None | Some("default") => false,
         Some("metrics_only") => true,
         Some(_) => return Err(Failure::usage("listener.role must be default or metrics_only")),
     };
+
     let mut allows_quit = false;
     if let Some(mut api) = section.section("agent_api")?.or(section.section("proxy_api")?) {
         allows_quit = api.boolean("enable_quit")?.unwrap_or(false);
         api.end()?;
     }
+
     // Ignoring these settings would accept connections that the operator wants refused.
     let needs_certificate = section.boolean("tls_require_and_verify_client_cert")? == Some(true);
     let needs_newest = section.text("tls_min_version")?.is_some_and(|version| version == "tls13");
@@ -162,6 +171,7 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
             "listener.tls_require_and_verify_client_cert and tls_min_version = \"tls13\" are not supported: use a listener \"unix\"",
         ));
     }
+
     let needs_header = section.boolean("require_request_header")?.unwrap_or(false);
     section.end()?;
     Ok(Listener { socket, tls, needs_header, is_metrics_only, allows_quit })
@@ -180,6 +190,7 @@ fn cache(mut section: Section) -> Result<Cache, Failure> {
         }
         persist.end()?;
     }
+
     let offline_max = section.duration("offline_max")?.unwrap_or(OFFLINE_MAX);
     let mut paths = Vec::new();
     for (path, mut limits) in section.labelled("path")? {
@@ -188,6 +199,7 @@ fn cache(mut section: Section) -> Result<Cache, Failure> {
         limits.end_strictly()?;
         paths.push((path, limit));
     }
+
     let has_static_secrets = section.boolean("cache_static_secrets")?.unwrap_or(false);
     section.end()?;
     Ok(Cache { folder, offline_max, paths, has_static_secrets })

@@ -45,7 +45,7 @@ impl Section {
         Ok(self.scalar(field)?.map(|(text, _)| text))
     }
 
-    /// A text, and whether it was written as a number.
+    /// Consumes a scalar, and returns it as text together with whether it was written as a number.
     pub fn scalar(&mut self, field: &str) -> Result<Option<(String, bool)>, Failure> {
         match self.fields.remove(field) {
             None | Some(Value::Null) => Ok(None),
@@ -80,7 +80,7 @@ impl Section {
         }
     }
 
-    /// Seconds, or a duration such as `5m`.
+    /// Consumes a duration, given in seconds or like `5m`.
     pub fn duration(&mut self, field: &str) -> Result<Option<Duration>, Failure> {
         let Some(text) = self.text(field)? else { return Ok(None) };
         let parsed = text.parse().map(Duration::from_secs).or_else(|_| duration::parse(&text));
@@ -92,14 +92,14 @@ impl Section {
         text.parse().map(Some).map_err(|_| self.type_error(field, "a whole number"))
     }
 
-    /// A number above 0, and at most 1.
+    /// Consumes a number that is above 0 and at most 1.
     pub fn fraction(&mut self, field: &str) -> Result<Option<f64>, Failure> {
         let Some(text) = self.text(field)? else { return Ok(None) };
         let parsed = text.parse().ok().filter(|number| *number > 0.0 && *number <= 1.0);
         parsed.map(Some).ok_or_else(|| self.type_error(field, "between 0 and 1, such as 0.9"))
     }
 
-    /// A list of texts, or a single one.
+    /// Consumes a list of strings. A single string counts as a list of one.
     pub fn texts(&mut self, field: &str) -> Result<Option<Vec<String>>, Failure> {
         let Some(Value::Array(items)) = self.fields.get(field) else {
             return Ok(self.text(field)?.map(|text| vec![text]));
@@ -109,7 +109,7 @@ impl Section {
         texts.map(Some).ok_or_else(|| self.type_error(field, "a list of texts"))
     }
 
-    /// The blocks with this name.
+    /// Consumes all blocks with this name.
     pub fn sections(&mut self, field: &str) -> Result<Vec<Self>, Failure> {
         let location = self.name(field);
         let blocks = match self.fields.remove(field) {
@@ -117,6 +117,7 @@ impl Section {
             Some(Value::Array(blocks)) => blocks,
             Some(block) => vec![block],
         };
+
         let section = |block| match block {
             Value::Object(fields) => {
                 Ok(Self { location: location.clone(), fields, warnings: Rc::clone(&self.warnings) })
@@ -126,7 +127,7 @@ impl Section {
         blocks.into_iter().map(section).collect()
     }
 
-    /// The block with this name, of which there may be one.
+    /// Consumes the block with this name, and fails if there are several.
     pub fn section(&mut self, field: &str) -> Result<Option<Self>, Failure> {
         let mut sections = self.sections(field)?;
         if sections.len() > 1 {
@@ -135,17 +136,19 @@ impl Section {
         Ok(sections.pop())
     }
 
-    /// The blocks with this name and what they are labelled with: `sink "file" {...}`, or `sink { type = "file" ... }`.
+    /// Consumes the blocks with this name, and returns each with its label. The label is written as `sink
+    /// "file" {...}` or as `sink { type = "file" ... }`.
     pub fn labelled(&mut self, field: &str) -> Result<Vec<(String, Self)>, Failure> {
         let found = self.sections(field)?.into_iter().map(Self::by_label).collect::<Result<Vec<_>, _>>()?;
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// As [`Section::labelled`], of one block.
+    /// Like [`Section::labelled`], but for this one block.
     pub fn by_label(mut self) -> Result<Vec<(String, Self)>, Failure> {
         if self.has("type") {
             return Ok(vec![(self.required("type")?, self)]);
         }
+
         let mut found = Vec::new();
         let labels: Vec<String> = self.fields.keys().cloned().collect();
         for label in labels {
@@ -168,7 +171,7 @@ impl Section {
         Ok(self.by_label()?.into_iter().map(|(_, block)| block).collect())
     }
 
-    /// Refuses a namespace: ignoring it would read other secrets under the same paths.
+    /// Refuses a namespace, because ignoring it would read other secrets under the same paths.
     pub fn no_namespace(&mut self) -> Result<(), Failure> {
         match self.text("namespace")?.as_deref().map(|name| name.trim_matches('/')) {
             None | Some("" | "root") => Ok(()),
@@ -179,7 +182,7 @@ impl Section {
         }
     }
 
-    /// All that is left, as texts.
+    /// Consumes all remaining keys, and returns their values as strings.
     pub fn rest(mut self) -> Result<Map<String, Value>, Failure> {
         let names: Vec<String> = self.fields.keys().cloned().collect();
         let mut rest = Map::new();
@@ -202,7 +205,7 @@ impl Section {
         self.end_strictly()
     }
 
-    /// As [`Section::end`], for the whole configuration. Returns the warnings of all blocks.
+    /// Like [`Section::end`], but for the whole configuration. Returns the warnings of all blocks.
     pub fn end_all(self) -> Result<Vec<String>, Failure> {
         let warnings = Rc::clone(&self.warnings);
         self.end()?;

@@ -1,4 +1,4 @@
-//! The blocks `template`, `env_template` and `exec`. As Vault Agent does, it refuses any key in them that it does not know.
+//! The blocks `template`, `env_template` and `exec`. As in Vault Agent, any unknown key in them is refused.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -27,24 +27,24 @@ const STOP_SIGNALS: [(&str, Signal); 9] = [
 pub struct Template {
     pub content: Content,
     pub destination: Destination,
-    /// With its timeout; zero: none.
+    /// The command to run after a change, with its timeout. A timeout of zero means no limit.
     pub command: Option<(Vec<String>, Duration)>,
-    /// With `exit_on_retry_failure`, its failure ends the agent.
+    /// Whether a failure of this template ends the agent when `exit_on_retry_failure` is set.
     pub is_error_fatal: bool,
 }
 
-/// What is rendered.
+/// The text of a template, with the settings for rendering it.
 pub struct Content {
-    /// For error messages.
+    /// The template's name in error messages.
     pub name: String,
     pub text: Vec<u8>,
     pub delimiters: (String, String),
     pub absent_fields: AbsentFields,
-    /// The file that gets the output, if one does.
+    /// The file to which the output is written, if any.
     pub file: Option<PathBuf>,
-    /// The only folder whose files it may read.
+    /// The only folder whose files the template may read.
     pub sandbox: Option<PathBuf>,
-    /// Functions that it must not call. A `*` in a name stands for any text.
+    /// Functions that the template must not call. A `*` in a name stands for any text.
     pub denied: Vec<String>,
 }
 
@@ -53,14 +53,14 @@ pub struct Content {
 pub enum AbsentFields {
     /// Any use is an error.
     Refused,
-    /// It may be tested for, but not printed.
+    /// The field may be tested for, but not printed.
     Unprinted,
-    /// It is printed as `<no value>`.
+    /// The field is printed as `<no value>`.
     Printed,
 }
 
 impl Content {
-    /// A template with the usual settings.
+    /// Returns a template with the default settings.
     pub fn new(name: String, text: impl Into<Vec<u8>>) -> Self {
         let delimiters = ("{{".to_owned(), "}}".to_owned());
         let (text, absent_fields) = (text.into(), AbsentFields::Unprinted);
@@ -70,11 +70,11 @@ impl Content {
 
 /// A process that gets secrets as environment variables.
 pub struct Process {
-    /// Not empty.
+    /// The program and its arguments. The list is never empty.
     pub command: Vec<String>,
     pub restarts: bool,
     pub stop_signal: i32,
-    /// By the variable's name.
+    /// The name of each variable, with the template for its value.
     pub variables: Vec<(String, Content)>,
 }
 
@@ -84,12 +84,14 @@ pub fn read(root: &mut Section) -> Result<(Vec<Template>, Option<Process>), Fail
         templates.extend(section.without_label()?.into_iter().map(template));
     }
     let templates = templates.into_iter().collect::<Result<_, _>>()?;
+
     let variables = root.labelled("env_template")?.into_iter().map(|(name, mut section)| {
         let content = content(&mut section, &name, AbsentFields::Unprinted)?;
         section.end_strictly()?;
         Ok::<_, Failure>((name, content))
     });
     let variables = variables.collect::<Result<Vec<_>, _>>()?;
+
     let exec = root.section("exec")?;
     if exec.is_none() && !variables.is_empty() {
         root.warn("env_template has no effect without exec".to_owned());
@@ -110,6 +112,7 @@ fn content(section: &mut Section, name: &str, by_default: AbsentFields) -> Resul
         // The delimiters would not be found in UTF-16, and the template would be copied unrendered.
         return Err(Failure::usage(format!("{name} is UTF-16: save it as UTF-8")));
     }
+
     let delimiter = |value: Option<String>, default: &str| value.unwrap_or_else(|| default.to_owned());
     let denied = [section.texts("function_denylist")?, section.texts("function_blacklist")?];
     let denied = denied.iter().flatten().flatten().flat_map(|names| names.split(','));
@@ -140,8 +143,10 @@ fn template(mut section: Section) -> Result<Template, Failure> {
         file: Some(path.clone()),
         ..content(&mut section, &path.display().to_string(), absent_fields)?
     };
+
     let command = command(&mut section)?;
     wait(&mut section)?;
+
     let destination = Destination {
         path,
         creates_folders: section.boolean("create_dest_dirs")?.unwrap_or(true),
@@ -161,16 +166,18 @@ fn command(section: &mut Section) -> Result<Option<(Vec<String>, Duration)>, Fai
     for mut exec in section.sections("exec")? {
         words = exec.texts("command")?.or(words);
         limit = limit.or(exec.duration("timeout")?);
-        // These concern a command that is still running at the next change, and have no effect here.
+        // These keys concern a command that is still running at the next change, and have no effect here.
         for unused in ["enabled", "kill_signal", "kill_timeout", "reload_signal", "splay"] {
             exec.text(unused)?;
         }
         exec.end_strictly()?;
     }
+
     Ok(words.filter(|words| !words.is_empty()).map(|words| (words, limit.unwrap_or(COMMAND_TIMEOUT))))
 }
 
-/// A block, or `"MIN:MAX"`. It is only validated: the agent batches changes anyway.
+/// Validates `wait`, which is a block or `"MIN:MAX"`. The value is not used, because the agent batches
+/// changes anyway.
 fn wait(section: &mut Section) -> Result<(), Failure> {
     if section.peek("wait").is_some() {
         let text = section.text("wait")?;
@@ -179,6 +186,7 @@ fn wait(section: &mut Section) -> Result<(), Failure> {
             return Err(Failure::usage("template.wait must be a block, or like \"2s:10s\""));
         }
     }
+
     for mut wait in section.sections("wait")? {
         wait.boolean("enabled")?;
         wait.duration("min")?;
@@ -191,16 +199,19 @@ fn wait(section: &mut Section) -> Result<(), Failure> {
 fn process(mut section: Section, variables: Vec<(String, Content)>) -> Result<Process, Failure> {
     let command = section.texts("command")?.filter(|words| !words.is_empty());
     let command = command.ok_or_else(|| Failure::usage("exec.command is missing"))?;
+
     let restarts = match section.text("restart_on_secret_changes")?.as_deref() {
         None | Some("always") => true,
         Some("never") => false,
         Some(_) => return Err(Failure::usage("exec.restart_on_secret_changes must be always or never")),
     };
+
     let signal = section.text("restart_stop_signal")?.unwrap_or_else(|| "SIGTERM".to_owned()).to_uppercase();
     let name = signal.strip_prefix("SIG").unwrap_or(&signal);
     let found = STOP_SIGNALS.iter().find(|(known, _)| *known == name).map(|(_, signal)| signal.as_raw());
     let stop_signal =
         found.ok_or_else(|| Failure::usage("exec.restart_stop_signal must be a signal, such as SIGTERM"))?;
+
     section.end_strictly()?;
     Ok(Process { command, restarts, stop_signal, variables })
 }

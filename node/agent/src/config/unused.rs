@@ -1,4 +1,5 @@
-//! Keys that Vault Agent takes without using them, or that have no meaning here. They are passed over with a warning.
+//! Keys that Vault Agent accepts without using them, or that have no meaning here. They are ignored with a
+//! warning.
 //!
 //! Vault Agent takes any key anywhere outside of templates, so working configurations have keys of Vault's server, and keys in the wrong
 //! block. A word that is in none of these lists is more likely misspelt, and is refused. So is a key that limits who has access.
@@ -20,7 +21,7 @@ const OF_SERVER: &str = "api_addr cluster_addr cluster_address cluster_name cust
     passthrough_request_headers profiling purpose storage telemetry tls_cipher_suites tls_client_ca_file \
     tls_disable_client_certs tls_max_version tls_prefer_server_cipher_suites ui";
 
-/// A name that ends in `_` stands for all that begin so.
+/// A name that ends in `_` stands for all keys with that prefix.
 const OF_TELEMETRY: &str = "add_lease_metrics_namespace_labels add_mount_point_rollback_metrics circonus_ dogstatsd_ \
     enable_hostname_label filter_default lease_metrics_epsilon maximum_gauge_cardinality metrics_prefix \
     num_lease_metrics_buckets prefix_filter stackdriver_ statsd_address statsite_address \

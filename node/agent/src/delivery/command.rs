@@ -9,19 +9,22 @@ use tokio::process::Command;
 
 use crate::child::group::Group;
 
-/// `name`: of the template. A command whose `limit` is zero may run for ever, so nothing waits for it.
+/// Runs the command of the template `name`, and kills it after `limit`. If `limit` is zero, the command may
+/// run forever, so it is not waited for.
 pub async fn run(name: &str, argv: &[String], limit: Duration) -> Result<(), Failure> {
     let (program, arguments) = match argv {
         [line] => ("sh", vec!["-c", line]),
         [program, arguments @ ..] => (program.as_str(), arguments.iter().map(String::as_str).collect()),
         [] => return Ok(()),
     };
+
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(!limit.is_zero());
     let (mut child, mut group) = match Group::start(&mut command) {
         Ok(started) => started,
         Err(error) => return outcome(name, Err(error)),
     };
+
     if limit.is_zero() {
         let name = name.to_owned();
         tokio::spawn(async move {
@@ -31,6 +34,7 @@ pub async fn run(name: &str, argv: &[String], limit: Duration) -> Result<(), Fai
         });
         return Ok(());
     }
+
     match tokio::time::timeout(limit, child.wait()).await {
         Ok(status) => outcome(name, status),
         Err(_) => {

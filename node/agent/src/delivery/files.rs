@@ -15,7 +15,7 @@ struct Target<'t> {
     template: &'t Template,
     name: String,
     state: State,
-    /// The secrets that it was last rendered from.
+    /// The secrets that the template was last rendered from.
     queries: BTreeSet<Query>,
     /// The last output for `/dev/null`, which cannot be read back for comparison.
     discarded: Option<Vec<u8>>,
@@ -29,7 +29,7 @@ enum State {
     Unwritten,
 }
 
-/// Returns once all is written if `exits`.
+/// Keeps all files and Kubernetes Secrets up to date. If `exits` is set, returns once all are written.
 pub async fn keep(
     delivery: &mut Delivery<'_>,
     mut sync: Option<SecretSync<'_>>,
@@ -45,6 +45,7 @@ pub async fn keep(
         if let Some(sync) = &mut sync {
             kubernetes::write_secrets(delivery, sync, is_for_all).await?;
         }
+
         if exits && delivery.retries.is_empty() {
             delivery.source.warn_of_expiry();
             return Ok(());
@@ -59,6 +60,7 @@ pub async fn keep(
 fn targets(templates: &[Template]) -> Vec<Target<'_>> {
     let targets = templates.iter().enumerate().map(|(index, template)| {
         let path = &template.destination.path;
+        // Retries are tracked by name, so templates with the same destination need different names.
         let name = match templates[..index].iter().any(|other| other.destination.path == *path) {
             true => format!("{} (template {})", path.display(), index + 1),
             false => path.display().to_string(),
@@ -81,6 +83,7 @@ async fn write_files(
             rendered.push((delivery.render(&target.name, &target.template.content).await, target));
         }
     }
+
     // A fatal failure is returned only after the other files were written.
     let mut ended = Ok(());
     for (rendering, target) in rendered {
@@ -99,8 +102,11 @@ async fn write_files(
 }
 
 impl Target<'_> {
+    /// Writes the template's output and the files of its `writeToFile` calls.
     fn write(&mut self, rendering: Rendering) -> Result<(), Failure> {
         self.queries = rendering.queries;
+
+        // Combine the `writeToFile` calls for each file, so that it is replaced only once.
         let mut files: Vec<(&Destination, Vec<u8>)> = Vec::new();
         for one in &rendering.written {
             let before = files.iter_mut().find(|(destination, _)| destination.path == one.destination.path);
@@ -110,12 +116,14 @@ impl Target<'_> {
                 None => files.push((&one.destination, one.content.clone())),
             }
         }
+
         if file::is_null(&self.template.destination.path) {
             self.is_command_pending |= self.discarded.as_ref() != Some(&rendering.content);
             self.discarded = Some(rendering.content);
         } else {
             files.push((&self.template.destination, rendering.content));
         }
+
         for (destination, content) in files {
             let path = destination.path.display();
             let written = file::write(destination, &content);
@@ -132,6 +140,7 @@ impl Target<'_> {
                 }
             }
         }
+
         self.state = State::Written;
         Ok(())
     }
@@ -152,7 +161,8 @@ impl Target<'_> {
     }
 }
 
-/// Runs the commands of the files that have changed, each one once. Returns whether all have succeeded.
+/// Runs the commands of the files that have changed. A command that several files share runs once. Returns
+/// whether all commands have succeeded.
 async fn run_commands(targets: &mut [Target<'_>], ends_on_failure: bool) -> Result<bool, Failure> {
     let mut have_succeeded = true;
     for index in 0..targets.len() {
@@ -164,10 +174,12 @@ async fn run_commands(targets: &mut [Target<'_>], ends_on_failure: bool) -> Resu
         if targets.iter().any(|other| target.waits_for(other)) {
             continue;
         }
+
         let ran = command::run(&target.name, argv, *limit).await;
         for target in targets.iter_mut().filter(|target| target.state == State::Written) {
             target.is_command_pending &= target.argv() != Some(argv);
         }
+
         match ran {
             Ok(()) => {}
             Err(failure) if ends_on_failure => return Err(failure),

@@ -1,4 +1,4 @@
-//! Renders the Secrets of Kubernetes, and has each one written or its failure reported.
+//! Renders the Kubernetes Secrets, and writes each one or reports its failure.
 
 use conclave_toolkit::failure::Failure;
 
@@ -18,15 +18,18 @@ pub async fn write_secrets(
         if !(is_for_all || is_check || delivery.retries.is_due(&name)) {
             continue;
         }
+
         let Err(error) = write(delivery, sync, &name, secret).await else {
             delivery.retries.succeeded(&name);
             continue;
         };
+
         let (DeliveryError::Write(failure)
         | DeliveryError::Render(RenderError::Invalid(failure) | RenderError::Unavailable(failure))) = &error;
         sync.report(secret, failure).await;
         delivery.failed(&name, error, true)?;
     }
+
     if is_check {
         sync.tidy(delivery.retries.is_empty()).await;
     }
@@ -48,6 +51,7 @@ async fn write(
         let fields = fields.map_err(|failure| DeliveryError::Render(RenderError::Unavailable(failure)))?;
         data.extend(fields.into_iter().map(|(key, value)| (key, value.into_bytes())));
     }
+
     for (key, content) in &secret.data {
         data.insert(key.clone(), delivery.render(&format!("{name}, {key}"), content).await?.content);
     }

@@ -25,8 +25,8 @@ use crate::usage::UsageReports;
 /// How often the files that templates include are checked for changes.
 const INCLUDED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Writes all sinks and renders all templates of the configuration, for as long as the agent runs, or once if `exits`. Returns an exit
-/// code.
+/// Writes all sinks and renders all templates of the configuration, for as long as the agent runs, or only
+/// once if `exits` is set. Returns an exit code.
 pub async fn deliver(
     config: &Config,
     upstream: &Upstream,
@@ -42,16 +42,19 @@ pub async fn deliver(
     if exits {
         sinks.check_folders()?;
     }
+
     let contents = async {
         if config.templates.is_empty() && config.process.is_none() && sync.is_none() {
             let has_token = access.wait_for(|access| access.token().is_some()).await.is_ok();
             return if exits && has_token { Ok(0) } else { std::future::pending().await };
         }
+
         tokio::select! {
             () = secrets.ready() => {}
-            // Each Secret then gets an Event with the reason.
+            // After a failed login the sync goes on, so that each Secret gets an Event with the reason.
             _ = access.wait_for(|access| matches!(access, Access::Refused | Access::Failed)), if sync.is_some() => {}
         }
+
         let source = Source::new(secrets, reports);
         let mut delivery =
             Delivery { config, source, retries: Retries::new(undelivered), included: BTreeMap::new() };
@@ -60,12 +63,14 @@ pub async fn deliver(
             None => files::keep(&mut delivery, sync, exits).await.map(|()| 0),
         }
     };
+
     let code = tokio::select! {
         // Sinks come first: a template's command may need the token in one.
         biased;
         never = sinks.keep() => match never {},
         code = contents => code?,
     };
+
     if exits {
         sinks.finish(config.retries).await?;
     }
@@ -95,7 +100,8 @@ impl Delivery<'_> {
         Ok(rendering)
     }
 
-    /// Schedules a retry. Returns the failure instead if `may_end`, and the configuration makes it fatal.
+    /// Schedules a retry. Returns the failure instead if `may_end` is set and the configuration makes the
+    /// failure fatal.
     fn failed(&mut self, name: &str, fault: DeliveryError, may_end: bool) -> Result<(), Failure> {
         let ends = may_end && self.config.exit_on_failure;
         let (failure, pause_max) = match fault {
@@ -105,6 +111,7 @@ impl Delivery<'_> {
             }
             DeliveryError::Write(failure) => (failure, WRITE_PAUSE_MAX),
         };
+
         if ends && self.retries.is_last(name, self.config.retries) {
             return Err(failure);
         }
@@ -125,6 +132,7 @@ impl Delivery<'_> {
                 }
             }
         };
+
         let other = async {
             tokio::select! {
                 () = self.retries.due() => false,

@@ -21,6 +21,7 @@ pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, 
             None => delivery.wait(None).await,
         };
     };
+
     loop {
         let mut child = Child::start(&mut command, &variables)
             .map_err(|error| Failure::local(format!("cannot run {}: {error}", process.command[0])))?;
@@ -29,6 +30,7 @@ pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, 
             code = child.wait() => return Ok(code),
             changed = changed(delivery, process, &variables) => changed?,
         };
+
         info!("The secrets have changed: restarting the process");
         if let Some(code) = child.stop(process.stop_signal).await {
             return Ok(code);
@@ -36,7 +38,7 @@ pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, 
     }
 }
 
-/// A single string with spaces is run by the shell, unless it is the path of a file.
+/// Builds the command. A single string with spaces is run by the shell, unless it is the path of a file.
 fn command(argv: &[String]) -> Command {
     let is_line = matches!(argv, [line] if line.contains(char::is_whitespace) && !Path::new(line).is_file());
     let mut command = Command::new(if is_line { "sh" } else { &argv[0] });
@@ -58,6 +60,7 @@ async fn changed(
         if has_newest {
             delivery.source.report().await;
         }
+
         delivery.wait(None).await;
         let newest = render_all(delivery, process, false).await?;
         has_newest = newest.as_ref() == Some(present);
@@ -67,7 +70,7 @@ async fn changed(
     }
 }
 
-/// `None`: not all of them can be rendered at present.
+/// Renders all variables. Returns `None` if one of them cannot be rendered at present.
 async fn render_all(
     delivery: &mut Delivery<'_>,
     process: &Process,
