@@ -32,11 +32,11 @@ pub struct Settings {
 }
 
 pub struct Rotation {
-    /// Zero: no limit.
+    /// The age at which the file is rotated, or zero for no limit.
     pub age_max: Duration,
-    /// Zero: no limit.
+    /// The size at which the file is rotated, or zero for no limit.
     pub bytes_max: u64,
-    /// Number of rotated log files to keep; `None`: all.
+    /// The number of rotated log files to keep, or `None` to keep all.
     pub files_max: Option<usize>,
 }
 
@@ -60,6 +60,7 @@ pub fn open(settings: Settings) {
         let path = if is_folder { path.join(NAME) } else { path };
         LogFile { path, rotation, begun: Instant::now(), has_failed: false }
     });
+
     let mut log = LOG.lock();
     *log = Log { is_json, file };
     log.keep("info", "The agent starts");
@@ -78,13 +79,14 @@ pub fn write_last(message: &str) {
     LOG.lock().keep("error", message);
 }
 
-/// With the field names of Vault's log.
+/// Formats a line as JSON, with the field names of Vault's log.
 fn as_json(level: &str, message: &str) -> String {
     let now = Timestamp::now().to_string();
     json!({ "@level": level, "@message": message, "@module": "agent", "@timestamp": now }).to_string()
 }
 
 impl Log {
+    /// Appends a line to the log file, if there is one. Only the first of consecutive failures is reported.
     fn keep(&mut self, level: &str, message: &str) {
         let Some(file) = &mut self.file else { return };
         let written = file.append(&match self.is_json {
@@ -98,7 +100,7 @@ impl Log {
     }
 }
 
-/// Opened for each line, so that `logrotate` may move it.
+/// A log file that is opened for each line, so that `logrotate` may move it.
 struct LogFile {
     path: PathBuf,
     rotation: Rotation,
@@ -125,7 +127,7 @@ impl LogFile {
         Ok((is_old || is_large) && self.path.symlink_metadata()?.is_file())
     }
 
-    /// `agent.log` becomes `agent-NANOSECONDS.log`.
+    /// Renames `agent.log` to `agent-NANOSECONDS.log`, and deletes the oldest rotated files beyond the limit.
     fn rotate(&mut self) -> io::Result<()> {
         let begin = format!("{}-", self.path.file_stem().unwrap_or_default().display());
         let end =
@@ -133,6 +135,7 @@ impl LogFile {
         let name = format!("{begin}{}{end}", Timestamp::now().as_nanosecond());
         std::fs::rename(&self.path, self.path.with_file_name(name))?;
         self.begun = Instant::now();
+
         let Some(files_max) = self.rotation.files_max else { return Ok(()) };
         let entries = std::fs::read_dir(self.path.with_file_name("."))?.flatten();
         let earlier = entries.filter_map(|entry| {

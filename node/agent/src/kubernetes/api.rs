@@ -14,7 +14,7 @@ use crate::config::Kubernetes;
 /// Where a pod finds its token, its namespace and the CA certificate of the API.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const EVENT_BYTES_MAX: usize = 1_024;
-/// The least that Kubernetes allows.
+/// The lifetime of requested tokens, which is the shortest that Kubernetes allows.
 const TOKEN_SECONDS: u32 = 600;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,7 +29,7 @@ pub enum Severity {
 pub struct Api {
     http: Client,
     host: String,
-    /// Read for each request, because Kubernetes rotates the token.
+    /// The file with the token. It is read for each request, because Kubernetes rotates the token.
     token_path: PathBuf,
     /// The namespace of the agent's pod.
     pub namespace: String,
@@ -43,6 +43,7 @@ impl Api {
                 Failure::usage("this is no pod of Kubernetes: set kubernetes.host, ca_cert and token_path")
             })?,
         };
+
         let of_pod = |path: &Option<PathBuf>, name: &str| {
             path.clone().unwrap_or_else(|| Path::new(ACCOUNT).join(name))
         };
@@ -50,6 +51,7 @@ impl Api {
         let fault =
             |reason: &dyn std::fmt::Display| Failure::local(format!("{}: {reason}", ca_cert.display()));
         let authorities = std::fs::read_to_string(&ca_cert).map_err(|error| fault(&error))?;
+
         let namespace = std::fs::read_to_string(Path::new(ACCOUNT).join("namespace"));
         Ok(Self {
             http: kubernetes::client(&authorities).map_err(|error| fault(&error))?,
@@ -59,12 +61,12 @@ impl Api {
         })
     }
 
-    /// `None`: there is no object at this path.
+    /// Returns the object at this path, or `None` if there is none.
     pub async fn find(&self, path: &str) -> Result<Option<Value>, Failure> {
         self.send_if_present(Method::GET, path, None).await
     }
 
-    /// As [`Api::send`]. `None`: there is no object at this path.
+    /// Like [`Api::send`], but returns `None` if there is no object at this path.
     pub async fn send_if_present(
         &self,
         method: Method,
@@ -83,7 +85,8 @@ impl Api {
         accepted(path, status, answer)
     }
 
-    /// A token of a service account, for one login. It ends with the object `bound_to`, if there is one.
+    /// Requests a service account token for one login. If `bound_to` names an object, the token is valid only
+    /// while that object exists.
     pub async fn request_token(
         &self,
         (namespace, account): (&str, &str),
@@ -100,7 +103,7 @@ impl Api {
             .ok_or_else(|| Failure::refused("Kubernetes has answered without a token"))
     }
 
-    /// Records an Event. `about`: a reference to an object, which need not exist.
+    /// Records an Event about the object that `about` refers to. The object need not exist.
     pub async fn event(&self, about: Value, severity: Severity, reason: &str, message: &str) {
         let path = format!("/api/v1/namespaces/{}/events", about["namespace"].as_str().unwrap_or_default());
         let now = format!("{:.0}", Timestamp::now());
@@ -110,6 +113,7 @@ impl Api {
             "type": severity, "reason": reason, "message": message[..message.floor_char_boundary(EVENT_BYTES_MAX)],
             "source": { "component": "conclave" }, "firstTimestamp": now, "lastTimestamp": now, "count": 1,
         });
+
         if let Err(failure) = self.send(Method::POST, &path, Some(&event)).await
             && severity == Severity::Warning
         {

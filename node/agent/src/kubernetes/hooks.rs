@@ -1,4 +1,5 @@
-//! What the hooks of the Helm chart ask of Kubernetes. The image has no other program that speaks TLS.
+//! The Kubernetes requests that the hooks of the Helm chart make. They are part of this binary because the
+//! image has no other program that speaks TLS.
 
 use std::io::Write as _;
 
@@ -57,7 +58,8 @@ pub async fn run(hook: Hook) -> Result<(), Failure> {
     writeln!(std::io::stdout(), "{line}").map_err(|error| Failure::local(format!("cannot print: {error}")))
 }
 
-/// Kubernetes creates an object only once, so of two hooks that race, one fails and no key is replaced.
+/// Creates the Secret with a random seal key, unless it exists. Kubernetes creates an object only once, so if
+/// two hooks race, one fails and no key is replaced.
 async fn ensure_seal_key(api: &Api, secret: &str, config_map: &str) -> Result<String, Failure> {
     let namespace = format!("/api/v1/namespaces/{}", api.namespace);
     if api.find(&format!("{namespace}/secrets/{secret}")).await?.is_some() {
@@ -70,9 +72,10 @@ async fn ensure_seal_key(api: &Api, secret: &str, config_map: &str) -> Result<St
              and the volumes"
         )));
     }
+
     let mut key = [0; 32];
     SystemRandom::new().fill(&mut key).map_err(|_| Failure::local("the system gives no random bytes"))?;
-    // Without an owner and without the labels of a release, so that neither Helm nor Argo CD deletes it.
+    // The Secret has no owner and none of a release's labels, so that neither Helm nor Argo CD deletes it.
     let object = json!({
         "apiVersion": "v1",
         "kind": "Secret",

@@ -1,4 +1,5 @@
-//! Secrets for pods: as volumes (`csi`), and as Kubernetes' own Secrets (`sync`). And what the Helm chart needs (`hooks`).
+//! Delivers secrets to pods as volumes (`csi`) and as Kubernetes Secrets (`sync`). `hooks` serves the Helm
+//! chart.
 
 mod api;
 pub mod csi;

@@ -1,7 +1,8 @@
-//! A provider for the Secrets Store CSI driver: pods get secrets as files of a volume, by their own token.
+//! A provider for the Secrets Store CSI driver. Pods get secrets as the files of a volume, and log in with
+//! their own token.
 //!
-//! The driver is root on the node and says whose volume it is. So a pod that starts while no cluster responds gets the files that
-//! its service account had before.
+//! The driver runs as root on the node, and is trusted to say which pod a volume belongs to. So a pod that
+//! starts while the cluster does not respond gets the files that its service account had before.
 
 mod objects;
 mod parameters;
@@ -79,6 +80,7 @@ pub async fn run(args: Csi, environment: Environment) -> Result<(), Failure> {
         Some(cache) => cache.key_for("csi versions"),
         None => hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
     };
+
     let kubernetes = Kubernetes {
         host: args.kubernetes_host,
         ca_cert: args.kubernetes_ca_cert,
@@ -88,6 +90,7 @@ pub async fn run(args: Csi, environment: Environment) -> Result<(), Failure> {
     let api = Api::new(&kubernetes).map_err(|failure| failure.to_string());
     let volumes = Arc::new(Volumes::open(environment, api, cache, offline_max));
     let provider = Provider { volumes: Arc::clone(&volumes), key };
+
     let path = &args.endpoint;
     let fault =
         |error: std::io::Error| Failure::local(format!("cannot listen on {}: {error}", path.display()));
@@ -104,6 +107,7 @@ pub async fn run(args: Csi, environment: Environment) -> Result<(), Failure> {
             tokio::spawn(connection.serve_connection(TokioIo::new(stream), service.clone()));
         }
     };
+
     tokio::select! {
         () = serving => {}
         never = volumes.follow_pods() => match never {},
@@ -130,6 +134,7 @@ impl CsiDriverProvider for Provider {
         );
         let mode: i32 = serde_json::from_str(&request.permission)
             .map_err(|_| Status::invalid_argument("the permission is no number"))?;
+
         self.files(&mount, mode).await.map(Response::new).map_err(|fault| {
             let reason =
                 format!("{}/{}: {fault}", mount.parameters.namespace, mount.parameters.service_account);

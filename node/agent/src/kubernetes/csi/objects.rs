@@ -28,12 +28,14 @@ pub struct Object {
     pub file_permission: Option<i32>,
     #[serde(default)]
     pub encoding: String,
-    /// A field of other providers, which Vault's ignores. Other unknown fields are more likely misspelt.
+    /// A field of other providers, which Vault's provider ignores. Other unknown fields are more likely
+    /// misspelt.
     #[serde(default, rename = "objectVersion")]
     _object_version: IgnoredAny,
 }
 
-/// `0400` is an octal number in YAML 1.1 and a text in YAML 1.2. A number above 0o777 is read as in `chmod 644`.
+/// Parses a file mode. `0400` is an octal number in YAML 1.1 and a string in YAML 1.2. A number above 0o777
+/// is read as in `chmod 644`.
 fn mode<'d, D: Deserializer<'d>>(deserializer: D) -> Result<Option<i32>, D::Error> {
     let value = Value::deserialize(deserializer)?;
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -46,12 +48,13 @@ fn mode<'d, D: Deserializer<'d>>(deserializer: D) -> Result<Option<i32>, D::Erro
         .ok_or_else(|| D::Error::custom(format!("filePermission {text} must be a mode, such as 0400")))
 }
 
-/// Files with the same query come from one answer.
+/// Parses the objects, and pairs each with its query. Files with the same query come from one answer.
 pub fn parse(text: &str) -> Result<Vec<(Object, Query)>, String> {
     let objects = from_yaml(text).map_err(|error| format!("objects in the SecretProviderClass: {error}"))?;
     if objects.is_empty() {
         return Err("objects in the SecretProviderClass is empty".to_owned());
     }
+
     let mut names = BTreeSet::new();
     for Object { object_name: name, .. } in &objects {
         if name.split(['/', '\\']).any(|part| matches!(part, "" | "." | "..")) {
@@ -61,19 +64,23 @@ pub fn parse(text: &str) -> Result<Vec<(Object, Query)>, String> {
             return Err(format!("objectName {name:?} is used twice"));
         }
     }
+
     let queries = objects.iter().map(|object| object.query(&objects)).collect::<Result<Vec<_>, _>>()?;
     let objects = Vec::from_iter(objects.into_iter().zip(queries));
     check_pairs(&objects)?;
     Ok(objects)
 }
 
+/// Parses the YAML list, and applies its merge keys (`<<`).
 fn from_yaml(text: &str) -> Result<Vec<Object>, yaml_serde::Error> {
     if !text.contains("<<") {
         return yaml_serde::from_str(text);
     }
+
     let mut merged: yaml_serde::Value = yaml_serde::from_str(text)?;
     merged.apply_merge()?;
-    // Only from a text can a number be read as a name.
+    // The merged value is turned into text again, because only the text parser reads a number into a string
+    // field.
     yaml_serde::from_str(&yaml_serde::to_string(&merged)?)
 }
 
@@ -102,7 +109,8 @@ impl Object {
         path.strip_prefix("v1/").unwrap_or(path)
     }
 
-    /// As with Vault's provider, an object without arguments shares the request of the first one at its path.
+    /// Returns the request for this file. As with Vault's provider, an object without arguments shares the
+    /// request of the first object at its path that has some.
     fn query(&self, all: &[Self]) -> Result<Query, String> {
         match self.method.to_uppercase().as_str() {
             "" | "GET" => Ok(Query::Read { path: self.path().to_owned() }),
@@ -118,12 +126,13 @@ impl Object {
         }
     }
 
-    /// One field, or the whole answer as JSON.
+    /// Returns the file's content: the field `secret_key`, or else the whole answer as JSON.
     pub fn content(&self, answer: &Value) -> Result<Vec<u8>, Failure> {
         let name = &self.object_name;
         if self.secret_key.is_empty() {
             return Ok(answer.to_string().into());
         }
+
         let data = &answer["data"];
         // KV version 2 nests the fields one level deeper.
         let fields = if data["data"].is_object() { &data["data"] } else { data };
@@ -137,6 +146,7 @@ impl Object {
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
+
         let decoded = match self.encoding.to_lowercase().as_str() {
             "" | "utf-8" => Some(text.into_bytes()),
             "base64" => STANDARD.decode(text.trim().replace(['\r', '\n'], "")).ok(),

@@ -11,7 +11,7 @@ use super::objects::{self, Object};
 use crate::cache::fingerprint;
 use crate::template::Query;
 
-/// The audiences that are meant for us. Tokens for others are not sent.
+/// The default audiences of tokens for Conclave. Tokens for other audiences are not sent.
 const AUDIENCES: [&str; 2] = ["vault", "conclave"];
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -56,9 +56,9 @@ pub struct Parameters {
     tokens: String,
 }
 
-/// What the driver asks for.
+/// A mount request of the driver.
 pub struct Mount {
-    /// As they were sent, for the provider's next start.
+    /// The attributes as the driver sent them, which are saved for the provider's next start.
     pub attributes: String,
     pub target_path: String,
     pub parameters: Parameters,
@@ -66,7 +66,7 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// The error message quotes no secret.
+    /// Parses a mount request. The error message quotes no secret.
     pub fn parse(attributes: String, target_path: String) -> Result<Self, String> {
         let parameters: Parameters =
             serde_json::from_str(&attributes).map_err(|error| format!("the SecretProviderClass: {error}"))?;
@@ -78,7 +78,8 @@ impl Mount {
         Ok(Self { objects: objects::parse(&parameters.objects)?, attributes, target_path, parameters })
     }
 
-    /// The same for all calls about one volume of one pod, while its class names the same login.
+    /// Returns an ID that is the same for all calls about one volume of one pod, as long as its class names
+    /// the same login.
     pub fn volume_id(&self) -> String {
         let Parameters { pod_uid, audience, client_cert, .. } = &self.parameters;
         fingerprint(
@@ -97,18 +98,21 @@ impl Parameters {
             .map_or("kubernetes", |path| path)
     }
 
-    /// The owner of the cached reads.
+    /// Returns a text that identifies the owner of the cached reads, which all pods of a service account and
+    /// role share.
     pub fn account(&self) -> String {
         let Self { namespace, service_account, role, address, .. } = self;
         format!("{namespace} {service_account} {role} {} {address}", self.mount())
     }
 
-    /// How the volume reaches its cluster. `own`: the provider's settings.
+    /// Returns the settings with which the volume reaches its cluster. `own` holds the provider's settings,
+    /// which serve as defaults.
     pub fn connection(&self, own: Environment) -> Result<Environment, String> {
         let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let path = |text: &String| given(text).map(Into::into);
         let addresses =
             given(&self.address).map(|list| list.split(',').map(|one| one.trim().to_owned()).collect());
+
         Ok(Environment {
             addresses: addresses.unwrap_or(own.addresses),
             token: None,
@@ -131,19 +135,21 @@ impl Parameters {
         }
     }
 
-    /// The audience that the role must have, if that is known. A project's service has the name of its role.
+    /// Returns the audience that the token must have, if it is known. For a project's service, the audience
+    /// defaults to the name of its role.
     pub fn audience(&self) -> Option<&str> {
         Some(self.audience.as_str())
             .filter(|given| !given.is_empty())
             .or(self.role.starts_with("project.").then_some(&self.role))
     }
 
-    /// The pod's own token from the driver, or why there is none.
+    /// Returns the pod's own token from the driver, or the reason why there is none.
     pub fn token(&self) -> Result<String, String> {
         #[derive(Deserialize)]
         struct Issued {
             token: String,
         }
+
         let wanted = self.audience().map_or(AUDIENCES.to_vec(), |audience| vec![audience]);
         let mut tokens: BTreeMap<String, Issued> = serde_json::from_str(&self.tokens).unwrap_or_default();
         wanted.iter().find_map(|audience| Some(tokens.remove(*audience)?.token)).ok_or_else(|| {

@@ -22,8 +22,9 @@ use crate::kubernetes::api::{Api, Severity};
 use crate::login;
 use crate::template::Query;
 
-/// How long a mount waits for the cluster if there are earlier answers, and at most.
+/// How long a mount waits for the cluster if there are earlier answers.
 const FALLBACK_DELAY: Duration = Duration::from_secs(5);
+/// The longest that a mount waits in any case.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 
 /// Kubernetes' API, or why the provider has none.
@@ -31,7 +32,7 @@ pub type MaybeApi = Arc<Result<Api, String>>;
 
 pub struct Volume {
     pub upstream: Upstream,
-    /// Volumes with the same one share their connections.
+    /// Identifies the connection settings. Volumes with the same ID share their connections.
     pub connection_id: String,
     /// The driver's last call, which has the pod's newest token.
     pub mount: Arc<Mutex<Arc<Mount>>>,
@@ -42,14 +43,14 @@ pub struct Volume {
     cache: Cache<Query>,
     /// The credentials that expire, as the driver got them.
     delivered: Mutex<BTreeMap<Query, Delivered>>,
-    /// The reasons of the warnings that were given.
+    /// The Event reasons for which a warning was already given.
     warned: Mutex<BTreeSet<&'static str>>,
     login: Task,
 }
 
 struct Delivered {
     body: Bytes,
-    /// The driver has asked again, so its rotation is on.
+    /// Whether the driver has asked for the credential again, which shows that secret rotation is enabled.
     is_rotated: bool,
 }
 
@@ -63,6 +64,8 @@ impl Volume {
     ) -> Self {
         let method = Method::at("jwt", mount.parameters.mount());
         let mount = Arc::new(Mutex::new(mount));
+
+        // Each login uses the pod's token from the driver's latest call.
         let newest = Arc::clone(&mount);
         let own_api = Arc::clone(&api);
         let proof: login::Proof = Box::new(move || {
@@ -75,6 +78,7 @@ impl Volume {
                     .to_body())
             })
         });
+
         Self {
             login: login::spawn(method, proof, upstream.clone(), persistence.clone(), PROXY_CHECK_INTERVAL),
             cache: Cache::open(upstream.clone(), persistence.clone(), settings),
@@ -93,18 +97,18 @@ impl Volume {
         Arc::clone(&self.mount.lock())
     }
 
-    /// Takes up the renewals from before a restart.
+    /// Resumes the renewals from before a restart.
     pub fn resume(&self) {
         self.last_mount().objects.iter().for_each(|(_, query)| self.cache.resume(query));
         self.note_delivery(false);
     }
 
-    /// Whether it has no token for another reason than an outage.
+    /// Whether the volume has no token for a reason other than an outage.
     pub fn is_locked_out(&self) -> bool {
         matches!(*self.upstream.token.access.borrow(), Access::Refused | Access::Failed)
     }
 
-    /// The responses for a call of the driver.
+    /// Returns the response to each query of a mount request.
     pub async fn read(&self, mount: &Mount) -> Result<BTreeMap<Query, Value>, Fault> {
         let queries = BTreeSet::from_iter(mount.objects.iter().map(|(_, query)| query));
         self.cache.give_up(|query| queries.contains(query));
@@ -112,7 +116,9 @@ impl Volume {
             queries.into_iter().map(|query| self.read_one(query, &mount.parameters)),
         );
         let responses = tokio::time::timeout(WAIT_MAX, reads).await;
-        // The reads of the account's other pods are for an outage, and no way around a login.
+
+        // The cached reads of the account's other pods are only for an outage. They must not bypass a failed
+        // login.
         if self.is_locked_out() {
             let mut fault = self.upstream.token.refusal();
             if fault.message.contains("invalid audience") {
@@ -121,6 +127,7 @@ impl Volume {
             }
             return Err(fault);
         }
+
         let responses =
             responses.map_err(|_| Fault::new(Cause::Outage, "no node has answered in time"))??;
         self.note_delivery(true);
@@ -136,6 +143,7 @@ impl Volume {
                 self.cache.adopt(query, answer);
             }
         }
+
         self.cache.confirm(query);
         let hit = self.cache.answer_within(query, FALLBACK_DELAY).await?;
         if hit.is_stale && !self.is_locked_out() {
@@ -149,6 +157,7 @@ impl Volume {
         Ok((query.clone(), Fetched::decode(&hit.body).response))
     }
 
+    /// Records the expiring credentials that the pod has. `is_call` is false when resuming after a restart.
     fn note_delivery(&self, is_call: bool) {
         let mut delivered = self.delivered.lock();
         for (query, answer) in self.cache.expiring() {
@@ -161,8 +170,9 @@ impl Volume {
         self.cache.expiring().iter().any(|(_, answer)| answer.lease.is_some())
     }
 
-    /// Warns of whatever will leave the pod with a credential that has ended.
+    /// Warns of each problem that will leave the pod with an expired or revoked credential.
     pub async fn warn_of_expiry(&self) {
+        // A credential has been replaced in the cache, but the driver does not poll for the new one.
         let is_stranded = |(query, delivered): &(&Query, &Delivered)| {
             !delivered.is_rotated && self.cache.current(query).is_ok_and(|hit| hit.body != delivered.body)
         };
@@ -177,6 +187,7 @@ impl Volume {
             )
             .await;
         }
+
         let has_credentials = !self.delivered.lock().is_empty();
         if let Some(failure) = self
             .upstream
@@ -186,6 +197,7 @@ impl Volume {
         {
             self.warn("LoginFailed", &format!("The volume's secrets cannot be renewed: {failure}")).await;
         }
+
         if !self.has_leases() {
             return;
         }
@@ -202,6 +214,7 @@ impl Volume {
         }
     }
 
+    /// Whether the class's `secretObjects` copy a leased credential of this volume into a Kubernetes Secret.
     async fn is_copied_to_secret(&self) -> bool {
         let mount = self.last_mount();
         let Parameters { namespace, class, .. } = &mount.parameters;
@@ -210,6 +223,7 @@ impl Volume {
             "/apis/secrets-store.csi.x-k8s.io/v1/namespaces/{namespace}/secretproviderclasses/{class}"
         );
         let class = api.find(&path).await.ok().flatten().unwrap_or_default();
+
         let leased = Vec::from_iter(
             self.cache
                 .expiring()
@@ -226,11 +240,12 @@ impl Volume {
         })
     }
 
-    /// In the log and as an Event of the pod, once for each reason.
+    /// Writes a warning to the log and as an Event of the pod, once for each reason.
     pub async fn warn(&self, reason: &'static str, message: &str) {
         if !self.warned.lock().insert(reason) {
             return;
         }
+
         let mount = self.last_mount();
         let Parameters { namespace, pod, .. } = &mount.parameters;
         warn!("Pod {namespace}/{pod}: {message}");
@@ -239,7 +254,7 @@ impl Volume {
         }
     }
 
-    /// Revokes its token, and so its leases. Returns false if that must be repeated.
+    /// Revokes the volume's token, and with it the leases. Returns false if the revocation must be retried.
     pub async fn revoke(&self) -> bool {
         self.login.stop();
         let Some(Ok(client)) =
@@ -247,22 +262,25 @@ impl Volume {
         else {
             return true;
         };
-        // What a refusal leaves ends with its TTL.
+
+        // If the cluster refuses the revocation, the token and its leases expire with their TTLs.
         let revocation = client.send(Request::post("auth/token/revoke-self", json!({})));
         self.upstream.connectivity.is_up() && !revocation.await.is_err_and(|error| error.is_outage())
     }
 
-    /// The reads stay for the account's next pod.
+    /// Deletes the stored login and credentials. The cached reads stay for the account's next pod.
     pub fn forget(&self) {
         self.persistence.login.iter().chain(&self.persistence.issued).for_each(Partition::forget_all);
     }
 }
 
+/// Returns the token that the driver has passed for the pod, or else requests one from Kubernetes.
 async fn token_of_pod(parameters: &Parameters, api: &Result<Api, String>) -> Result<String, String> {
     let not_passed = match parameters.token() {
         Ok(token) => return Ok(token),
         Err(reason) => reason,
     };
+
     let request = async {
         parameters.pod_path()?;
         let account = (&*parameters.namespace, &*parameters.service_account);

@@ -17,12 +17,14 @@ use crate::disk_cache::{DiskCache, load_list, save_list};
 use crate::kubernetes::api::Api;
 
 const VOLUMES_MAX: usize = 10_000;
-/// Between two rounds over all pods, and between two pods.
+/// The pause between two rounds of checks over all pods.
 const ROUND_PAUSE: Duration = Duration::from_secs(15);
+/// The pause between the checks of two pods.
 const POD_PAUSE: Duration = Duration::from_millis(200);
 /// How long a volume is renewed without any sign of its pod.
 const UNSEEN_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// The record with the IDs of all volumes. The last call about each is stored under its ID.
+/// The record with the IDs of all volumes. The driver's last call about each volume is stored under the
+/// volume's ID.
 const INDEX: &[u8] = b"index";
 
 pub struct Volumes {
@@ -35,7 +37,7 @@ pub struct Volumes {
 }
 
 impl Volumes {
-    /// Resumes those from before a restart.
+    /// Creates the set of volumes, and resumes the volumes from before a restart.
     pub fn open(
         environment: Environment,
         api: Result<Api, String>,
@@ -51,6 +53,7 @@ impl Volumes {
         let calls = disk.as_ref().map(|disk| disk.part("csi volumes"));
         let volumes =
             Self { environment, api: Arc::new(api), disk, calls, settings, by_id: Mutex::default() };
+
         for id in load_list(volumes.calls.as_ref(), INDEX) {
             let Ok([attributes, target_path]) =
                 <[String; 2]>::try_from(load_list(volumes.calls.as_ref(), id.as_bytes()))
@@ -66,12 +69,13 @@ impl Volumes {
         volumes
     }
 
-    /// The volume that a call of the driver is about.
+    /// Returns the volume that a call of the driver is about, and records the call for a restart.
     pub fn of(&self, mount: &Arc<Mount>) -> Result<Arc<Volume>, Failure> {
         let id = mount.volume_id();
         let is_new = !self.by_id.lock().contains_key(&id);
         let volume = self.find_or_add(mount)?;
         (*volume.mount.lock(), *volume.seen_at.lock()) = (Arc::clone(mount), Instant::now());
+
         save_list(self.calls.clone(), id.as_bytes(), [mount.attributes.clone(), mount.target_path.clone()]);
         if is_new {
             self.save_index();
@@ -84,13 +88,15 @@ impl Volumes {
             mount.volume_id(),
             mount.parameters.connection(self.environment.clone()).map_err(Failure::usage)?,
         );
-        // With the contents of its files, so that a new CA or client certificate is used.
+        // The ID covers the contents of the certificate files, so that a new CA or client certificate is
+        // used.
         let files = [&connection.ca_cert, &connection.client_cert]
             .map(|path| std::fs::read_to_string(path.as_ref()?).ok());
         let connection_id = fingerprint(format!("{connection:?} {files:?}").as_bytes());
+
         let mut by_id = self.by_id.lock();
         match by_id.get(&id) {
-            // One that is locked out begins anew, with the token of this call and without a backoff.
+            // A volume that is locked out is opened again, with the token of this call and without a backoff.
             Some(known) if known.connection_id == connection_id && !known.is_locked_out() => {
                 return Ok(Arc::clone(known));
             }
@@ -99,6 +105,7 @@ impl Volumes {
             }
             _ => {}
         }
+
         let upstream = match by_id.values().find(|other| other.connection_id == connection_id) {
             Some(other) => Upstream { token: TokenState::new(None), ..other.upstream.clone() },
             None => Upstream::new(connect(connection)?, None),
@@ -107,6 +114,7 @@ impl Volumes {
             reads: Some(disk.part(&format!("csi {}", mount.parameters.account()))),
             ..disk.of_login(&format!("volume {id}"))
         });
+
         let (mount, api) = (Arc::clone(mount), Arc::clone(&self.api));
         let volume =
             Arc::new(Volume::open(mount, (upstream, connection_id), api, persistence, self.settings.clone()));
@@ -136,6 +144,7 @@ impl Volumes {
         }
     }
 
+    /// Whether the volume can be removed. If its pod is gone, revokes its token first.
     async fn is_over(&self, volume: &Volume) -> bool {
         match self.pod_runs(&volume.last_mount().parameters).await {
             Ok(true) => *volume.seen_at.lock() = Instant::now(),
@@ -146,6 +155,7 @@ impl Volumes {
             }
             Err(_) => {}
         }
+
         volume.warn_of_expiry().await;
         volume.seen_at.lock().elapsed() > UNSEEN_MAX
     }

@@ -21,22 +21,24 @@ use crate::config::{Kubernetes, KubernetesSecret, ObjectName};
 use crate::login::Proof;
 use crate::undelivered::Undelivered;
 
-/// How often all Secrets are read back, because another client may have changed them. Many Secrets lengthen it.
+/// How often all Secrets are read back, because another client may have changed them. The interval grows with
+/// the number of Secrets.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL_PER_SECRET: Duration = Duration::from_millis(200);
 /// Kubernetes keeps an Event for an hour, so a lasting failure is reported again.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// Written together with new values, and removed once the workloads were restarted: a crash in between loses no restart.
+/// An annotation that is written together with new values, and removed once the workloads were restarted, so
+/// that a crash in between loses no restart.
 const RESTART_PENDING: &str = "conclave/restart-pending";
 const RESTARTED_AT: &str = "conclave/restarted-at";
-/// The owner and the name of the state's record of all Secrets that were written.
+/// Both the owner and the name of the state record that lists all Secrets that were written.
 const INVENTORY: &str = "inventory";
 
 #[derive(Default)]
 struct Status {
-    /// What the workloads were last given.
+    /// The values that the workloads were last given.
     delivered: Option<Data>,
-    /// The Secret has had that since the last check began.
+    /// Whether the Secret was seen to have the delivered values since the last check began.
     is_checked: bool,
     reported_at: Option<Instant>,
 }
@@ -52,17 +54,19 @@ pub struct SecretSync<'s> {
 }
 
 impl<'s> SecretSync<'s> {
-    /// `None`: no Secret is configured.
+    /// Loads the state from an earlier pod. Returns `None` if no Secret is configured.
     pub async fn open(settings: &'s Kubernetes, undelivered: &Undelivered) -> Result<Option<Self>, Failure> {
         if settings.secrets.is_empty() {
             return Ok(None);
         }
+
         let (api, statuses, inventory) = (Api::new(settings)?, BTreeMap::new(), BTreeMap::new());
         let mut sync = Self { settings, api, state: None, statuses, inventory, check_at: Instant::now() };
         let state = settings
             .state_secret
             .clone()
             .map(|name| SecretName { namespace: sync.api.namespace.clone(), name });
+
         let mut names = BTreeSet::from_iter(state.clone());
         for name in settings.secrets.iter().map(|secret| sync.name(secret)) {
             undelivered.set(&name.to_string(), true);
@@ -72,6 +76,7 @@ impl<'s> SecretSync<'s> {
                 )));
             }
         }
+
         if let Some(name) = state {
             sync.state = Some(State::open(sync.api.clone(), name, undelivered.clone()).await?);
         }
@@ -85,7 +90,7 @@ impl<'s> SecretSync<'s> {
         Ok(Some(sync))
     }
 
-    /// Directs a login and its leases to the state's Secret, if there is one.
+    /// Makes `persistence` store the login and its leases in the state Secret, if one is configured.
     pub fn keep_state(&self, persistence: &mut Persistence, identity: &str) {
         if let Some(state) = &self.state {
             persistence.login = Some(state.partition(format!("login {identity}")));
@@ -93,7 +98,8 @@ impl<'s> SecretSync<'s> {
         }
     }
 
-    /// Logs in as the application, whose service account then needs no rights in Kubernetes.
+    /// Returns a proof that logs in as the application, if `login_as` is configured. The application's
+    /// service account then needs no rights in Kubernetes.
     pub fn proof(&self, role: &Value) -> Option<Proof> {
         let login = (self.api.clone(), self.settings.login_as.clone()?, role.clone());
         Some(Box::new(move || {
@@ -112,7 +118,7 @@ impl<'s> SecretSync<'s> {
         SecretName { namespace, name: secret.name.clone() }
     }
 
-    /// Its name in the log and in the agent's health.
+    /// Returns the Secret's name for the log and for the agent's health report.
     pub fn title(&self, secret: &KubernetesSecret) -> String {
         self.name(secret).to_string()
     }
@@ -121,7 +127,8 @@ impl<'s> SecretSync<'s> {
         self.check_at
     }
 
-    /// If this returns true, the next `put` of each Secret reads it back.
+    /// Begins a check if one is due, and returns whether it did. During a check, the next `put` of each
+    /// Secret reads it back.
     pub fn begin_check_if_due(&mut self) -> bool {
         let is_due = self.check_at <= Instant::now();
         if is_due {
@@ -145,6 +152,7 @@ impl<'s> SecretSync<'s> {
             }
             self.restart_if_pending(secret, written).await?;
         }
+
         let current = Status { delivered: Some(data.clone()), is_checked: true, reported_at: None };
         if self.statuses.insert(name.clone(), current).is_some_and(|before| before.reported_at.is_some()) {
             self.api.event(name.reference(), Severity::Normal, "Synced", "The Secret is current again").await;
@@ -152,6 +160,8 @@ impl<'s> SecretSync<'s> {
         Ok(())
     }
 
+    /// Writes the Secret, and records an Event if its values have changed. `is_delivered` means that the
+    /// workloads already have these values, so any difference was made in Kubernetes.
     async fn write(
         &self,
         secret: &KubernetesSecret,
@@ -164,11 +174,13 @@ impl<'s> SecretSync<'s> {
         if let Some(owner) = &secret.owner {
             desired["metadata"]["ownerReferences"] = json!([self.owner(&name.namespace, owner).await?]);
         }
+
         let differs = present.as_ref().is_none_or(|present| data_of(present) != *data);
         if differs && !is_delivered && !secret.restart.is_empty() {
             desired["metadata"]["annotations"][RESTART_PENDING] = Timestamp::now().to_string().into();
         }
         let written = name.write(&self.api, present.as_ref(), desired).await?;
+
         if differs {
             info!("Wrote the Secret {}", secret.name);
             let (severity, reason, message) = if is_delivered {
@@ -191,7 +203,7 @@ impl<'s> SecretSync<'s> {
         Ok(written)
     }
 
-    /// An owner reference. Kubernetes deletes the Secret with its owner.
+    /// Returns an owner reference, by which Kubernetes deletes the Secret together with its owner.
     async fn owner(&self, namespace: &str, owner: &ObjectName) -> Result<Value, Failure> {
         let found = self.api.find(&owner.path(namespace)).await?;
         let found = found.ok_or_else(|| {
@@ -202,12 +214,14 @@ impl<'s> SecretSync<'s> {
         )
     }
 
-    /// A repeat sets the same annotation, and so restarts no workload twice.
+    /// Restarts the Secret's workloads if it is marked as pending. A retry sets the same annotation, and so
+    /// restarts no workload twice.
     async fn restart_if_pending(&self, secret: &KubernetesSecret, mut written: Value) -> Result<(), Failure> {
         let annotations = written["metadata"]["annotations"].as_object_mut();
         let Some(at) = annotations.and_then(|all| all.remove(RESTART_PENDING)) else { return Ok(()) };
+
         let (name, mut outcome) = (self.name(secret), Ok(()));
-        // One for each Secret: two that are repeated must not undo each other.
+        // Each Secret has its own annotation, so that the retries for two Secrets do not undo each other.
         let key = format!("{RESTARTED_AT}-{}", &fingerprint(name.name.as_bytes())[..8]);
         let patch = json!({ "spec": { "template": { "metadata": { "annotations": { key: at } } } } });
         for workload in &secret.restart {
@@ -218,6 +232,8 @@ impl<'s> SecretSync<'s> {
                 Err(failure) => outcome = Err(failure.with_hint(&format!("{workload} keeps the old values"))),
             }
         }
+
+        // The pending mark is removed only if no restart has failed.
         outcome?;
         self.api.send(Method::PUT, &name.path(), Some(&written)).await.map(drop)
     }
@@ -237,7 +253,8 @@ impl<'s> SecretSync<'s> {
         self.api.event(name.reference(), Severity::Warning, reason, message).await;
     }
 
-    /// A path that has had no value since the start may be misspelt, so that deletes nothing.
+    /// Deletes a Secret whose source no longer exists, if pruning is on. A path that has had no value since
+    /// the start may be misspelt, so its Secret is not deleted.
     pub async fn source_is_gone(&mut self, secret: &KubernetesSecret) -> Result<(), Failure> {
         let name = self.name(secret);
         if self.settings.prunes && self.statuses.get(&name).is_some_and(|status| status.delivered.is_some()) {
@@ -247,7 +264,8 @@ impl<'s> SecretSync<'s> {
         Ok(())
     }
 
-    /// Only the very Secret that was written, and no other of its name.
+    /// Deletes the Secret that this sync has written. The UID precondition protects any other Secret of the
+    /// same name.
     async fn delete(&self, name: &SecretName) -> Result<(), Failure> {
         let options = json!({ "preconditions": { "uid": self.inventory[name] } });
         if self.api.send_if_present(Method::DELETE, &name.path(), Some(&options)).await?.is_some() {
@@ -256,7 +274,8 @@ impl<'s> SecretSync<'s> {
         Ok(())
     }
 
-    /// Deals with what earlier configurations have left. `are_all_current`: no record of the state is still to be read.
+    /// Deletes or abandons the Secrets of earlier configurations. If `are_all_current` is set, every state
+    /// record that is still needed has been read, so the unused records are dropped too.
     pub async fn tidy(&mut self, are_all_current: bool) {
         let configured = BTreeSet::from_iter(self.settings.secrets.iter().map(|secret| self.name(secret)));
         for name in Vec::from_iter(self.inventory.keys().filter(|name| !configured.contains(name)).cloned()) {
@@ -275,6 +294,7 @@ impl<'s> SecretSync<'s> {
             self.inventory.remove(&name);
             self.save_inventory();
         }
+
         self.state.iter().filter(|_| are_all_current).for_each(State::drop_unused);
     }
 

@@ -13,7 +13,8 @@ use crate::kubernetes::api::Api;
 
 const LABEL: &str = "app.kubernetes.io/managed-by";
 const MANAGER: &str = "conclave";
-/// Marks the state's Secret, also if Helm has made it and so set the label.
+/// The type of the state Secret. It identifies that Secret even if Helm has created it, and so has set the
+/// label.
 pub const STATE_TYPE: &str = "conclave/sync-state";
 
 /// The values of a Secret, by their keys.
@@ -44,7 +45,7 @@ impl SecretName {
         json!({ "apiVersion": "v1", "kind": "Secret", "namespace": self.namespace, "name": self.name })
     }
 
-    /// Refuses one that is somebody else's.
+    /// Reads the Secret, and fails if it exists but is not managed by the agent.
     pub async fn read(&self, api: &Api) -> Result<Option<Value>, Failure> {
         match api.find(&self.path()).await? {
             Some(present)
@@ -58,7 +59,7 @@ impl SecretName {
         }
     }
 
-    /// The Secret with these values. Labels and annotations that others have added are kept.
+    /// Returns the Secret object with these values. Labels and annotations that others have added are kept.
     pub fn desired(&self, present: Option<&Value>, kind: &str, data: &Data) -> Value {
         let mut desired = present.cloned().unwrap_or_else(|| {
             let metadata =
@@ -72,7 +73,7 @@ impl SecretName {
         desired
     }
 
-    /// Returns the Secret as it is afterwards.
+    /// Creates, updates or replaces the Secret, and returns the resulting object.
     pub async fn write(
         &self,
         api: &Api,
@@ -84,7 +85,8 @@ impl SecretName {
             Some(present) if present["type"] == desired["type"] => {
                 return api.send(Method::PUT, &self.path(), Some(&desired)).await;
             }
-            // The type of a Secret is immutable. The old one goes only if Kubernetes would accept the new one.
+            // The type of a Secret is immutable. The old Secret is deleted only if a dry run shows that
+            // Kubernetes would accept the new one.
             Some(_) => {
                 for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields"] {
                     desired["metadata"][field].take();

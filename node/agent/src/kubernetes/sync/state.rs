@@ -18,12 +18,14 @@ pub struct State {
 }
 
 impl State {
-    /// Fails if the Secret cannot be read: to begin without it would let its leases expire.
+    /// Reads the state Secret, and starts a task that saves each change. Fails if the Secret cannot be read,
+    /// because starting without it would let its leases expire.
     pub async fn open(api: Api, name: SecretName, undelivered: Undelivered) -> Result<Self, Failure> {
         let data = name.read(&api).await?.as_ref().map(data_of).unwrap_or_default();
         let mirror = Mirror::new(
             data.into_iter().map(|(key, content)| (key, Mirrored { content, is_used: false })).collect(),
         );
+
         let mut records = mirror.subscribe();
         let saving = Task::spawn(async move {
             let (mut backoff, mut is_failing) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), false);
@@ -40,11 +42,13 @@ impl State {
                     warn!("{message}");
                     api.event(name.reference(), Severity::Warning, "SyncFailed", &message).await;
                 }
+
                 is_failing = saved.is_err();
                 undelivered.set(&name.to_string(), is_failing);
                 if is_failing { backoff.wait().await } else { backoff.reset() }
             }
         });
+
         Ok(Self { mirror, _saving: saving })
     }
 
