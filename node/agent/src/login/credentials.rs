@@ -76,6 +76,7 @@ impl<'c> Credentials<'c> {
                 "auto_auth.method {kind:?} is not known: use approle, aws, azure, cert, gcp, jwt, kubernetes, ldap or token_file"
             )));
         };
+
         let is_known =
             |name: &str| matches!(name, "role" | "token_path") || keys.split(' ').any(|key| key == name);
         if let Some(unknown) = method.options.keys().find(|name| !is_known(name) && kind != "token_file") {
@@ -83,6 +84,7 @@ impl<'c> Credentials<'c> {
                 "auto_auth.method.config.{unknown} is not a key that {kind} knows"
             )));
         }
+
         let mut credentials = Self { method, period: READ_PERIOD };
         for name in ["jwt_read_period", "password_read_period", "reload_period"] {
             let Some(text) = credentials.option(name) else { continue };
@@ -110,7 +112,8 @@ impl<'c> Credentials<'c> {
         }
     }
 
-    /// How logins reach the cluster, if the method has a certificate of its own.
+    /// Returns the connection settings for logins if the method is `cert`, which may have a certificate of
+    /// its own.
     pub fn connection(&self, mut environment: Environment) -> Option<Environment> {
         let file = |name: &str| self.option(name).filter(|path| !path.is_empty()).map(Into::into);
         environment.ca_cert = file("ca_cert").or(environment.ca_cert);
@@ -119,20 +122,23 @@ impl<'c> Credentials<'c> {
         (self.method.kind == "cert").then_some(environment)
     }
 
-    /// The token of the method `token_file`; `None`: it is another method.
+    /// Reads the token of the method `token_file`. Returns `None` for any other method.
     pub fn token(&self) -> Option<Result<Secret<String>, Failure>> {
         (self.method.kind == "token_file").then(|| read(self.required("token_file_path")?).map(Secret::new))
     }
 
-    /// Resolves when one of the method's files has another content than it has now.
+    /// Resolves when the content of one of the method's files differs from its content at the time of this
+    /// call.
     pub fn replaced(&self) -> impl Future<Output = ()> + use<'c> {
         let is_pod = self.method.kind == "kubernetes";
         let names = FILES.iter().filter(|name| is_pod || **name != "token_path");
         let mut files: Vec<&str> = names.filter_map(|name| self.option(name)).collect();
         files.extend((is_pod && files.is_empty()).then_some(POD_TOKEN));
+
         let content = |file: &str| read(file).ok().map(Secret::new);
         let before: Vec<_> = files.into_iter().map(|file| (file, content(file))).collect();
         let period = self.period;
+
         async move {
             let is_new = |(file, before): &(&str, Option<Secret<String>>)| {
                 content(file).is_some_and(|now| {
@@ -148,7 +154,7 @@ impl<'c> Credentials<'c> {
         }
     }
 
-    /// The request that logs in.
+    /// Builds the login request.
     pub async fn request(&self, client: &Client, consumed: &mut Consumed) -> Result<Request, Fault> {
         let body = match self.method.kind.as_str() {
             "approle" => self.approle(client, consumed).await?,
@@ -198,7 +204,8 @@ impl<'c> Credentials<'c> {
         Ok(())
     }
 
-    /// As [`read_if_present`]. If an earlier run may have removed the file because of `option`, the error says so.
+    /// Like [`read_if_present`]. If an earlier run may have removed the file because of `option`, the error
+    /// says so.
     fn read_removable(&self, file: &str, was_read: bool, option: &str) -> Result<Option<String>, Failure> {
         let removes = self.is_true(option, true)?;
         match read_if_present(file, was_read) {
@@ -222,11 +229,13 @@ impl<'c> Credentials<'c> {
                 Some(creation_path) => unwrap_secret_id(client, &found, creation_path).await,
                 None => Ok(found),
             };
+
             // After an outage the file is kept: its wrapping token has yet to be unwrapped.
             if removes && unwrapped.as_ref().err().is_none_or(|fault| fault.cause != Cause::Outage) {
                 info!("Removing {file}, since {REMOVE_SECRET_ID} is not false: a restart needs a new file");
                 remove(Path::new(file));
             }
+
             match unwrapped {
                 Ok(secret_id) => consumed.secret_id = Some(secret_id),
                 // The file was not removed, and its wrapping token was already used for the known secret ID.
@@ -234,6 +243,7 @@ impl<'c> Credentials<'c> {
                 Err(fault) => return Err(fault),
             }
         }
+
         let secret_id = Deferred::from_flag(consumed.secret_id.clone());
         Ok(AppRoleLogin { role_id: role_id.into(), secret_id }.to_body())
     }
@@ -242,6 +252,7 @@ impl<'c> Credentials<'c> {
         if self.option("type").is_some_and(|kind| kind != "iam") {
             return Err(Failure::usage("auto_auth.method aws: only the type iam is supported"));
         }
+
         let option = |name: &str| self.option(name).map(str::to_owned);
         let options = aws_login::Options {
             role: option("role"),
@@ -299,13 +310,13 @@ fn read(path: &str) -> Result<String, Failure> {
     }
 }
 
-/// As [`read`], but `None` if the file was read before and is now missing or empty.
+/// Like [`read`], but returns `None` if the file was read before and is now missing or empty.
 fn read_if_present(path: &str, was_read: bool) -> Result<Option<String>, Failure> {
     let is_empty = || std::fs::metadata(path).map_or(true, |file| file.len() == 0);
     if was_read && is_empty() { Ok(None) } else { read(path).map(Some) }
 }
 
-/// A failure is only logged: the file may be on a read-only volume.
+/// Removes a credential file. A failure is only logged, because the file may be on a read-only volume.
 fn remove(path: &Path) {
     if let Err(error) = std::fs::remove_file(path) {
         warn!("cannot remove {} after reading it: {error}", path.display());
@@ -323,11 +334,12 @@ async fn unwrap_secret_id(client: &Client, token: &str, creation_path: &str) -> 
             "the wrapped secret id was not made at secret_id_response_wrapping_path: somebody may have replaced it",
         ));
     }
+
     let unwrapped = client
         .with_token(&Secret::new(token.to_owned()))?
         .send(Request::post("sys/wrapping/unwrap", json!({})))
         .await?;
-    // Any response can be wrapped, also a user's own data: only this member counts.
+    // Any response can be wrapped, including a user's own data, so only the field `secret_id` is used.
     let NewSecretId { secret_id, .. } = lenient(unwrapped.data());
     if secret_id.is_empty() {
         return Err(Fault::new(Cause::Other, "the wrapped response has no secret id"));

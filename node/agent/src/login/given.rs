@@ -1,4 +1,4 @@
-//! A token that somebody else has got: it is renewed, but no login can replace it.
+//! Maintains a token that was obtained elsewhere. It is renewed, but no login can replace it.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -22,10 +22,12 @@ pub async fn keep_given_token(upstream: &Upstream, check_interval: Duration, rem
     }
 }
 
-/// Renews it for as long as possible. Returns why it has stopped, unless there is no valid token.
+/// Renews the fixed token for as long as possible. Returns why the renewal has stopped, or `None` if there is
+/// no valid token.
 pub async fn renew_given_token(upstream: &Upstream) -> Option<String> {
     let token = upstream.token.token().filter(|token| !token.expose().is_empty())?;
     let client = upstream.client.with_token(&token).ok()?;
+
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let lease = loop {
         match look_up(&client).await.map_err(|fault| fault.cause) {
@@ -38,6 +40,7 @@ pub async fn renew_given_token(upstream: &Upstream) -> Option<String> {
             Err(_) => return Some("is not renewed, because it lacks the policy default".to_owned()),
         }
     };
+
     renew(&client, upstream, &lease, 0.0).await;
     let left = lease.borrow().time_left().filter(|_| !upstream.token.is_refused())?;
     Some(format!("cannot be renewed any further, and expires in {}", format_duration(left)))

@@ -19,26 +19,27 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct TokenLease {
-    /// The last TTL that its maximum has not shortened.
+    /// The last TTL that the token's maximum lifetime has not shortened.
     #[serde(rename = "lasts")]
     ttl: Duration,
-    /// `None`: never, as far as is known.
+    /// When the token expires, or `None` if no expiry is known.
     ends_at: Option<SystemTime>,
     is_renewable: bool,
 }
 
 impl TokenLease {
-    /// `body`: of the answer to a login or a renewal that began at this time.
+    /// Reads the lease from the response to a login or a renewal that began at the time `at`.
     pub fn granted(body: &Value, at: SystemTime) -> Self {
         let auth = lenient::<Envelope>(body).auth.unwrap_or_default();
         let ttl = seconds(auth.lease_duration);
         Self { ttl, ends_at: (!ttl.is_zero()).then(|| at + ttl), is_renewable: auth.renewable }
     }
 
-    /// `data`: of the answer to a lookup. In its last second, a token has the same TTL as one that never expires.
+    /// Reads the lease from the data of a token lookup.
     pub fn looked_up(data: &Value) -> Self {
         let token: TokenLookup = lenient(data);
         let ttl = seconds(token.ttl);
+        // In its last second, a token has a TTL of zero, like a token that never expires.
         let expires = !ttl.is_zero() || token.expire_time.is_some();
         let ends_at = expires.then(|| SystemTime::now() + ttl.max(SECOND));
         Self { ttl, ends_at, is_renewable: token.renewable == Some(true) }
@@ -60,15 +61,16 @@ impl TokenLease {
         }
     }
 
-    /// After a renewal: whether the token has reached its maximum.
+    /// Whether this renewal shows that the token has reached its maximum lifetime. `before` is the lease
+    /// before the renewal.
     fn is_last(self, before: Self) -> bool {
         let left = before.ends_at.map_or(Duration::ZERO, time_until);
         self.ttl + SECOND < before.ttl || self.ttl <= left
     }
 }
 
-/// Renews the token of `client` for as long as possible. Returns when it must be replaced: when no more is left
-/// than after the fraction `threshold` of a whole TTL.
+/// Renews the token of `client` for as long as possible. Returns when the token must be replaced, which is
+/// when only the fraction `1 - threshold` of a full TTL is left.
 pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<TokenLease>, threshold: f64) {
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
@@ -76,7 +78,8 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
         if !before.is_renewable {
             return before.reach(threshold).await;
         }
-        // Leaves a third of the time for an outage.
+
+        // Renewing after two thirds of the TTL leaves a third for an outage.
         before.reach(2.0 / 3.0).await;
         let began = SystemTime::now();
         match Box::pin(client.send(Request::post("auth/token/renew-self", json!({}))))
@@ -87,7 +90,8 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
                 backoff.reset();
                 let mut next = TokenLease::granted(answer.body(), began);
                 if next.is_last(before) {
-                    // Its holder needs as long to take up a successor, however short the last TTL is.
+                    // The full TTL is kept, because switching to a new token takes as long however short the
+                    // last TTL is.
                     (next.is_renewable, next.ttl) = (false, before.ttl);
                 }
                 next.ends_at = next.ends_at.or(before.ends_at);

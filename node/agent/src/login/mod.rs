@@ -30,12 +30,12 @@ use crate::sink;
 const THRESHOLD: f64 = 0.7;
 /// A token that is refused sooner than this makes the next login wait longer.
 const TOKEN_AGE_MIN: Duration = Duration::from_secs(5);
-/// Between two logins that succeed.
+/// The shortest time between two successful logins.
 const LOGIN_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The key of the saved login in the disk cache.
 const SAVED_LOGIN: &[u8] = b"login";
 
-/// Stored on disk for the agent's next start.
+/// The login state that is stored for the agent's next start.
 #[derive(Default, Serialize, Deserialize)]
 struct SavedLogin {
     #[serde(flatten)]
@@ -56,10 +56,11 @@ enum TokenEnd {
     Refused,
 }
 
-/// Makes the body of each login, for a credential that no configuration names.
+/// Builds the body of each login, for a credential that does not come from the configuration.
 pub type Proof = Box<dyn Fn() -> BoxFuture<'static, Result<Value, Fault>> + Send + Sync>;
 
-/// Keeps a valid token in `upstream`. The failure of the first login is not logged: the caller gets it from its cache.
+/// Starts a task that keeps a valid token in `upstream`. The failure of the first login is not logged,
+/// because the caller gets it from its cache.
 pub fn spawn(
     method: Method,
     proof: Proof,
@@ -87,16 +88,16 @@ pub struct Login<'l> {
     /// The client for logins and renewals, built from `connection` on first use.
     client: Option<Client>,
     persistence: Persistence,
-    /// Takes the place of the method's credentials.
+    /// If set, builds the login body instead of the method's credentials.
     proof: Option<Proof>,
     check_interval: Duration,
-    /// Failures are not logged until there has been a token.
+    /// Whether failed logins are not logged. Cleared once there has been a token.
     is_quiet: bool,
     saved_login: SavedLogin,
 }
 
 impl<'l> Login<'l> {
-    /// Refuses an unknown method or key.
+    /// Loads the saved login, if there is one. Refuses an unknown method or key.
     pub fn new(
         method: &'l Method,
         upstream: &'l Upstream,
@@ -113,6 +114,7 @@ impl<'l> Login<'l> {
             .and_then(|own| own.find(SAVED_LOGIN).or_else(|| persistence.find(SAVED_LOGIN)));
         let saved_login =
             found.and_then(|found| serde_json::from_slice(&found.content).ok()).unwrap_or_default();
+
         let login = Self {
             method,
             credentials,
@@ -125,6 +127,8 @@ impl<'l> Login<'l> {
             is_quiet: false,
             saved_login,
         };
+
+        // Once the login is in its own partition, remove any copy that an earlier release has left.
         if login.save() {
             login.persistence.forget(SAVED_LOGIN);
         }
@@ -150,6 +154,7 @@ impl<'l> Login<'l> {
                 next = Some(token);
                 continue;
             }
+
             let is_refused = matches!(end, TokenEnd::Refused);
             warn!(
                 "{}: logging in again",
@@ -163,6 +168,7 @@ impl<'l> Login<'l> {
             } else {
                 Access::Pending
             });
+
             if began.elapsed() >= TOKEN_AGE_MIN {
                 after_refusals.reset();
             }
@@ -170,7 +176,8 @@ impl<'l> Login<'l> {
         }
     }
 
-    /// Logs in once and gives the sinks the wrapped token, which nobody else has seen.
+    /// Logs in once with response wrapping, and writes the wrapped token to the sinks. The agent never sees
+    /// the token itself.
     pub async fn deliver_wrapped(mut self, ttl: &str, sinks: &[Sink]) -> Result<(), Failure> {
         let mut backoff = self.backoff();
         let answer = loop {
@@ -185,13 +192,15 @@ impl<'l> Login<'l> {
                 Err(fault) => self.wait_after(fault, &mut backoff, replaced).await?,
             }
         };
+
         let wrapped = answer.body()["wrap_info"].to_string();
         sinks.iter().try_for_each(|sink| sink::write_text(sink, &wrapped))
     }
 
-    /// The token from before the restart, unless it is refused or has expired.
+    /// Returns the token from before the restart, unless it is refused or has expired.
     async fn resume(&mut self) -> Option<Token> {
         let secret = Secret::new(self.saved_login.token.take()?);
+        // The token file may name another token by now.
         if self
             .credentials
             .token()
@@ -200,6 +209,7 @@ impl<'l> Login<'l> {
         {
             return None;
         }
+
         let client = self.upstream.client.with_token(&secret).ok()?;
         let connectivity = &self.upstream.connectivity;
         let looked_up = connectivity.in_turn(|| async {
@@ -208,6 +218,7 @@ impl<'l> Login<'l> {
                 () = connectivity.fallback_due(FALLBACK_DELAY) => Err(Cause::Outage),
             }
         });
+
         let lease = match looked_up.await {
             Ok(answer) => TokenLease::looked_up(answer.data()),
             Err(Cause::Outage | Cause::Forbidden) => self.saved_login.lease,
@@ -226,6 +237,7 @@ impl<'l> Login<'l> {
         let client =
             self.client(false).unwrap_or_else(|_| upstream.client.clone()).with_token(&token.secret)?;
         let (lease, mut renewed) = watch::channel(token.lease);
+
         (self.saved_login.token, self.saved_login.lease) = (Some(token.secret.expose().clone()), token.lease);
         self.save();
         if upstream.token.token().is_none_or(|known| !known.matches(token.secret.expose().as_ref())) {
@@ -233,6 +245,8 @@ impl<'l> Login<'l> {
         }
         // An early lookup shows whether the token may look itself up. If so, a later 403 means that it was revoked.
         upstream.token.recheck();
+
+        // Renew the token until it must be replaced, and then log in while it is still valid.
         let (reauthenticates, threshold) = (self.method.reauthenticates, self.method.renewal_threshold);
         let replacement = async {
             let replaced = self.credentials.replaced();
@@ -251,6 +265,7 @@ impl<'l> Login<'l> {
             sleep_until(began + LOGIN_INTERVAL_MIN).await;
             self.log_in_with_retries().await
         };
+
         tokio::select! {
             next = replacement => next.map(TokenEnd::Replaced),
             () = lease::ended(lease.subscribe()) => Ok(TokenEnd::Expired),
@@ -258,13 +273,14 @@ impl<'l> Login<'l> {
         }
     }
 
-    /// Tries until it has a token. One that is still valid stays in use meanwhile.
+    /// Logs in until there is a new token. A token that is still valid stays in use meanwhile.
     async fn log_in_with_retries(&mut self) -> Result<Token, Failure> {
         let mut backoff = self.backoff();
         loop {
             let replaced = self.credentials.replaced();
             let began_in_outage = !self.upstream.connectivity.is_up();
-            // Boxed, because a CSI provider has a login for each volume, and each seldom runs.
+            // The future is boxed to save memory: a CSI provider has a login for each volume, and each seldom
+            // runs.
             let attempt = Box::pin(self.log_in()).await;
             self.upstream.token.set_login_failure(attempt.as_ref().err());
             let fault = match attempt {
@@ -274,6 +290,7 @@ impl<'l> Login<'l> {
                 }
                 Err(fault) => fault,
             };
+
             if began_in_outage && self.upstream.connectivity.is_up() {
                 backoff.reset();
             }
@@ -303,12 +320,14 @@ impl<'l> Login<'l> {
             };
             return Ok(Token { secret, lease });
         }
+
         let request = match &self.proof {
             Some(proof) => Request::put(format!("{}/login", self.method.mount), proof().await?),
             None => self.credentials.request(&client, &mut self.saved_login.consumed).await?,
         };
         // The credential file may have been removed, so its content is saved before the login can fail.
         self.save();
+
         let answer = client.send(request).await.map_err(Fault::from).map_err(|mut fault| {
             // A server responds with 403 if no login method is mounted at the path.
             if fault.cause == Cause::Denied {
@@ -319,14 +338,17 @@ impl<'l> Login<'l> {
         Ok(Token { secret: token_of(&answer)?, lease: TokenLease::granted(answer.body(), SystemTime::now()) })
     }
 
-    /// A client without a token. `is_for_login`: with `reload`, the certificate is read again.
+    /// Returns a client without a token. If `is_for_login` and the option `reload` are set, the certificate
+    /// is read again.
     fn client(&mut self, is_for_login: bool) -> Result<Client, Fault> {
         let Some(connection) = &self.connection else { return Ok(self.upstream.client.clone()) };
         let reloads = self.credentials.is_true("reload", false)?;
         if let Some(client) = self.client.clone().filter(|_| !(is_for_login && reloads)) {
             return Ok(client);
         }
-        // Not fatal: the certificate files may appear later, or be in the middle of a replacement.
+
+        // A failure is not fatal: the certificate files may appear later, or be in the middle of a
+        // replacement.
         let client =
             connect(connection.clone()).map_err(|failure| Fault::new(Cause::Other, failure.to_string()))?;
         Ok(self.client.insert(client).clone())
@@ -343,10 +365,12 @@ impl<'l> Login<'l> {
         if self.method.exit_on_error || fault.cause == Cause::Local {
             return Err(fault.into());
         }
+
         let pause = backoff.pause();
         if !self.is_quiet {
             warn!("Login failed, next attempt in {:.0} s: {fault}", pause.as_secs_f64().ceil());
         }
+
         let connectivity = &self.upstream.connectivity;
         if fault.cause == Cause::Outage {
             connectivity.record_failure();
@@ -367,7 +391,7 @@ impl<'l> Login<'l> {
         self.upstream.token.access.send_replace(access);
     }
 
-    /// Returns whether it has succeeded.
+    /// Stores the login for the next start, and returns whether that has succeeded.
     fn save(&self) -> bool {
         let content = serde_json::to_vec(&self.saved_login).expect("texts become JSON");
         let saved = self.persistence.login.as_ref().map_or(Ok(()), |disk| disk.keep(SAVED_LOGIN, &content));

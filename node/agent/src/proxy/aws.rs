@@ -1,5 +1,5 @@
-//! The interface of AWS's agent for Secrets Manager: `GET /secretsmanager/get?secretId=...`. The answer is that of the server's
-//! `GetSecretValue`, through the cache as any other read.
+//! The interface of AWS's agent for Secrets Manager: `GET /secretsmanager/get?secretId=...`. The response
+//! comes from the server's `GetSecretValue`, and passes through the cache like any other read.
 //!
 //! To prevent request forgery by a web page or a server that fetches URLs, each request needs the token from a file,
 //! and must not have passed a proxy.
@@ -22,7 +22,7 @@ use crate::config::Aws;
 
 const HEADERS: [&str; 2] = ["x-aws-parameters-secrets-token", "x-vault-token"];
 const HEADER_FORWARDED: &str = "x-forwarded-for";
-/// Longest name, ARN or label, in bytes: AWS's limit. Several of them, percent-encoded, fit into a URI.
+/// AWS's limit on a name, ARN or label, in bytes. Several such parameters, percent-encoded, fit into a URI.
 const PARAMETER_BYTES_MAX: usize = 2_048;
 /// The characters that are percent-encoded in a path or a parameter.
 const ENCODED: &percent_encoding::AsciiSet =
@@ -35,6 +35,7 @@ pub async fn open(settings: Aws, proxy: Arc<Proxy>) -> Result<Serving, Failure> 
     if token.trim().is_empty() {
         return Err(Failure::local(format!("aws_secretsmanager.token_file: {path} is empty")));
     }
+
     let bound = BoundSocket::tcp(&settings.address).await?;
     let shared = Arc::new((settings, Secret::new(token.trim().to_owned()), proxy));
     Ok(serve(bound, None, move |request| {
@@ -60,11 +61,13 @@ async fn answer(
     if head.uri.path() == "/ping" {
         return json_answer(StatusCode::OK, &"healthy".into());
     }
+
     let given =
         HEADERS.iter().find_map(|name| head.headers.get(*name)).map_or(&[][..], HeaderValue::as_bytes);
     if !token.matches(given) {
         return refused(StatusCode::FORBIDDEN, "Bad Token");
     }
+
     let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
     let query: std::collections::HashMap<String, String> = query.into_owned().collect();
     let by_path = head.uri.path().strip_prefix("/v1/");
@@ -81,7 +84,8 @@ async fn answer(
     if query.values().chain([&name]).any(|given| given.len() > PARAMETER_BYTES_MAX) {
         return refused(StatusCode::BAD_REQUEST, "A parameter is too long");
     }
-    // Earlier releases have given out such ARNs, and a mount without a region has no others.
+
+    // Earlier releases have given out ARNs of this form, and a mount without a region has no others.
     let name = name
         .strip_prefix(&format!("arn:aws:secretsmanager:conclave:{}:secret:", settings.mount))
         .unwrap_or(&name);
@@ -94,9 +98,12 @@ async fn answer(
         .into_iter()
         .filter_map(|(own, aws)| Some(format!("&{aws}={}", encoded(query.get(own)?))))
         .collect();
+
     let mount = encoded(&settings.mount);
     let asked = Query::get(format!("{AWS_VALUE}?mount={mount}&SecretId={}{version}", encoded(name)));
     let mut response = proxy.decide(&Identity::Agent, Some(&asked), asked.request(), wants_newest).await;
+
+    // A node of the previous release answers at another path, and the cache may still hold its answer.
     if response.status() == StatusCode::NOT_FOUND || response.status().is_server_error() {
         let asked = Query::get(earlier_target(&mount, name) + &version);
         let is_cached = proxy.caches.as_ref().is_some_and(|caches| caches.own.last(&asked).is_some());
@@ -111,7 +118,8 @@ fn encoded(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
-/// Where nodes of the previous release, which lack [`AWS_VALUE`], answer `GetSecretValue`.
+/// Returns the request target at which nodes of the previous release, which lack [`AWS_VALUE`], answer
+/// `GetSecretValue`.
 fn earlier_target(mount: &str, id: &str) -> String {
     let in_arn = id.split_once(":secret:").and_then(|(_, end)| end.rsplit_once('-'));
     let (name, arn) = in_arn.map_or((id, String::new()), |(name, _)| (name, format!("&arn={}", encoded(id))));
@@ -129,8 +137,9 @@ async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
         .as_u64()
         .and_then(|status| StatusCode::from_u16(status.try_into().ok()?).ok())
         .unwrap_or(head.status);
+
     if status == StatusCode::OK && data["VersionId"].is_string() {
-        // AWS's agent has it as a text.
+        // AWS's agent returns the date as a string.
         data["CreatedDate"] = data["CreatedDate"].as_f64().map(|seconds| format!("{seconds:.3}")).into();
     } else {
         if !data["__type"].is_string() {
@@ -142,9 +151,10 @@ async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
                     .unwrap_or("the server does not answer GetSecretValue: upgrade it"),
             );
         }
-        // AWS's API spells it with a capital, and its agent without.
+        // AWS's API spells the field `Message`, and AWS's agent spells it `message`.
         data["message"] = data["Message"].clone();
     }
+
     let mut response = json_answer(status, &data);
     for name in [
         AGE,
@@ -160,7 +170,8 @@ async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
     response
 }
 
-/// For a failure of the agent itself, and for the refusals of the previous release: `CODE (400): MESSAGE`.
+/// Builds an error in AWS's format, for a failure of the agent itself or for a refusal by the previous
+/// release, which reads `CODE (400): MESSAGE`.
 fn own_error(status: StatusCode, text: &str) -> Value {
     let code = match status.as_u16() {
         403 => "AccessDeniedException",

@@ -31,7 +31,8 @@ pub type Answers = Arc<Cache<Query>>;
 struct Caller {
     answers: Answers,
     used_at: Instant,
-    /// It has been given a lease, which ends if the caller is dropped.
+    /// Whether the caller has been given a lease. Such a caller is evicted last, because its lease would no
+    /// longer be renewed.
     has_had_lease: bool,
     _checks: Task,
     renewal: Option<Task>,
@@ -45,12 +46,13 @@ pub struct Caches {
     upstream: Upstream,
     disk: Option<DiskCache>,
     own_disk: Option<OfflineCache>,
-    /// By token.
+    /// The caches for clients' tokens, by token.
     others: Mutex<HashMap<String, Caller>>,
 }
 
 impl Caches {
-    /// `settings`: those of deliveries. `own_disk`: the agent's own partition of `disk`.
+    /// Opens the caches, and resumes the renewal of earlier logins. `settings` are the settings of
+    /// deliveries, and `own_disk` is the agent's own partition of `disk`.
     pub fn new(
         upstream: &Upstream,
         rules: &config::Cache,
@@ -68,12 +70,14 @@ impl Caches {
             own_disk,
             others: Mutex::default(),
         };
+
         let logins =
             load_list(caches.disk.as_ref().map(|disk| disk.part(LOGINS)).as_ref(), LOGINS.as_bytes());
         logins.into_iter().for_each(|token| caches.renew(&Secret::new(token)));
         caches
     }
 
+    /// Returns the cache for a client's token, and opens one if there is none.
     pub fn of_token(&self, token: &Secret<String>) -> Answers {
         let mut others = self.others.lock();
         if let Some(caller) = others.get_mut(token.expose())
@@ -82,6 +86,8 @@ impl Caches {
             caller.used_at = Instant::now();
             return Arc::clone(&caller.answers);
         }
+
+        // Make room: drop refused tokens, and then the least recently used, preferring one without leases.
         others.retain(|_, caller| !caller.answers.token().is_refused());
         if others.len() >= CALLERS_MAX {
             let oldest = others.iter().min_by_key(|(_, caller)| (caller.has_had_lease, caller.used_at));
@@ -90,6 +96,7 @@ impl Caches {
                 caller.answers.warn_of_expiry(&format!("the proxy serves more than {CALLERS_MAX} tokens"));
             }
         }
+
         let upstream = Upstream { token: TokenState::new(Some(token.clone())), ..self.upstream.clone() };
         let disk = self.disk.as_ref().map(|disk| disk.of_token(token.expose()));
         let answers = open(upstream.clone(), disk, &self.settings);
@@ -109,7 +116,8 @@ impl Caches {
         answers
     }
 
-    /// A client has got this token by a login through the proxy.
+    /// Starts renewing a token that a client has obtained by a login through the proxy, and saves it for a
+    /// restart.
     pub fn logged_in(&self, token: &Secret<String>) {
         self.renew(token);
         let others = self.others.lock();
@@ -135,11 +143,13 @@ impl Caches {
         }
     }
 
-    /// `answers` has got a new lease with this token.
+    /// Records that `answers` has obtained a new lease with this token, so that its renewal resumes after a
+    /// restart.
     pub fn leased(&self, answers: &Answers, token: &Secret<String>) {
         if let Some(caller) = self.others.lock().get_mut(token.expose()) {
             caller.has_had_lease = true;
         }
+
         let disk = match Arc::ptr_eq(answers, &self.own) {
             true => self.own_disk.clone(),
             false => self.disk.as_ref().map(|disk| disk.of_token(token.expose())),
@@ -160,6 +170,7 @@ impl Caches {
         fn name(path: &str) -> &str {
             path.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
         }
+
         let is_wide = ["sys/", "auth/", "identity/"].iter().any(|area| path.starts_with(area));
         let ends_leases = ["sys/leases/revoke", "sys/revoke"].iter().any(|area| path.starts_with(area));
         let affects_any =
@@ -168,6 +179,7 @@ impl Caches {
             Some(_) => ends_leases,
             None => is_wide || answer.paths.iter().any(affects_any),
         };
+
         for answers in self.all() {
             answers.invalidate(is_invalidated);
             if ends_leases {

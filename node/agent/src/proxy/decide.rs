@@ -35,7 +35,8 @@ fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// A token of `auth/token/create` is made for somebody else, so its TTL stays as it was chosen.
+/// Whether the path is a login, whose token the proxy renews. A token from `auth/token/create` is meant for
+/// somebody else, so its TTL is left as it was chosen.
 fn is_login(path: &str) -> bool {
     path.starts_with("auth/")
         && !path.starts_with("auth/token/")
@@ -47,7 +48,8 @@ fn stale_for(response: &Response<Body>) -> Option<Duration> {
 }
 
 impl Proxy {
-    /// `wants_newest`: bypass fresh cache entries.
+    /// Answers a request from the cache or from the cluster. If `wants_newest` is set, fresh cache entries
+    /// are bypassed.
     pub(super) async fn decide(
         &self,
         identity: &Identity,
@@ -63,14 +65,18 @@ impl Proxy {
             Some(Read { answers, query })
         });
         let read = read.as_ref();
+
         let takes_fresh =
             !wants_newest && self.caches.as_ref().is_some_and(|caches| caches.has_static_secrets);
         if let Some(hit) = read.filter(|_| takes_fresh).and_then(|read| read.answers.fresh(read.query)) {
             return self.respond_from_cache(hit);
         }
+
         if let Identity::Client(token) = identity {
             return self.forward(token.as_ref(), read, request).await.0;
         }
+
+        // Send the request with the agent's own token.
         let mut may_repeat = true;
         loop {
             let Some(token) = self.own_token(read).await else { return self.without_token(read) };
@@ -81,6 +87,7 @@ impl Proxy {
             request.headers_mut().extend(
                 secret_header(token.expose()).map(|token| (HeaderName::from_static(HEADER_TOKEN), token)),
             );
+
             let (response, cause) = self.forward(Some(&token), read, request).await;
             if !(may_repeat && cause == Some(Cause::InvalidToken) && self.is_replaced(&token).await) {
                 return response;
@@ -90,7 +97,7 @@ impl Proxy {
         }
     }
 
-    /// The agent's token. Waits for a login in progress.
+    /// Returns the agent's token, after waiting for a login in progress.
     async fn own_token(&self, read: Option<&Read<'_>>) -> Option<Secret<String>> {
         let token = &self.upstream.token;
         let connectivity = &self.upstream.connectivity;
@@ -98,6 +105,7 @@ impl Proxy {
         let logged_in = async {
             access.wait_for(|access| !matches!(access, Access::Pending | Access::Revoked)).await.is_ok()
         };
+
         if token.token().is_none() {
             let has_last = read.is_some_and(|read| read.answers.last(read.query).is_some());
             tokio::select! {
@@ -109,7 +117,7 @@ impl Proxy {
         token.token()
     }
 
-    /// Whether the agent's token is indeed refused, and its login has noticed.
+    /// Whether the agent's token is indeed refused, and the login has noticed that.
     async fn is_replaced(&self, token: &Secret<String>) -> bool {
         let Ok(client) = self.upstream.client.with_token(token) else { return false };
         let mut access = self.upstream.token.access.subscribe();
@@ -126,6 +134,7 @@ impl Proxy {
         tokio::time::timeout(LOGIN_WAIT_MAX, noticed).await.unwrap_or(false)
     }
 
+    /// Answers a request that needs the agent's token while there is none.
     fn without_token(&self, read: Option<&Read<'_>>) -> Response<Payload> {
         if self.upstream.token.is_refused() {
             return refusal(
@@ -133,17 +142,20 @@ impl Proxy {
                 "permission denied: the cluster refuses the agent's login",
             );
         }
+
         let is_outage = !self.upstream.connectivity.is_up()
             || matches!(*self.upstream.token.access.borrow(), Access::Offline);
         if let Some(hit) = read.filter(|_| is_outage).and_then(|read| read.answers.last(read.query)) {
             return self.respond_from_cache(hit);
         }
+
         count(&self.counters.failed);
         let reason = if is_outage { "no node responds" } else { "its log says why" };
         refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("the agent has not logged in yet: {reason}"))
     }
 
-    /// Returns the response, and the cause if it is a refusal.
+    /// Forwards a request, and falls back to the cache during an outage. Returns the response, and its cause
+    /// if it is a refusal.
     async fn forward(
         &self,
         token: Option<&Secret<String>>,
@@ -156,10 +168,12 @@ impl Proxy {
         {
             return (self.respond_from_cache(hit), None);
         }
+
+        // During a known outage, serve the cached answer without waiting for the cluster.
         let last = || {
             let read = read?;
             let hit = read.answers.last(read.query)?;
-            // If this request gets a response, that ends the outage.
+            // If this background request gets a response, that ends the outage.
             read.answers.revalidate(read.query);
             Some(self.respond_from_cache(hit))
         };
@@ -168,12 +182,14 @@ impl Proxy {
         {
             return (response, None);
         }
+
         let names_consistency = request.headers().contains_key(HEADER_CONSISTENCY);
         let is_change = !matches!(request.method().as_str(), "GET" | "LIST" | "HEAD");
         let changed = is_change.then(|| request.uri().path().trim_start_matches("/v1/").to_owned());
         let is_login = changed.as_deref().is_some_and(is_login);
         let mark = read.map(|read| read.answers.mark());
         let has_last = read.is_some_and(|read| read.answers.last(read.query).is_some());
+
         let outage_timeout = async {
             connectivity.lost().await;
             tokio::time::sleep(FALLBACK_DELAY).await;
@@ -183,10 +199,12 @@ impl Proxy {
             () = connectivity.fallback_due(FALLBACK_DELAY), if has_last => Err(None),
             () = outage_timeout, if read.is_some() => Err(None),
         };
-        // Also after an error: the write may have taken effect.
+
+        // A write invalidates the caches even after an error, because it may have taken effect.
         if let Some((caches, path)) = self.caches.as_ref().zip(changed) {
             caches.invalidate(&percent_encoding::percent_decode_str(&path).decode_utf8_lossy());
         }
+
         let error = match sent {
             Ok(response) if !names_consistency && stale_for(&response).is_some() => {
                 return (self.newer_of(response, read), None);
@@ -197,6 +215,8 @@ impl Proxy {
             },
             Err(error) => error,
         };
+
+        // There is no usable response, so fall back to the cached answer.
         connectivity.record_failure();
         if let Some(response) = error.as_ref().is_none_or(Error::is_outage).then(last).flatten() {
             return (response, None);
@@ -205,7 +225,8 @@ impl Proxy {
         (failed(error), None)
     }
 
-    /// The stale response of a node that is cut off, or the cached answer if that is newer. The cache stays as it is.
+    /// Returns the stale response of a node that is cut off, or the cached answer if that is newer. The cache
+    /// is not updated.
     fn newer_of(&self, response: Response<Body>, read: Option<&Read<'_>>) -> Response<Payload> {
         self.upstream.connectivity.record_failure();
         let last = read.and_then(|read| read.answers.last(read.query));
@@ -216,7 +237,8 @@ impl Proxy {
         response.map(Either::Right)
     }
 
-    /// Updates the cache from the cluster's response, and passes it on. `None`: its body was cut off.
+    /// Updates the cache from the cluster's response, and passes the response on. Returns `None` if its body
+    /// was cut off.
     async fn handle_response(
         &self,
         response: Response<Body>,
@@ -238,10 +260,13 @@ impl Proxy {
             }
             return Some((response.map(Either::Right), None));
         }
+
+        // The body is needed to cache the answer, to find a login's token, or to classify a refusal.
         let mut answer = Response::new(());
         (*answer.status_mut(), *answer.headers_mut()) = (status, response.headers().clone());
         let body = collect_body(response).await?;
         let cause = (!is_cacheable).then(|| Cause::of(status.as_u16(), &String::from_utf8_lossy(&body)));
+
         match (cacheable, cause, &self.caches) {
             (Some(((read, _), _)), Some(cause), _) => {
                 read.answers.fail(read.query, Fault::new(cause, "it is refused"))
@@ -284,7 +309,8 @@ impl Proxy {
     }
 }
 
-/// Writes what is left of timed access into the body, and returns it: the client may have a cache too.
+/// Writes the remaining time of a time-limited access into the body, because the client may have a cache too.
+/// Returns that time in milliseconds.
 fn update_access_ttl(hit: &mut CacheHit) -> Option<u64> {
     let ttl_ms = u64::try_from(hit.time_left?.as_millis()).ok()?;
     let mut body = serde_json::from_slice::<serde_json::Value>(&hit.body)

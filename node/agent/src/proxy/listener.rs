@@ -76,6 +76,7 @@ pub async fn open(listener: Listener, proxy: Arc<Proxy>) -> Result<Serving, Fail
             BoundSocket::Unix(bound)
         }
     };
+
     let tls = listener.tls.clone().map(|(certificate, key)| reloaded(certificate, key)).transpose()?;
     let listener = Arc::new(listener);
     Ok(serve(bound, tls, move |request| {
@@ -84,7 +85,7 @@ pub async fn open(listener: Listener, proxy: Arc<Proxy>) -> Result<Serving, Fail
     }))
 }
 
-/// A TLS acceptor whose certificate and key are read again on each SIGHUP.
+/// Returns a TLS acceptor whose certificate and key are read again on each SIGHUP.
 fn reloaded(certificate: PathBuf, key: PathBuf) -> Result<watch::Receiver<TlsAcceptor>, Failure> {
     let (sender, receiver) = watch::channel(acceptor(&certificate, &key)?);
     let mut hangups =
@@ -111,7 +112,7 @@ fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, Failure> {
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-/// Serves connections, each request by `answer`.
+/// Accepts connections, and passes each request to `answer`.
 pub fn serve<F>(
     bound: BoundSocket,
     tls: Option<watch::Receiver<TlsAcceptor>>,
@@ -123,12 +124,14 @@ where
     Box::pin(async move {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
-            // Taken before the accept, so that further connections wait in the backlog and use no descriptor.
+            // The permit is taken before the accept, so that further connections wait in the backlog and use
+            // no descriptor.
             let permit = Arc::clone(&permits).acquire_owned().await.expect("it is never closed");
             let Ok(stream) = bound.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
+
             let (tls, answer) = (tls.as_ref().map(|tls| tls.borrow().clone()), answer.clone());
             tokio::spawn(async move {
                 match tls {
@@ -156,6 +159,7 @@ async fn connection<F>(
         let answer = answer(request);
         async { Ok::<_, Infallible>(answer.await) }
     });
+
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
     // An error here is a client that has disconnected.
