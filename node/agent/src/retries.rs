@@ -11,7 +11,8 @@ use crate::undelivered::Undelivered;
 /// This and `READ_PAUSE_MAX` are Vault Agent's values, so that `num_retries` covers the same time.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 pub const READ_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Shorter, because a local write puts no load on the cluster.
+/// The longest pause after a failed write. It is shorter than for reads, because a local write puts no load
+/// on the cluster.
 pub const WRITE_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 pub struct Retries {
@@ -34,7 +35,8 @@ impl Retries {
         self.undelivered.set(name, false);
     }
 
-    /// Logs a failure and schedules a retry. An attempt that a change has triggered before its time is not counted.
+    /// Logs a failure and schedules a retry. An attempt that a change has triggered before its retry was due
+    /// is not counted.
     pub fn failed(&mut self, name: &str, failure: &Failure, pause_max: Duration) {
         let now = Instant::now();
         let retry = self.failing.entry(name.to_owned()).or_insert(Retry { failures: 0, due: now });
@@ -59,7 +61,7 @@ impl Retries {
         self.failing.get(name).is_some_and(|retry| retry.due <= Instant::now())
     }
 
-    /// Resolves when one is due.
+    /// Resolves when the next retry is due.
     pub async fn due(&self) {
         match self.failing.values().map(|retry| retry.due).min() {
             Some(due) => tokio::time::sleep_until(due).await,

@@ -56,6 +56,7 @@ impl Secrets {
             tokio::time::sleep(FALLBACK_DELAY).await;
             self.legacy.is_some() && matches!(*token.access.borrow(), Access::Pending)
         };
+
         tokio::select! {
             _ = logged_in => {}
             () = connectivity.lost(), if self.legacy.is_some() => {}
@@ -80,8 +81,10 @@ impl Secrets {
                 }
             }
         }
+
         let reads = queries.iter().map(|query| self.cache.get(query, FALLBACK_DELAY));
         let answers = futures::future::join_all(reads).await;
+
         let mut failure = None;
         for (query, answer) in queries.iter().zip(answers) {
             match answer {
@@ -101,7 +104,8 @@ impl Secrets {
         self.origins.insert(query.clone(), Origin { body, versions: fetched.versions(query) });
     }
 
-    /// Takes over the cache's current answers. Secrets that may no longer be used are removed.
+    /// Replaces the known secrets with the cache's current answers. Secrets that may no longer be used are
+    /// removed.
     pub fn update(&mut self) {
         self.updates.mark_unchanged();
         for query in self.origins.keys().cloned().collect::<Vec<_>>() {
@@ -121,12 +125,13 @@ impl Secrets {
         let _is_open = self.updates.clone().changed().await;
     }
 
-    /// All fields of a secret, as texts. It is read if it is not known yet.
+    /// Returns all fields of a secret as strings. The secret is read if it is not known yet.
     pub async fn fields(&mut self, path: &str) -> Result<BTreeMap<String, String>, Failure> {
         let query = Query::Read { path: path.to_owned() };
         if !self.known.contains_key(&query) {
             self.read(&BTreeSet::from([query.clone()])).await?;
         }
+
         let found = self.known.get(&query).cloned().flatten().unwrap_or_default();
         let data = |value: &Value, name: &str| match value {
             Value::Map(fields) => fields.get(name).cloned(),
@@ -141,7 +146,8 @@ impl Secrets {
         Ok(fields.iter().map(|(name, value)| (name.to_string(), found.text(value))).collect())
     }
 
-    /// Stops asking for secrets that are gone, such as those deleted from a listed folder. Only while no template lacks one.
+    /// Stops asking for secrets that are gone, such as those deleted from a listed folder. Call this only
+    /// while no template lacks a secret.
     pub fn give_up_missing(&self) {
         self.cache.give_up(|query| self.known.contains_key(query));
     }
@@ -153,10 +159,12 @@ impl Secrets {
         else {
             return;
         };
+
         let mut used: Vec<_> = self.origins.values().flat_map(|origin| origin.versions.clone()).collect();
-        // Of a secret that is read in several ways, the oldest version in use counts.
+        // If a secret is read in several ways, the oldest version in use counts.
         used.sort_unstable();
         used.dedup_by(|later, earlier| later.0 == earlier.0);
+
         tokio::select! {
             biased;
             () = self.upstream.connectivity.lost() => {}

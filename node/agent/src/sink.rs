@@ -1,4 +1,4 @@
-//! Gives the token to files: as it is, wrapped, or encrypted for a program that has published a key.
+//! Writes the token to files: in plain, wrapped, or encrypted for a program that has published a key.
 
 use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt as _;
@@ -26,7 +26,7 @@ const KEY_BYTES: usize = 32;
 
 /// Writes each new token to all sinks, with retries.
 pub struct Sinks<'s> {
-    /// Each with the token that was last written to it.
+    /// Each sink, with the token that was last written to it.
     sinks: Vec<(&'s Sink, Option<Secret<String>>)>,
     client: &'s Client,
     access: watch::Receiver<Access>,
@@ -34,7 +34,7 @@ pub struct Sinks<'s> {
 }
 
 impl<'s> Sinks<'s> {
-    /// `client`: without a token.
+    /// Creates the writer for `sinks`. `client` must have no token.
     pub fn new(
         sinks: &'s [Sink],
         client: &'s Client,
@@ -67,14 +67,16 @@ impl<'s> Sinks<'s> {
         }
     }
 
-    /// Waits for a token and writes it to all sinks. Fails if one still lacks it after `retries` retries.
+    /// Waits for a token and writes it to all sinks. Fails if a sink still lacks it after `retries` retries.
     pub async fn finish(&mut self, retries: u32) -> Result<(), Failure> {
         if self.sinks.is_empty() {
             return Ok(());
         }
+
         let access = self.access.wait_for(|access| access.token().is_some()).await;
         let token = access.ok().and_then(|access| access.token().cloned());
         let token = token.ok_or_else(|| Failure::local("the login has ended"))?;
+
         loop {
             self.write_all(&token, retries).await?;
             if self.retries.is_empty() {
@@ -91,6 +93,7 @@ impl<'s> Sinks<'s> {
             if written.as_ref().is_some_and(|written| written.matches(token.expose().as_ref())) {
                 continue;
             }
+
             let name = sink.path.display().to_string();
             match write(sink, self.client, token).await {
                 Ok(()) => {
@@ -112,7 +115,7 @@ fn write_error(sink: &Sink, reason: &dyn std::fmt::Display) -> Failure {
     Failure::local(format!("cannot write the token to {}: {reason}", sink.path.display()))
 }
 
-/// `client`: without a token.
+/// Writes the token to one sink, wrapped if the sink asks for that. `client` must have no token.
 async fn write(sink: &Sink, client: &Client, token: &Secret<String>) -> Result<(), Failure> {
     let wrapped = match &sink.wrap_ttl {
         None => None,
@@ -132,6 +135,7 @@ pub fn write_text(sink: &Sink, text: &str) -> Result<(), Failure> {
         None => text.to_owned(),
         Some(recipient) => encrypt(recipient, text).map_err(|reason| write_error(sink, &reason))?,
     };
+
     let written = file::replace(&sink.path, text.as_bytes(), |file| {
         if (sink.uid, sink.gid) != (None, None) {
             fchown(file, sink.uid.map(Uid::from_raw), sink.gid.map(Gid::from_raw))?;
@@ -148,10 +152,12 @@ fn encrypt(recipient: &Recipient, text: &str) -> Result<String, String> {
     let published: Value = serde_json::from_slice(&published).map_err(|_| format!("{path} is not JSON"))?;
     let theirs = published["curve25519_public_key"].as_str().and_then(|key| STANDARD.decode(key).ok());
     let theirs = theirs.ok_or_else(|| format!("{path} has no curve25519_public_key in Base64"))?;
+
     let broken = |_| "no key can be agreed on".to_owned();
     let random = SystemRandom::new();
     let private = EphemeralPrivateKey::generate(&X25519, &random).map_err(broken)?;
     let ours = private.compute_public_key().map_err(broken)?.as_ref().to_vec();
+
     let mut key = [0; KEY_BYTES];
     agree_ephemeral(private, UnparsedPublicKey::new(&X25519, &theirs), Unspecified, |shared| {
         if recipient.derives_key {
@@ -166,6 +172,7 @@ fn encrypt(recipient: &Recipient, text: &str) -> Result<String, String> {
         }
     })
     .map_err(|_| format!("{path} has a curve25519_public_key that is none"))?;
+
     let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).map_err(broken)?);
     let nonce: [u8; NONCE_LEN] = rand::random();
     let mut payload = text.as_bytes().to_vec();
@@ -175,6 +182,7 @@ fn encrypt(recipient: &Recipient, text: &str) -> Result<String, String> {
         &mut payload,
     )
     .map_err(broken)?;
+
     let [ours, nonce, payload] = [&ours[..], &nonce, &payload].map(|bytes| STANDARD.encode(bytes));
     Ok(json!({ "curve25519_public_key": ours, "nonce": nonce, "encrypted_payload": payload }).to_string())
 }

@@ -17,7 +17,7 @@ const CHANGES_SETTLE: Duration = Duration::from_millis(100);
 const ROUNDS_MAX: usize = 50;
 
 pub enum RenderError {
-    /// Something that it needs cannot be read at present.
+    /// A secret or file that the template needs cannot be read at present.
     Unavailable(Failure),
     /// The template fails with the current secrets.
     Invalid(Failure),
@@ -33,12 +33,12 @@ impl<'s> Source<'s> {
         Self { reports, secrets }
     }
 
-    /// For an agent that exits.
+    /// Warns of the credentials that will expire because the agent exits.
     pub fn warn_of_expiry(&self) {
         self.secrets.warn_of_expiry("an agent must keep running, or take over from this one");
     }
 
-    /// The output of a template, once all secrets are there that it needs.
+    /// Renders a template, after reading all the secrets that it needs.
     pub async fn render(&mut self, content: &Content) -> Result<Rendering, RenderError> {
         let fault = |reason: &dyn Display| Failure::refused(format!("{}: {reason}", content.name));
         for _ in 0..ROUNDS_MAX {
@@ -55,23 +55,25 @@ impl<'s> Source<'s> {
         Err(RenderError::Invalid(fault(&"it asks for more and more secrets")))
     }
 
-    /// All fields of a secret, as texts.
+    /// Returns all fields of a secret as strings.
     pub async fn fields(&mut self, path: &str) -> Result<BTreeMap<String, String>, Failure> {
         self.secrets.fields(path).await
     }
 
-    /// Reports that the rendered versions are in use. To be called when all templates are delivered.
+    /// Reports that the rendered versions are in use. Call this when all templates are delivered.
     pub async fn report(&self) {
         self.secrets.give_up_missing();
         self.secrets.report(self.reports).await;
     }
 
-    /// Waits until secrets may have changed (`None`), or `other` resolves.
+    /// Waits until secrets may have changed, and returns `None`. If `other` resolves first, returns its
+    /// output.
     pub async fn wait<T>(&mut self, other: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             () = self.secrets.changed() => {}
             other = other => return Some(other),
         }
+
         tokio::time::sleep(CHANGES_SETTLE).await;
         self.secrets.update();
         None

@@ -41,7 +41,7 @@ const HEADER_CACHE: &str = "x-cache";
 
 pub type Payload = Either<Full<Bytes>, conclave_client::Body>;
 
-/// Requests, by the source of their answer.
+/// Request counts, by the source of the answer.
 #[derive(Default)]
 struct Counters {
     cluster: AtomicU64,
@@ -54,7 +54,7 @@ pub struct Proxy {
     upstream: Upstream,
     own_token: UseAgentToken,
     caches: Option<Caches>,
-    /// The agent has a token of its own, or is to get one.
+    /// Whether the agent has a token of its own, or is configured to get one.
     has_login: bool,
     undelivered: Undelivered,
     counters: Counters,
@@ -84,6 +84,7 @@ pub async fn serve(
     if let Some(aws) = settings.aws {
         serving.push(aws::open(aws, Arc::clone(&proxy)).await?);
     }
+
     futures::future::select_all(serving)
         .await
         .0
@@ -98,6 +99,7 @@ impl Proxy {
             let path = path.to_owned();
             return own_api::answer(self, listener, &path, &head.method, body).await;
         }
+
         if listener.is_metrics_only || !path.starts_with("/v1/") {
             return refusal(
                 StatusCode::NOT_FOUND,
@@ -107,6 +109,7 @@ impl Proxy {
         if listener.needs_header && head.headers.get(HEADER_REQUEST).is_none_or(|value| value != "true") {
             return refusal(StatusCode::PRECONDITION_FAILED, "the header X-Vault-Request: true is missing");
         }
+
         let identity = match (self.own_token, token_of(&head.headers)) {
             (UseAgentToken::Always, _) | (UseAgentToken::IfAbsent, None) => Identity::Agent,
             (_, token) => Identity::Client(token.map(Secret::new)),
@@ -121,6 +124,7 @@ impl Proxy {
                 }
             },
         };
+
         self.decide(&identity, query.as_ref(), Request::from_parts(head, body), false).await
     }
 }
@@ -147,7 +151,7 @@ fn from_cache(found: CacheHit, how: &'static str) -> Response<Payload> {
     response
 }
 
-/// A cached answer that is marked as stale in its headers and its warnings.
+/// Builds the response for a cached answer, and marks it as stale in its headers and its warnings.
 fn stale(found: CacheHit) -> Response<Payload> {
     let age_s = found.age.as_secs();
     let body = match serde_json::from_slice::<Value>(&found.body) {
@@ -161,6 +165,7 @@ fn stale(found: CacheHit) -> Response<Payload> {
         }
         _ => found.body.clone(),
     };
+
     let mut response = from_cache(CacheHit { body, ..found }, "STALE");
     response
         .headers_mut()
@@ -169,7 +174,7 @@ fn stale(found: CacheHit) -> Response<Payload> {
     response
 }
 
-/// The response for a request that could not be forwarded: the cluster's last error, or 503.
+/// Builds the response for a request that could not be forwarded: the cluster's last error, or 503.
 fn failed(error: Option<Error>) -> Response<Payload> {
     let reason = error.as_ref().map_or_else(|| "no node responds".to_owned(), Error::to_string);
     let status = match &error {
@@ -181,6 +186,7 @@ fn failed(error: Option<Error>) -> Response<Payload> {
             .unwrap_or(StatusCode::SERVICE_UNAVAILABLE),
         None => StatusCode::SERVICE_UNAVAILABLE,
     };
+
     let body = error.as_ref().and_then(Error::refusal).map(|refusal| refusal.answer().body());
     match body.filter(|body| body.is_object()) {
         Some(body) => json_answer(status, body),

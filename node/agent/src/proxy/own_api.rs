@@ -24,7 +24,7 @@ pub async fn answer(
 ) -> Response<Payload> {
     match (method.as_str(), path) {
         ("GET", "metrics") => Response::new(Either::Left(Full::new(metrics(proxy).into()))),
-        // For probes: without the names of files and Secrets.
+        // Probes get only the status, without the names of files and Secrets.
         ("GET", "health") if listener.is_metrics_only => json_answer(health(proxy).status(), &json!({})),
         _ if listener.is_metrics_only => refusal(StatusCode::NOT_FOUND, "this listener has metrics alone"),
         ("GET", "health") => health(proxy),
@@ -43,7 +43,7 @@ pub async fn answer(
     }
 }
 
-/// Healthy means that clients get current secrets.
+/// Reports the agent's health. The agent is healthy if its clients get current secrets.
 fn health(proxy: &Proxy) -> Response<Payload> {
     let responds = proxy.upstream.connectivity.is_up();
     let (login, responds) = match &*proxy.upstream.token.access.borrow() {
@@ -54,6 +54,7 @@ fn health(proxy: &Proxy) -> Response<Payload> {
         Access::Pending | Access::Revoked if responds => ("pending", true),
         Access::Pending | Access::Revoked | Access::Offline => ("no node responds", false),
     };
+
     let undelivered = proxy.undelivered.names();
     let is_healthy = matches!(login, "valid" | "none") && responds && undelivered.is_empty();
     let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -68,6 +69,7 @@ fn metrics(proxy: &Proxy) -> String {
         ("stale", &counters.stale),
         ("failed", &counters.failed),
     ];
+
     let mut text =
         "# HELP conclave_agent_requests_total Requests of programs, by where their answer came from.\n\
         # TYPE conclave_agent_requests_total counter\n"
@@ -76,6 +78,7 @@ fn metrics(proxy: &Proxy) -> String {
         let count = count.load(Ordering::Relaxed);
         let _infallible = writeln!(text, "conclave_agent_requests_total{{answer=\"{answer}\"}} {count}");
     }
+
     let gauges = [
         (
             "cluster_responds",
@@ -98,11 +101,13 @@ fn metrics(proxy: &Proxy) -> String {
     text
 }
 
-/// `{"type": "all"}`, or `request_path`, `lease` or `token` with a `value`.
+/// Clears cached answers. The body is `{"type": "all"}`, or has the type `request_path`, `lease` or `token`
+/// and a `value`.
 fn clear(proxy: &Proxy, body: &Bytes) -> Response<Payload> {
     let request: Value = serde_json::from_slice(body).unwrap_or_default();
     let (kind, value) = (request["type"].as_str(), request["value"].as_str().unwrap_or_default());
     let Some(caches) = &proxy.caches else { return json_answer(StatusCode::OK, &json!({})) };
+
     let is_below =
         |answer: &Answer| answer.paths.iter().any(|path| path.starts_with(value.trim_start_matches("/v1/")));
     for answers in caches.all() {

@@ -31,7 +31,7 @@ pub struct Query {
 }
 
 impl Query {
-    /// `None`: the request is a write, or its answer must not be cached.
+    /// Returns the query of a request, or `None` if the request is a write or its answer must not be cached.
     pub fn of(head: &Parts) -> Option<Self> {
         let is_list = head.method.as_str() == "LIST";
         let headers = &head.headers;
@@ -39,6 +39,7 @@ impl Query {
             || headers.contains_key(HEADER_MFA)
             || headers.contains_key(UPGRADE)
             || headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream");
+
         let target = head.uri.path_and_query()?.as_str();
         let query =
             Self { is_list, target: target.to_owned(), namespace: headers.get(HEADER_NAMESPACE).cloned() };
@@ -46,19 +47,19 @@ impl Query {
         (is_read && !is_special && is_cacheable_path(&query.path())).then_some(query)
     }
 
-    /// A plain read. `target`: the path and the query, percent-encoded.
+    /// Returns a plain read of `target`, which is a percent-encoded path and query.
     pub fn get(target: String) -> Self {
         Self { is_list: false, target, namespace: None }
     }
 
-    /// The plain read that has this [name](cache::Query::name).
+    /// Parses the [name](cache::Query::name) of a plain read.
     pub fn named(name: &[u8]) -> Option<Self> {
         let (target, namespace) = str::from_utf8(name).ok()?.strip_prefix("GET ")?.split_once('\n')?;
         let namespace = HeaderValue::from_str(namespace).ok().filter(|name| !name.is_empty());
         Some(Self { namespace, ..Self::get(target.to_owned()) })
     }
 
-    /// The request, without a token.
+    /// Builds the request, without a token.
     pub fn request(&self) -> hyper::Request<Bytes> {
         let method = if self.is_list { "LIST" } else { "GET" };
         let mut request = hyper::Request::builder().method(method).uri(&self.target);
@@ -68,10 +69,11 @@ impl Query {
         request.body(Bytes::new()).expect("it was a request before")
     }
 
-    /// `asked_at`: from before the request, so that a late answer is not kept beyond its end.
+    /// Builds the cached answer from a response body. `asked_at` is the time before the request, so that a
+    /// late answer is not kept beyond its expiry.
     pub fn answer(&self, body: Bytes, asked_at: SystemTime, refresh: Refresh) -> Answer {
         let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-        // Only the server knows which secret a name or an ARN of AWS's stands for.
+        // Only the server knows which secret an AWS name or ARN stands for.
         let named = response["path"].as_str().filter(|_| self.target.starts_with(AWS_VALUE));
         let answer = Answer::new(named.unwrap_or(&self.path()), body, &response, asked_at, refresh);
         if named.is_some() {
@@ -89,7 +91,7 @@ impl cache::Query for Query {
             .concat()
     }
 
-    /// The decoded path below `/v1/`. That of a list ends with a slash.
+    /// Returns the decoded path below `/v1/`. The path of a list ends with a slash.
     fn path(&self) -> String {
         let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
         let path = percent_decode_str(path.strip_prefix("/v1/").unwrap_or(path)).decode_utf8_lossy();
@@ -109,6 +111,7 @@ impl cache::Query for Query {
             if let Some(token) = secret_header(caller.token.expose()) {
                 request.headers_mut().insert(HEADER_TOKEN, token);
             }
+
             let asked_at = SystemTime::now();
             let response = caller.client.forward(request).await?;
             let status = response.status();
@@ -126,13 +129,14 @@ impl cache::Query for Query {
     }
 }
 
-/// `None`: the body was cut off, or is too large.
+/// Reads the whole body. Returns `None` if it was cut off, is too large or takes too long.
 pub async fn collect_body(response: Response<conclave_client::Body>) -> Option<Bytes> {
     let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
     Some(tokio::time::timeout(BODY_TIMEOUT, body).await.ok()?.ok()?.to_bytes())
 }
 
-/// One-time codes, signed tokens and the state of nodes are not cached.
+/// Whether reads of this path may be cached. One-time codes, signed tokens and the state of nodes are not
+/// cached.
 fn is_cacheable_path(path: &str) -> bool {
     let mut parts = path.splitn(3, '/');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());

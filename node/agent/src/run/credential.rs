@@ -14,7 +14,7 @@ use crate::config::Method;
 use crate::disk_cache::DiskCache;
 use crate::login::Proof;
 
-/// The command inherits none of them.
+/// The environment variables that hold a credential. The command inherits none of them.
 pub const VARIABLES: [&str; 6] = [
     "CONCLAVE_ROLE_ID",
     "CONCLAVE_SECRET_ID",
@@ -34,12 +34,12 @@ pub struct Credential {
     /// The fields of a login, except for a JWT. They never change, because the cache's key is derived from them.
     fields: Value,
     secret_file: Option<PathBuf>,
-    /// It is read at each login.
+    /// The file with the JWT, which is read at each login.
     jwt_file: Option<PathBuf>,
 }
 
 impl Credential {
-    /// `None`: the environment has none.
+    /// Reads the credential from the environment. Returns `None` if none is set.
     pub fn of_process() -> Result<Option<Self>, Failure> {
         let [role_id, secret_id, secret_file, role, jwt_file, mount] = VARIABLES
             .map(|name| Some(std::env::var(name).ok()?.trim().to_owned()).filter(|text| !text.is_empty()));
@@ -60,15 +60,17 @@ impl Credential {
                 ));
             }
         };
-        // `project service add` prints the path with this ending.
+
+        // `project service add` prints the path with `/login` at its end.
         let path = Method::at(kind, mount.as_deref().unwrap_or(kind)).mount;
         let mount = path.strip_suffix("/login").filter(|mount| *mount != "auth").unwrap_or(&path).to_owned();
+
         let credential = Self { kind, mount, fields, secret_file, jwt_file };
         credential.body().map_err(Failure::usage)?;
         Ok(Some(credential))
     }
 
-    /// A token for a command that ends at once, and so renews nothing.
+    /// Logs in once, for a command that ends at once and so renews nothing.
     pub async fn log_in(&self, client: &Client) -> Result<Secret<String>, Failure> {
         let body = self.body().map_err(Failure::usage)?;
         token_of(&client.send(Request::post(format!("{}/login", self.mount), body)).await?)
@@ -82,7 +84,7 @@ impl Credential {
         Ok(body)
     }
 
-    /// Resolves when the file has another secret ID.
+    /// Resolves with the new credential when the file has another secret ID.
     pub(super) async fn replaced(&self) -> Self {
         let Some(file) = &self.secret_file else { return std::future::pending().await };
         let mut next = self.clone();
@@ -95,12 +97,14 @@ impl Credential {
         next
     }
 
-    /// A secret ID is the key of its cache. A platform's token does not last, so there the key is in the folder.
+    /// Opens the cache for this credential. With a secret ID, the cache's key is derived from that ID. A
+    /// platform's token is short-lived, so without a secret ID the key is stored in the folder.
     pub(super) fn persistence(&self, folder: &Path, addresses: &[&str]) -> Result<Persistence, Failure> {
         let identity = json!([addresses, self.mount, self.fields]).to_string();
         if self.fields["secret_id"].is_null() {
             return Ok(DiskCache::open(folder)?.of_login(&identity));
         }
+
         let [login, answers] = ["login", "answers"].map(|purpose| {
             OfflineCache::new(folder, Duration::MAX).for_owner(Secret::new(format!("{purpose} {identity}")))
         });

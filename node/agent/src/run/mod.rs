@@ -26,8 +26,9 @@ use self::values::Values;
 use crate::cache::{Purpose, look_up};
 use crate::child::{self, Child};
 
+/// SIGTERM.
 const STOP_SIGNAL: i32 = 15;
-/// Changes that come together cause one restart.
+/// A delay after a change, so that changes that arrive together cause one restart.
 const CHANGES_SETTLE: Duration = Duration::from_millis(200);
 const TOKEN_VARIABLES: [&str; 3] = ["CONCLAVE_TOKEN", "VAULT_TOKEN", "BAO_TOKEN"];
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -54,7 +55,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Begins to log in, if `identity` is a service's.
+    /// Opens the session, which begins to log in if `identity` is a service.
     pub fn open(&self, client: &Client, identity: Identity) -> Result<RunSession, Failure> {
         let offline_max = conclave_proto::duration::parse(&self.offline_max)
             .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
@@ -67,8 +68,11 @@ impl Run {
     }
 }
 
-/// Returns only if the command cannot be started: otherwise this process exits as the command does.
-/// `overrides` are set whatever the secrets at `paths` have, and references to these keys get them too. `None`: there can be none.
+/// Runs the command with the secrets at `paths`. Returns only if the command cannot be started. Otherwise
+/// this process exits as the command does.
+///
+/// `overrides` take precedence over the secrets, also in values that refer to the overridden keys. `None`
+/// means that this run cannot have overrides.
 pub async fn run_command(
     args: Run,
     paths: &[String],
@@ -81,6 +85,7 @@ pub async fn run_command(
     let own = overrides.cloned().unwrap_or_default();
     let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), &own);
     let mut current = variables(&fields)?;
+
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
     if session.credential.is_some() {
@@ -96,12 +101,14 @@ pub async fn run_command(
             "Warning: the command inherits a root token from the environment: -without-token keeps it back"
         );
     }
+
     if !args.watch {
         values.warn_of_expiry();
         // `exec` replaces this process, so signals and the exit code need no forwarding.
         let error = command.envs(current).exec();
         return Err(not_started(&args.command[0], &error));
     }
+
     loop {
         let started = Child::start(&mut command, &current);
         let mut child = started.map_err(|error| not_started(&args.command[0], &error))?;
@@ -115,6 +122,7 @@ pub async fn run_command(
                 }
             }
         };
+
         eprintln!("The values have changed: restarting the command");
         if let Some(code) = child.stop(STOP_SIGNAL).await {
             std::process::exit(code);
@@ -122,7 +130,8 @@ pub async fn run_command(
     }
 }
 
-/// Waits for a new secret ID with which all secrets can be read. It gets a cache of its own, which the old ID cannot open.
+/// Waits for a new secret ID with which all secrets can be read. The new session gets a cache of its own,
+/// which the old ID cannot open.
 async fn next_session(
     session: &RunSession,
     paths: &[String],
@@ -138,7 +147,7 @@ async fn next_session(
             while values.first().await.is_err() {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            // For a start during an outage. Only a project's service has one.
+            // Cache the service's environment for a start during an outage. Only a project's service has one.
             let _is_cached = next.service_environment().await.is_ok();
         };
         tokio::select! {
@@ -148,7 +157,8 @@ async fn next_session(
     }
 }
 
-/// False if the cluster does not respond at once: a warning is not worth delaying the start.
+/// Whether the client's token is a root token. Returns false if the cluster does not respond at once, because
+/// a warning is not worth delaying the start.
 async fn is_root(client: &Client) -> bool {
     let answer = tokio::time::timeout(LOOKUP_TIMEOUT, look_up(client)).await.ok().and_then(Result::ok);
     answer.is_some_and(|answer| {
@@ -190,7 +200,7 @@ fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
     failure
 }
 
-/// The variables for the command. `template`: their names, and their defaults.
+/// Returns the variables for the command. `template`, if given, lists their names and defaults.
 fn variables(
     fields: &Map<String, Value>,
     template: Option<&EnvFile>,
@@ -215,9 +225,11 @@ fn variables(
             }
         }
     }
+
     missing.retain(|name| !overrides.contains_key(*name));
     variables.retain(|(name, _)| !overrides.contains_key(name));
     variables.extend(overrides.iter().map(|(name, value)| (name.clone(), variable_text(value))));
+
     if !missing.is_empty() {
         return Err(Failure::refused(format!(
             "no value for {}: set it with 'conclave set KEY' or 'conclave kv patch PATH KEY=VALUE', or add a default to the file (NAME=\"\" for an empty one)",
@@ -228,7 +240,8 @@ fn variables(
     Ok(variables)
 }
 
-/// The field with this name, or else the one that differs in case and dashes only: `db-password` for `DB_PASSWORD`.
+/// Returns the field with this name, or else the only field whose name differs just in case and dashes, such
+/// as `db-password` for `DB_PASSWORD`.
 fn find<'f>(fields: &'f Map<String, Value>, name: &str) -> Option<&'f Value> {
     let plain = |name: &str| name.replace('-', "_").to_ascii_lowercase();
     let mut alike = fields.iter().filter(|(field, _)| plain(field) == plain(name)).map(|(_, value)| value);

@@ -1,11 +1,12 @@
-//! Puts personal overrides into the values that refer to them. That happens here, so that no override reaches the server.
+//! Substitutes personal overrides into the values that refer to them. The client does this, so that no
+//! override reaches the server.
 
 use conclave_toolkit::json::variable_text;
 use serde_json::{Map, Value};
 
 use crate::cache::{CacheHit, Templates};
 
-/// As deep as the server follows references.
+/// The depth to which the server follows references.
 const DEPTH_MAX: usize = 8;
 
 struct Expansion<'a> {
@@ -14,7 +15,7 @@ struct Expansion<'a> {
     overrides: &'a Map<String, Value>,
 }
 
-/// The fields of a secret, as if its references had led to `overrides`.
+/// Returns the fields of a secret, with references to overridden keys resolved to the values in `overrides`.
 pub fn apply(secret: &CacheHit, overrides: &Map<String, Value>) -> Map<String, Value> {
     let mut fields: Map<String, Value> = serde_json::from_slice(&secret.body).unwrap_or_default();
     if let Some(templates) = secret.templates.as_ref().filter(|_| !overrides.is_empty()) {
@@ -34,6 +35,8 @@ impl Expansion<'_> {
         let Some(template) = self.templates.get(key).filter(|_| depth <= DEPTH_MAX) else {
             return self.fields.get(key).map(variable_text).unwrap_or_default();
         };
+
+        // A template alternates between literal text and the names of other keys.
         let mut text = String::new();
         for pair in template.chunks(2) {
             text += &pair[0];

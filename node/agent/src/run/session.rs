@@ -21,10 +21,10 @@ use crate::login;
 const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
 const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: these come from a run with the same login and \
     secrets, within -offline-max. Check the connection: conclave status";
-/// Tells a service which environment it was added to.
+/// The API path that tells a service which environment it was added to.
 pub const OWN_ENVIRONMENT: &str = "sys/environment";
 
-/// With what the secrets are read.
+/// The credential with which the secrets are read.
 pub enum Identity {
     /// Requests are sent even without a token: an agent's proxy may add one.
     Token(Option<Secret<String>>),
@@ -33,7 +33,8 @@ pub enum Identity {
 
 pub struct RunSession {
     pub(super) upstream: Upstream,
-    /// The folder of the cache, and the caller's own token.
+    /// The cache folder and the caller's own token, which locate the values that earlier releases have
+    /// cached.
     pub(super) legacy_owner: Option<(PathBuf, Secret<String>)>,
     pub(super) credential: Option<Box<Credential>>,
     persistence: Persistence,
@@ -48,6 +49,7 @@ impl RunSession {
         let (folder, stays) = (folder().filter(|_| !offline_max.is_zero()), purpose == Purpose::Delivery);
         let credential =
             if let Identity::Service(credential) = &identity { Some(credential.clone()) } else { None };
+
         let (upstream, persistence, legacy_owner, renewal) = match identity {
             Identity::Token(token) => {
                 let owner = folder.zip(token.clone());
@@ -71,7 +73,7 @@ impl RunSession {
                 let mut persistence = kept
                     .inspect_err(|failure| warn!("The values cannot be kept for an outage: {failure}"))
                     .unwrap_or_default();
-                // Leases end with their token. So where nothing renews it, it must be a new one.
+                // Leases expire with their token, so a run that renews nothing must not reuse a saved token.
                 persistence.login.take_if(|_| !stays);
                 let (upstream, (method, proof)) = (Upstream::new(client, None), credential.into_login());
                 let renewal =
@@ -79,6 +81,7 @@ impl RunSession {
                 (upstream, persistence, None, Some(renewal))
             }
         };
+
         Self { upstream, legacy_owner, credential, persistence, offline_max, purpose, _renewal: renewal }
     }
 
@@ -99,13 +102,13 @@ impl RunSession {
         )
     }
 
-    /// Deletes what its credential could open.
+    /// Deletes the cached answers and the saved login that this session's credential could open.
     pub(super) fn forget(self) {
         self.persistence.forget_answers();
         self.persistence.login.inspect(Partition::forget_all);
     }
 
-    /// `scope`: the path that is watched.
+    /// Opens a cache that watches the path `scope`.
     pub(super) fn cache<Q: Query>(&self, scope: String) -> Cache<Q> {
         self.cache_for(self.purpose, self.offline_max, scope)
     }
@@ -121,7 +124,8 @@ impl RunSession {
     }
 
     pub async fn service_environment(&self) -> Result<ServiceEnvironment, Failure> {
-        // It is no secret, and former names keep working: so it may be of any age.
+        // The environment is no secret, and former names keep working, so a cached answer of any age may be
+        // used.
         let hit =
             first(&self.cache_for(Purpose::Once, Duration::MAX, String::new()), &OwnEnvironment).await?;
         serde_json::from_slice(&hit.body)
@@ -130,10 +134,10 @@ impl RunSession {
     }
 }
 
-/// The answer that a command starts with.
+/// Returns the answer that a command starts with.
 pub(super) async fn first<Q: Query>(cache: &Cache<Q>, query: &Q) -> Result<CacheHit, Fault> {
     cache.answer_within(query, FALLBACK_DELAY).await.map_err(|mut fault| {
-        // The cache itself speaks of values that are too old.
+        // The cache's own message already explains values that are too old.
         if fault.cause == Cause::Outage && !fault.message.contains("(offline max)") {
             fault.message += NOTHING_KEPT;
         }

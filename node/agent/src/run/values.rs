@@ -23,7 +23,8 @@ struct SecretQuery {
     /// Identifies the cluster and all secrets of the command.
     command: String,
     path: String,
-    /// Also before there are overrides, since the user may add some during an outage.
+    /// Whether to fetch the templates of references. They are fetched even before there are overrides,
+    /// because the user may add some during an outage.
     needs_templates: bool,
 }
 
@@ -36,7 +37,7 @@ impl Query for SecretQuery {
         self.path.clone()
     }
 
-    /// The body has the fields of the newest version, decrypted.
+    /// Reads the secret. The cached body holds the decrypted fields of its newest version.
     fn fetch<'a>(
         &'a self,
         caller: &'a Caller,
@@ -49,15 +50,16 @@ impl Query for SecretQuery {
             let path = location.path(Kind::Data);
             let mut body =
                 client.send(Request::get(&path)).await.map_err(|error| Fault::at(&path, error))?.into_body();
+
             let has_references = lenient::<VersionedSecret>(&body["data"]).metadata.state.references;
             let mut templates = (!has_references).then(Templates::new);
-            // Not in the first request: a policy may forbid the parameter.
+            // The templates need a second request, because a policy may forbid the parameter.
             if has_references && self.needs_templates {
                 match client.send(Request::get(&path).query("templates", "true")).await {
                     Err(error) if error.status() == Some(403) => {}
                     answer => {
                         let answer = answer.map_err(|error| Fault::at(&path, error))?;
-                        // An earlier release warns of the parameter.
+                        // An earlier release ignores the parameter and warns of it.
                         let is_ignored =
                             answer.warnings().iter().any(|warning| warning.contains("templates"));
                         templates =
@@ -66,6 +68,7 @@ impl Query for SecretQuery {
                     }
                 }
             }
+
             let data = if location.version() == Version::Two { &body["data"]["data"] } else { &body["data"] };
             let data = data.as_object().cloned().unwrap_or_default();
             let fields = client.decrypt_data(location.key(), &data).await;
@@ -94,6 +97,7 @@ impl Values {
                 needs_templates: overrides.is_some(),
             })
             .collect();
+
         let cache =
             session.cache(if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() });
         if let Some(answer) = session
@@ -106,10 +110,11 @@ impl Values {
         Self { updates: cache.updates(), cache, queries, overrides: overrides.cloned().unwrap_or_default() }
     }
 
-    /// The fields of all secrets, and whether they are current. Prints a notice if they are stale.
+    /// Returns the fields of all secrets, and whether they are current. Prints a notice if they are stale.
     pub async fn first(&self) -> Result<(Map<String, Value>, bool), Fault> {
         let read = self.queries.iter().map(|query| first(&self.cache, query));
         let hits = futures::future::try_join_all(read).await?;
+
         let age = hits.iter().filter(|one| one.is_stale).map(|one| one.age).max();
         if let Some(age) = age {
             eprintln!("Using the values of {} ago", format_duration(age));
@@ -119,6 +124,7 @@ impl Values {
                 "Warning: the cluster has not said which values refer to your overrides. If one does, override it too"
             );
         }
+
         let fields = self.merged(&hits);
         let unmatched: Vec<_> =
             self.overrides.keys().map(String::as_str).filter(|key| !fields.contains_key(*key)).collect();
@@ -141,20 +147,20 @@ impl Values {
         let _is_open = self.updates.clone().changed().await;
     }
 
-    /// The fields of all secrets, as far as they are known now.
+    /// Returns the fields of all secrets, as far as they are known now.
     pub fn current(&mut self) -> Result<Map<String, Value>, Fault> {
         self.updates.mark_unchanged();
         let hits: Result<Vec<_>, _> = self.queries.iter().map(|query| self.cache.current(query)).collect();
         Ok(self.merged(&hits?))
     }
 
-    /// If several secrets have the same field, the last one wins.
+    /// Merges the fields of all secrets. If several secrets have the same field, the last secret wins.
     fn merged(&self, hits: &[CacheHit]) -> Map<String, Value> {
         hits.iter().flat_map(|secret| overrides::apply(secret, &self.overrides)).collect()
     }
 }
 
-/// Where earlier releases kept the values.
+/// Returns the file in which earlier releases kept the values.
 fn legacy_file(folder: &Path, command: &str, token: &Secret<String>) -> SealedFile {
     let root = hmac::Key::new(hmac::HMAC_SHA256, token.expose().as_bytes());
     let key = hmac::sign(&root, b"conclave run: values");
@@ -170,6 +176,7 @@ fn take_legacy(file: &SealedFile) -> Option<Answer> {
         saved_at: u32,
         fields: Value,
     }
+
     let saved: Saved = serde_json::from_slice(&file.read()?).ok()?;
     file.remove();
     let (body, at) =
