@@ -1,5 +1,5 @@
-//! What to tell a caller whose request for a secret has gone astray in a project. It says only what they could read in the project's
-//! settings, and nothing of which secrets exist.
+//! Advice for a caller whose request for a secret in a project has gone wrong. The advice reveals only what
+//! the caller could read in the project's settings, and never which secrets exist.
 
 use conclave_access::policy::Right;
 use conclave_kernel::mount::propose_command;
@@ -9,12 +9,12 @@ use conclave_kernel::{Context, Error, Operation};
 use super::record::{Project, Role};
 use crate::actor::Actor;
 
-/// A path of KV v2 in a project's folder.
+/// A KV v2 path in a project's folder.
 struct Place<'a> {
     project: Project,
-    /// Such as `data`.
+    /// The KV endpoint, such as `data`.
     endpoint: &'a str,
-    /// Below the mount.
+    /// The secret's path below the mount.
     secret: &'a str,
     environment: &'a str,
 }
@@ -29,26 +29,27 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The project with whose name a path begins. A damaged one gives no advice, and so changes no answer.
+/// Returns the project whose name begins `path`, if the caller may read it. A damaged project gives no
+/// advice, and so does not change the response.
 fn project_of(ctx: &Context<'_>, actor: &Actor<'_>, path: &str) -> Option<Project> {
     let project = Project::find(ctx, path.split('/').next()?).ok()??.value;
     actor.acl().holds(&Right::new(Operation::Read, project.path())).then_some(project)
 }
 
-/// For a path that no mount serves.
+/// Returns advice for a path that no mount serves, if the path begins with a project's name.
 pub fn without_mount(ctx: &Context<'_>, actor: &Actor<'_>, path: &str) -> Option<String> {
     let mount = project_of(ctx, actor, path)?.mount;
     Some(format!("a path begins with its mount: try {}", quoted(&format!("{mount}{path}"))))
 }
 
-/// For a write that has succeeded.
+/// Returns a warning for a successful write into an environment that the project does not have.
 pub fn written(ctx: &Context<'_>, actor: &Actor<'_>, api_path: &str) -> Option<String> {
     let Place { project, endpoint, environment, .. } = Place::find(ctx, actor, api_path)?;
     let unknown = project.environment(environment).err().filter(|_| endpoint == "data")?;
     Some(format!("No role or service reads {}, since {unknown}", quoted(&project.folder(environment))))
 }
 
-/// For a mount that has moved. Both paths end in a slash.
+/// Returns a warning about the projects whose mount has moved. Both paths end in a slash.
 pub fn moved(ctx: &Context<'_>, actor: &Actor<'_>, from: &str, to: &str) -> Result<Option<String>, Error> {
     let mut names = Vec::new();
     Project::each(ctx, |project| {
@@ -67,13 +68,15 @@ pub fn moved(ctx: &Context<'_>, actor: &Actor<'_>, from: &str, to: &str) -> Resu
     }))
 }
 
-/// For a request that policies have refused; `None` if the caller's role does not explain that.
+/// Returns advice for a request that policies have refused, or `None` if neither the caller's role nor an
+/// unknown environment explains the refusal.
 pub fn refused(ctx: &Context<'_>, actor: &Actor<'_>, operation: Operation, api_path: &str) -> Option<String> {
     let Place { project, endpoint, secret, environment } = Place::find(ctx, actor, api_path)?;
     let is_production = match project.environment(environment) {
         Ok(found) => found.production,
         Err(unknown) => return Some(unknown.to_string()),
     };
+
     let role = project.role_of(actor.policies()).filter(|role| *role != Role::Maintainer)?;
     let folder = project.folder(environment);
     let change = match (operation, endpoint) {

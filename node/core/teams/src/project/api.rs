@@ -23,10 +23,10 @@ use crate::actor::Actor;
 use crate::draft::Draft;
 
 const MOUNT_DEFAULT: &str = "secret/";
-/// Names in one warning.
+/// Maximum number of names in one warning.
 const NAMED_MAX: usize = 10;
 
-/// Only those that the caller may read.
+/// Lists the projects that the caller may read.
 pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
     let mut all = BTreeMap::new();
     Project::each(ctx, |project| {
@@ -92,6 +92,7 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
             granted_by: one.granted_by(ctx, &project)?,
         });
     }
+
     let shown = ProjectDetails {
         summary: summary(ctx, actor, &project)?,
         members,
@@ -101,6 +102,7 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
         shared_with: share::outgoing(ctx, &project)?,
         drift: drift::of(ctx, mounts, &project)?.into_iter().map(|(problem, _)| problem).collect(),
     };
+
     let is_cut = member::roster(ctx, &project)?.is_cut;
     let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
     Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::of(&shown) })
@@ -129,18 +131,23 @@ pub fn write(
         policies::check_literal(&request.mount)?;
         project.mount = with_slash(request.mount.trim_matches('/'));
     }
+
+    // Creating, moving and repairing grant rights anew, so they need an administrator.
     let repairs = before.is_some() && request.repair.get()?;
     let grants_anew = repairs || before.as_ref().is_none_or(|before| before.mount != project.mount);
     if grants_anew {
         actor.require_administrator("create, adopt, move or repair a project")?;
     }
+
+    // Find or enable the mounts, and apply the request to the project's record.
     let mut draft = Draft::of(actor);
     let adopts = request.mode == "adopt";
     let mount = mount_of(ctx, actor, &mut draft, &project, before.is_none() && !adopts)?;
     let mut names = request.environments.get()?;
     if before.is_none() {
         names = Some(first_environments(ctx, actor, &mut draft, (&mount, name), names, adopts)?);
-        // A maintainer could not enable it. If this caller cannot either, the first service is told.
+        // Enable AppRole now, because a maintainer could not. If this caller cannot either, the error is
+        // reported when the first service is added.
         let (path, kind) = ServiceMethod::AppRole.default_mount();
         match draft.ensure_mount(ctx, actor, path, kind) {
             Ok(_) | Err(Error::Refused(_) | Error::Invalid(_)) => {}
@@ -152,6 +159,8 @@ pub fn write(
         settings::add_environment(ctx, &mount, &mut project, &name)?;
     }
     settings::apply(&mut project, &request)?;
+
+    // Check the caller's rights for the result, and plan the writes.
     before.as_ref().map_or(Ok(()), |before| settings::check_change(ctx, actor, &mount, before, &project))?;
     if grants_anew {
         let mut rights =
@@ -168,11 +177,13 @@ pub fn write(
         let warnings = draft.read(ctx, |ctx| unguarded_warnings(ctx, &project))?;
         draft.warnings.extend(warnings);
     }
+
     draft.warnings.extend(share::earlier_warning(ctx, before.as_ref(), &project)?);
     if let Some(before) = before.as_ref().filter(|before| before.mount != project.mount) {
         draft.warnings.extend(share::mount_warnings(ctx, before, &project.mount)?);
     }
     draft.warnings.extend(orphan_warnings(&project));
+
     let reply = draft.read(ctx, |ctx| {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         read(ctx, &Actor { mounts: &mounts, ..*actor }, name)
@@ -181,7 +192,8 @@ pub fn write(
     Ok(if request.dry_run { plan.reply.into() } else { plan })
 }
 
-/// A request that creates or deletes a project by a former name must not reach the renamed one.
+/// Refuses a former name, so that a request that creates or deletes a project by that name does not reach the
+/// renamed project.
 fn check_present_name(ctx: &Context<'_>, name: &str) -> Result<(), Error> {
     match index::owner(ctx, checked_name("project", name)?)? {
         Some(owner) if owner.name != name => Err(index::name_taken(name, &owner)),
@@ -229,7 +241,8 @@ fn mount_of(
     }
 }
 
-/// Secrets that exist get new readers only if the caller says that they adopt them.
+/// Returns the environments of a new project. Existing secrets get new readers only if the caller explicitly
+/// adopts them.
 fn first_environments(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -248,10 +261,12 @@ fn first_environments(
             false => format!("{folder} has secrets already: adopt the folder, or choose another name"),
         }));
     }
+
     let names = given.unwrap_or_else(|| match adopts {
         true => found.iter().filter(|name| checked_name("environment", name).is_ok()).cloned().collect(),
         false => settings::ENVIRONMENTS_DEFAULT.map(str::to_owned).into(),
     });
+
     let outside = Vec::from_iter(found.into_iter().filter(|name| !names.contains(name)));
     if !outside.is_empty() {
         let count = outside.len();
@@ -263,6 +278,8 @@ fn first_environments(
     Ok(names)
 }
 
+/// Makes changes need approval in exactly the `wanted` environments. Only an administrator can turn approval
+/// off.
 fn set_approvals(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -286,7 +303,8 @@ fn set_approvals(
     Ok(())
 }
 
-/// About the ways round an approval that begin or end in this project. The secrets of other projects are only counted.
+/// Returns warnings about the references and shares that bypass an approval, and that begin or end in this
+/// project. The secrets of other projects are only counted.
 fn unguarded_warnings(ctx: &Context<'_>, project: &Project) -> Result<Vec<String>, Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let own = format!("{}{}", project.mount, project.name);
@@ -306,6 +324,7 @@ fn unguarded_warnings(ctx: &Context<'_>, project: &Project) -> Result<Vec<String
             unguarded::REMEDY
         )
     }));
+
     for one in &project.environments {
         let shares = one
             .shared
@@ -316,13 +335,15 @@ fn unguarded_warnings(ctx: &Context<'_>, project: &Project) -> Result<Vec<String
     Ok(warnings)
 }
 
-/// Its secrets stay. With its policies and groups it is one deletion in the trash.
+/// Deletes a project, but not its secrets. The project, its policies and its groups are one deletion in the
+/// trash.
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Plan, Error> {
     actor.require_administrator("delete a project")?;
     check_present_name(ctx, name)?;
     let mut txn = Txn::default();
     let project = Project::require(ctx, &mut txn, name)?;
     generated::plan_delete(ctx, actor.mounts, &mut txn, &project)?;
+
     let shares = share::outgoing(ctx, &project)?.into_iter();
     let remaining = shares.filter(|one| !is_at_or_below(&one.environment, name));
     let mut warnings = Vec::from_iter(remaining.map(|OutgoingShare { path, environment }| {

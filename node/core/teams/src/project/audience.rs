@@ -1,4 +1,5 @@
-//! Warns of copies that give the values of production to more readers, as far as projects say who reads what.
+//! Warns of copies that make production values readable for more people, as far as projects define who reads
+//! what.
 
 use conclave_api::kv::ProposedEdit;
 use conclave_kernel::mount::is_at_or_below;
@@ -9,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::record::{Environment, Project};
 
-/// Of one copy, which may be that of a whole mount.
+/// Maximum number of warnings for one copy, which may cover a whole mount.
 const WARNINGS_MAX: usize = 5;
 
 pub struct Audiences(Vec<Project>);
@@ -21,7 +22,8 @@ pub struct Destination {
     recursive: Deferred<bool>,
 }
 
-/// For a request with a [`Destination`], which the caller's rights have allowed.
+/// Returns the warnings for a request with a [`Destination`]. The caller's rights must already have allowed
+/// the request.
 pub fn request_warnings(
     ctx: &Context<'_>,
     source: &str,
@@ -39,12 +41,13 @@ impl Audiences {
         Project::all(ctx).map(Self)
     }
 
-    /// For a row of a proposal.
+    /// Returns the warnings for a row of a proposal that promotes values from another secret.
     pub(crate) fn promotion_warnings(&self, row: &ProposedEdit) -> Vec<String> {
         row.from.as_ref().map(|source| self.warnings(source, &row.path, false)).unwrap_or_default()
     }
 
-    /// Both paths are as `kv get` takes them.
+    /// Returns a warning for each production environment whose values get more readers by a copy from
+    /// `source` to `target`. Both paths are as `kv get` takes them.
     pub fn warnings(&self, source: &str, target: &str, is_recursive: bool) -> Vec<String> {
         let [source, target] = [source, target].map(|path| path.trim_matches('/'));
         let production = self.environments().filter(|(_, one, _)| one.production && source != target);
@@ -64,7 +67,7 @@ impl Audiences {
         warnings.take(WARNINGS_MAX).collect()
     }
 
-    /// Each with its folder, as `kv list` takes it.
+    /// Returns all environments, each with its project and its folder as `kv list` takes it.
     fn environments(&self) -> impl Iterator<Item = (&Project, &Environment, String)> {
         self.0.iter().flat_map(|project| {
             project
@@ -74,6 +77,8 @@ impl Audiences {
         })
     }
 
+    /// Describes who could read a production secret of `owner` at `target`, but not at `source`. Returns
+    /// `None` if the copy adds no readers.
     fn new_readers(&self, owner: &Project, source: &str, target: &str) -> Option<String> {
         let is_wider = |project: &Project, one: &Environment| project.id != owner.id || !one.production;
         let Some((project, one, _)) = self.environments().find(|(.., folder)| is_at_or_below(target, folder))
@@ -84,6 +89,8 @@ impl Audiences {
             let people = if one.production { "the maintainers" } else { "all members" };
             return Some(format!("{people} and services of {}", project.folder(&one.name)));
         }
+
+        // The target is production in the same project, so only a share can add readers.
         self.environments().filter(|(project, one, _)| is_wider(project, one)).find_map(
             |(project, one, _)| {
                 let gets_target = one.shared.iter().any(|shared| {

@@ -1,4 +1,4 @@
-//! Where the ordinary objects no longer are what a project has generated.
+//! Finds drift: mounts, policies, groups and roles that no longer match what a project has generated.
 
 use conclave_access::identity;
 use conclave_access::policy::{Right, store};
@@ -13,14 +13,15 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
 use super::record::{Project, Role};
 use super::{ServiceMethod, policies};
 
-/// Differences that one finding names.
+/// Maximum number of differences that one finding names.
 const NAMED_MAX: usize = 5;
 
 pub(super) struct Remedy {
     command: String,
-    /// The path of an object that is gone. Only the trash brings it back with its members or its ID, so that is preferred.
+    /// The API path of an object that is gone. Only the trash brings it back with its members or its ID, so a
+    /// restore is preferred to `command`.
     missing: Option<String>,
-    /// The command for what the trash does not bring back.
+    /// The command that recreates what the trash does not bring back.
     after_restore: Option<String>,
 }
 
@@ -34,7 +35,7 @@ fn restore_command(path: &str) -> String {
     format!("conclave trash restore {}", quoted(path))
 }
 
-/// Each difference, with the way to end it.
+/// Returns a description of each difference, with its remedy.
 pub(super) fn of(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -52,6 +53,7 @@ pub(super) fn of(
         };
         all.push((problem, command.into()));
     }
+
     for (name, text) in policies::of(project) {
         if store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)? != Some(text) {
             all.push((
@@ -60,6 +62,7 @@ pub(super) fn of(
             ));
         }
     }
+
     for name in Role::ALL.map(|role| project.role_name(role)) {
         let group = identity::group_by_name(ctx, &name)?;
         let missing = group.is_none().then(|| format!("identity/group/name/{name}"));
@@ -70,6 +73,7 @@ pub(super) fn of(
             ));
         }
     }
+
     for service in &project.services {
         let role = project.service_role(service);
         if !service.mount(mounts).map_or(Ok(false), |mount| service.method.has_role(ctx, mount, &role))? {
@@ -87,6 +91,7 @@ pub(super) fn of(
             all.push((problem, Remedy { command, missing, after_restore }));
         }
     }
+
     all.extend(stray_roles(ctx, mounts, project)?.into_iter().map(|path| {
         (
             format!("{path} is no service of {}, and can still log in", project.name),
@@ -96,7 +101,8 @@ pub(super) fn of(
     Ok(all)
 }
 
-/// The paths of roles that are named as services are, and that the project does not list.
+/// Returns the paths of login roles that are named like the project's services, but that the project does not
+/// list.
 fn stray_roles(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Result<Vec<String>, Error> {
     let prefix = format!("project.{}.", project.fixed_name());
     let mut paths = Vec::new();
@@ -119,7 +125,7 @@ fn stray_roles(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Res
     Ok(paths)
 }
 
-/// For `doctor`. What is in projects that the caller may not read is only counted.
+/// Returns `doctor`'s finding about drift. Drift in projects that the caller may not read is only counted.
 pub fn finding(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Option<Finding>, Error> {
     let Review { acl, mounts, .. } = examiner.review;
     let (mut count, mut named) = (0, Vec::new());
@@ -132,12 +138,14 @@ pub fn finding(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Option<Find
         }
         Ok(())
     })?;
+
     let mut problems = vec![format!("Parts of projects were changed from outside: {count}")];
     let mut commands = Vec::new();
     for (problem, Remedy { command, missing, after_restore }) in named {
         problems.push(problem);
         match missing.map(|path| examiner.in_trash(ctx, &path)).transpose()?.flatten() {
-            // Before any repair, which would put an empty group in its place.
+            // The restore comes first, because a repair would put an empty group in the missing group's
+            // place.
             Some(path) => {
                 commands.insert(0, restore_command(&path));
                 commands.extend(after_restore);
@@ -146,6 +154,7 @@ pub fn finding(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Option<Find
             None => commands.push(command),
         }
     }
+
     let remedy =
         "Restore them from the trash, or generate them again. Put rules of your own into another policy";
     Ok((count > 0)

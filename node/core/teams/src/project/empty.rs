@@ -12,12 +12,13 @@ use conclave_kv::references::{self, Rights};
 
 use super::record::Project;
 
-/// Environments that the finding names.
+/// Maximum number of environments that the finding names.
 const NAMED_MAX: usize = 5;
-/// Moved secrets that it names for each.
+/// Maximum number of moved secrets that the finding names for each environment.
 const MOVED_MAX: usize = 20;
 
-/// For `doctor`. Environments of projects that the caller may not read are only counted.
+/// Returns `doctor`'s finding about empty environments. Those in projects that the caller may not read are
+/// only counted.
 pub fn finding(
     ctx: &Context<'_>,
     acl: &Acl,
@@ -33,6 +34,7 @@ pub fn finding(
         if !table.find(&project.mount).is_some_and(Mount::is_versioned) {
             return Ok(());
         }
+
         for environment in project.environments.iter().map(|one| &one.name) {
             let service = project.services.iter().find(|service| service.environment == *environment);
             let Some(service) = service else { continue };
@@ -48,6 +50,7 @@ pub fn finding(
         }
         Ok(())
     })?;
+
     problems.insert(0, format!("Environments that have services but no secret: {count}"));
     let remedy = "Bring the secrets back, set new keys, or remove the services. 'conclave trash list' shows removed secrets. \
                   To rename a project, move its secrets back and use 'conclave project rename'";
@@ -55,6 +58,8 @@ pub fn finding(
         .then(|| Finding { commands, ..Finding::new("empty-environment", problems.join("; "), remedy) }))
 }
 
+/// Returns commands that give an empty environment secrets again: by undeleting them, by moving them back, or
+/// else by setting a key.
 fn commands_to_fill(
     ctx: &Context<'_>,
     rights: &Rights<'_>,
@@ -66,13 +71,15 @@ fn commands_to_fill(
     if folder.has_secrets(ctx)? {
         return Ok(vec![format!("conclave kv undelete -recursive {}", quoted(&path))]);
     }
-    // A secret can have several former paths in the folder, and goes back to the last.
+
+    // A secret can have several former paths in the folder. It is moved back to the last of them.
     let mut moved = BTreeMap::new();
     Location::find(rights.table, &project.mount)?.each_former_path(ctx, |present, former| {
         if moved.len() < MOVED_MAX && is_at_or_below(former, &path) {
             moved.insert(present.to_owned(), former.to_owned());
         }
     })?;
+
     let mut commands = Vec::new();
     for (present, former) in moved {
         if references::is_known(ctx, rights, &present)? {

@@ -1,4 +1,4 @@
-//! Writes a project together with the policies and groups that follow from it.
+//! Writes a project together with the policies and groups that are generated from it.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::{index, moved};
 use crate::actor::Actor;
 use crate::draft::{Draft, append_planned};
 
-/// A draft that requires the project to stay as it is.
+/// Loads a project, and begins a draft which requires that the project stays unchanged.
 pub fn begin<'a>(
     ctx: &mut Context<'_>,
     actor: &Actor<'a>,
@@ -31,13 +31,15 @@ pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> R
     draft.step(ctx, &project.path(), |ctx, mounts, txn| plan_write(ctx, mounts, txn, project, false))
 }
 
-/// As [`put`], for a change that only takes rights away. That must succeed also where a policy was edited.
+/// Like [`put`], for a change that only removes rights. Such a change must succeed even if a generated policy
+/// was edited.
 pub fn put_narrower(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
     draft.step(ctx, &project.path(), |ctx, _, txn| {
         let before = Project::require_fixed(ctx, txn, project.fixed_name())?;
         put_record(ctx, txn, Some(&before), project)?;
+
         let mut earlier = policies::of(&before);
-        // A developer or the clock ends a preview, and neither may undo an administrator's edit.
+        // A preview is removed by a developer or by its expiry, and neither may undo an administrator's edit.
         let ends_preview = project.environments.len() < before.environments.len();
         for (name, new) in policies::of(project) {
             let Some(old) = earlier.remove(&name).filter(|old| *old != new) else { continue };
@@ -68,8 +70,9 @@ fn delete_policies<'n>(
     names.try_for_each(|name| append_planned(ctx, txn, |ctx| store::plan_delete(ctx, name)))
 }
 
-/// `edited` without the rules that `old` has and `new` lacks. `None`: nothing was edited, or one of those very rules,
-/// unless it `keeps_all_edits`.
+/// Returns the policy text `edited` without the rules that `old` has and `new` lacks. Returns `None` if
+/// nothing was edited. Unless `keeps_all_edits` is set, also returns `None` if one of those very rules was
+/// edited.
 fn with_edits(old: &str, new: &str, edited: &str, keeps_all_edits: bool) -> Option<String> {
     let removed: Vec<_> = old.lines().filter(|rule| !has_rule(new, rule)).collect();
     let kept = edited.lines().filter(|line| !removed.contains(line)).flat_map(|line| [line, "\n"]);
@@ -77,7 +80,7 @@ fn with_edits(old: &str, new: &str, edited: &str, keeps_all_edits: bool) -> Opti
     (edited != old && can_keep).then(|| kept.collect())
 }
 
-/// The API paths of its policies and groups.
+/// Returns the API paths of a project's policies and groups.
 pub fn paths(project: &Project) -> Vec<String> {
     let policies = policies::of(project).into_keys().map(|name| format!("sys/policies/acl/{name}"));
     policies.chain(group_paths(project)).collect()
@@ -87,7 +90,8 @@ pub fn group_paths(project: &Project) -> [String; 3] {
     Role::ALL.map(|role| format!("identity/group/name/{}", project.role_name(role)))
 }
 
-/// Unless it `repairs`, it overwrites nothing that somebody else has written: an administrator may have restricted a role on purpose.
+/// Writes a project's record, policies and groups. Unless `repairs` is set, nothing that somebody else has
+/// written is overwritten, because an administrator may have restricted a role on purpose.
 pub fn plan_write(
     ctx: &mut Context<'_>,
     mounts: &MountTable,
@@ -98,6 +102,7 @@ pub fn plan_write(
     for name in BTreeSet::from_iter(project.names().chain([project.fixed_name()])) {
         index::require_free(ctx, txn, name, &project.id)?;
     }
+
     let before = Project::find_fixed(ctx, project.fixed_name())?.map(|before| before.value);
     if let Some(before) = &before {
         check_removals(mounts, before, Some(project))?;
@@ -106,6 +111,8 @@ pub fn plan_write(
         put_record(ctx, txn, before.as_ref(), project)?;
         moved::plan_folders(ctx, txn, before.as_ref(), Some(project))?;
     }
+
+    // Write the policies that change, and delete those that are no longer generated.
     let mut earlier = before.as_ref().map(policies::of).unwrap_or_default();
     for (name, text) in policies::of(project) {
         let (expected, present) =
@@ -123,6 +130,8 @@ pub fn plan_write(
         append_planned(ctx, txn, |ctx| Ok(store::plan_write(ctx, &name, &text, &Terms::default())?.1))?;
     }
     delete_policies(ctx, txn, earlier.keys())?;
+
+    // The groups are written only for a new project, or to repair them.
     for name in
         Role::ALL.map(|role| project.role_name(role)).into_iter().filter(|_| repairs || before.is_none())
     {
@@ -169,7 +178,8 @@ fn plan_group(
     })
 }
 
-/// No running service loses its secrets by the way, and no folder is left with nobody to approve its changes.
+/// Refuses to remove an environment that still has services, which would lose their secrets. Also refuses to
+/// leave a folder that needs approvals with nobody to approve its changes.
 fn check_removals(mounts: &MountTable, before: &Project, after: Option<&Project>) -> Result<(), Error> {
     for name in before.environments.iter().map(|one| &one.name) {
         let (kept, folder) = (after.filter(|after| after.environment(name).is_ok()), before.folder(name));

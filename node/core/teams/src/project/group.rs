@@ -1,5 +1,6 @@
-//! Gives a role to a group of another system. Its external group goes into the role's group, and is not changed otherwise: so it
-//! can serve several projects, and none of its policies reaches the project's members.
+//! Gives a role to a group of another system. The external group becomes a member of the role's group, and is
+//! not changed otherwise. So it can serve several projects, and none of its policies reaches the project's
+//! other members.
 
 use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity};
 use conclave_access::token::Method;
@@ -15,9 +16,9 @@ use super::{generated, member, precedence, sponsor, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
-/// Of one role.
+/// Maximum number of groups and teams that have one role.
 const GROUPS_MAX: usize = 32;
-/// What the names of the external groups begin with that projects create.
+/// The prefix for the names of the external groups that projects create.
 const PREFIX: &str = "project-group.";
 
 fn show(mounts: &MountTable, group: &Group, role: Role) -> ProjectGroup {
@@ -45,7 +46,7 @@ pub(super) fn show_teams(ctx: &Context<'_>, project: &Project) -> Result<Vec<Pro
     Ok(all(ctx, project)?.iter().filter_map(show).collect())
 }
 
-/// From the lowest role to the highest.
+/// Returns the groups and teams that have a role, from the lowest role to the highest.
 pub(super) fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<(Group, Role)>, Error> {
     let mut all = Vec::new();
     for role in Role::ALL {
@@ -66,6 +67,7 @@ pub fn write(
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let ProjectGroup { mount, name, role } = ProjectGroup::parse(body)?;
     let wanted = (role != "none").then(|| Role::parse(&role)).transpose()?;
+
     let mount = mount_of(actor.mounts, &mount)?;
     let group = find_or_create(ctx, &mut draft, mount, name.trim())?;
     let before = set(ctx, &mut draft, &project, &group.id, wanted)?;
@@ -75,6 +77,7 @@ pub fn write(
         }
         return Ok(draft.finish(Reply::no_content()));
     };
+
     let raised = (wanted > before).then(|| project.role_name(role));
     let anybody = any_member(ctx, mount, &group.id, name.trim())?;
     draft.warnings.extend(precedence::check_role(ctx, actor, anybody, raised.as_deref().as_slice())?);
@@ -87,7 +90,8 @@ pub fn write(
     Ok(draft.finish(Reply::of(&show(actor.mounts, &group, role))))
 }
 
-/// With the policies that the external group and the login method give to all in a group.
+/// Returns a stand-in for any member of a group. It has the policies that the external group and the login
+/// method give to all members.
 fn any_member(ctx: &Context<'_>, mount: &Mount, id: &str, name: &str) -> Result<ResolvedEntity, Error> {
     let mut anybody = Entity::new(String::new(), String::new(), 0);
     anybody.group_ids.push(id.to_owned());
@@ -127,12 +131,14 @@ fn find_or_create(
     if let Some(found) = identity::group_by_alias(ctx, accessor, name)? {
         return Ok(found.value);
     }
+
     let own = format!("{PREFIX}{accessor}.{name}");
     if identity::group_by_name(ctx, &own)?.is_some() {
         return Err(Error::invalid(format!(
             "the group {own:?} stands for another one: ask an administrator to rename it"
         )));
     }
+
     let settings = GroupSettings { kind: "external".to_owned(), ..GroupSettings::default() };
     draft.identity(ctx, IdentityRequest::GroupWriteByName, &own, &settings.to_body())?;
     let load = |ctx: &mut Context<'_>| Ok(identity::group_by_name(ctx, &own)?.ok_or(Error::NotFound)?.value);
@@ -142,7 +148,8 @@ fn find_or_create(
     draft.read(ctx, load)
 }
 
-/// Returns the role that it had.
+/// Gives a group the role `wanted` in place of any other, or no role. Returns the role that the group had
+/// before.
 pub(super) fn set(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,

@@ -1,6 +1,7 @@
 //! The grants that a project has now, read from the ordinary objects that give the rights.
 //!
-//! Here and in the ledger, projects and environments go by their fixed names. A team's scope can stand in the place of a project.
+//! Here and in the ledger, projects and environments are identified by their fixed names. A team's scope can
+//! take the place of a project's name.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::project::team::Team;
 use crate::project::{Project, Role, Service, ServiceMethod, Shared, member};
 
-/// Of a role's group, which may have been filled outside the project.
+/// Maximum number of members that are read from a role's group, which may have been filled outside the
+/// project.
 const MEMBERS_MAX: usize = 100_000;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,17 +30,18 @@ pub struct ServiceLogin {
     pub role: String,
     pub method: ServiceMethod,
     pub mount_accessor: String,
-    /// Tells it from another service of the same name.
+    /// Distinguishes the service from an earlier service of the same name.
     pub created_ms: u64,
 }
 
-/// Services and shares count as viewers.
+/// Grants with their roles. Services and shares count as viewers.
 pub type Grants = BTreeMap<Grant, Role>;
 
 pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
     if let Some(team) = Team::of_scope(ctx, project)? {
         return team.grants(ctx);
     }
+
     let mut grants = Grants::new();
     let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else {
         return Ok(grants);
@@ -51,6 +54,7 @@ pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
             group.value.member_group_ids.into_iter().map(|group_id| (Grant::Group { group_id }, role)),
         );
     }
+
     for service in &project.services {
         grants.insert(Grant::Service(ServiceLogin::of(&project, service)), Role::Viewer);
     }
@@ -62,7 +66,7 @@ pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
     Ok(grants)
 }
 
-/// The service that a grant stands for.
+/// Returns the service that a grant stands for, if the project lists it.
 pub fn service(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<Service>, Error> {
     let Grant::Service(login) = grant else { return Ok(None) };
     let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else { return Ok(None) };
@@ -80,7 +84,7 @@ impl ServiceLogin {
         }
     }
 
-    /// The API path of its role, if that exists.
+    /// Returns the API path of the service's login role, if the role exists.
     pub fn role_path(&self, ctx: &Context<'_>) -> Result<Option<String>, Error> {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         let Some(mount) = mounts.iter().find(|mount| mount.accessor() == self.mount_accessor) else {
@@ -94,11 +98,12 @@ impl ServiceLogin {
 }
 
 impl Grant {
-    /// For people.
+    /// Describes the grant for messages to people.
     pub fn describe(&self, ctx: &Context<'_>, project: &str, role: Role) -> Result<String, Error> {
         if let Some(team) = Team::of_scope(ctx, project)? {
             return team.describe(ctx, self);
         }
+
         let role = role.name();
         let found = Project::find_fixed(ctx, project)?.map(|found| found.value);
         let project = found.as_ref().map_or(project, |found| &found.name);
@@ -135,11 +140,13 @@ impl Grant {
         })
     }
 
-    /// Whether all exists that it joins. If not, it has ended with a deletion, which may be undone, and nobody has withdrawn it.
+    /// Whether everything that the grant connects still exists. If not, the grant has ended with a deletion
+    /// that may be undone, and does not count as withdrawn.
     pub fn is_possible(&self, ctx: &Context<'_>, project: &str, role: Role) -> Result<bool, Error> {
         if let (Some(_), Self::Member { entity_id }) = (Team::of_scope(ctx, project)?, self) {
             return identity::is_entity(ctx, entity_id);
         }
+
         let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else {
             return Ok(false);
         };

@@ -1,4 +1,5 @@
-//! Finds projects without reading all of them. Only those that were renamed or have previews are listed.
+//! An index that finds projects without reading all of them. Only projects that were renamed or have previews
+//! are listed.
 //!
 //! ```text
 //! ProjectIndex ["name", name or former name]  the project's fixed name
@@ -27,19 +28,20 @@ fn key(ctx: &Context<'_>, area: &str, name: &str) -> Vec<u8> {
     ctx.barrier.key(Kind::ProjectIndex, [area, name])
 }
 
-/// Of the renamed project that has this name, or had it.
+/// Returns the fixed name of the renamed project that has or had this name.
 pub fn fixed_name(ctx: &Context<'_>, name: &str) -> Result<Option<String>, Error> {
     let found = stored::load::<Entry>(ctx.view, ctx.barrier, &key(ctx, NAME, name), 0)?;
     Ok(found.map(|found| found.value.fixed_name))
 }
 
-/// The project that keeps others from taking this name.
+/// Returns the project that occupies this name: as its present name, a former name or its fixed name.
 pub fn owner(ctx: &Context<'_>, name: &str) -> Result<Option<Project>, Error> {
     let fixed_name = fixed_name(ctx, name)?;
     Ok(Project::find_fixed(ctx, fixed_name.as_deref().unwrap_or(name))?.map(|found| found.value))
 }
 
-/// Makes `txn` require that no other project than the one with this ID has the name.
+/// Checks that only the project with this ID, if any, occupies the name, and makes `txn` require that this
+/// stays so.
 pub fn require_free(ctx: &Context<'_>, txn: &mut Txn, name: &str, id: &str) -> Result<(), Error> {
     for key in [key(ctx, NAME, name), Project::key(ctx.barrier, name)] {
         let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
@@ -64,7 +66,7 @@ pub(super) fn name_taken(name: &str, other: &Project) -> Error {
     })
 }
 
-/// The fixed names of the projects that have a preview to remove.
+/// Returns the fixed names of the projects that have a preview to remove.
 pub fn with_expired_previews(ctx: &Context<'_>) -> Result<Vec<String>, Error> {
     let prefix = ctx.barrier.key(Kind::ProjectIndex, [EXPIRY]);
     let mut names = Vec::new();
@@ -77,7 +79,7 @@ pub fn with_expired_previews(ctx: &Context<'_>) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// Belongs into every transaction that writes or deletes a project.
+/// Updates the index. Every transaction that writes or deletes a project must include this.
 pub(super) fn plan(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -1,4 +1,5 @@
-//! The last decision about each grant. It gives no rights, and stays for good: a backup of any age may be restored.
+//! The ledger records the last decision about each grant. It gives no rights itself. Its entries are kept
+//! forever, because a backup of any age may be restored.
 
 use std::collections::BTreeSet;
 
@@ -21,15 +22,16 @@ use crate::project::{Role, Service};
 pub struct Entry {
     pub project: String,
     pub grant: Grant,
-    /// `None`: it was withdrawn.
+    /// The granted role, or `None` if the grant was withdrawn.
     pub role: Option<Role>,
-    /// The steps that have led to that role, the lowest first.
+    /// The raises that have led to `role`, lowest first.
     pub raises: Vec<Raise>,
-    /// Of a removed service, for the day when its role is asked back.
+    /// The settings of a removed service, in case somebody restores its login role.
     pub service: Option<Service>,
     changed_ms: u64,
 }
 
+/// One decision that gave a grant a higher role than `from`.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Raise {
     pub from: Option<Role>,
@@ -38,7 +40,8 @@ pub struct Raise {
 }
 
 impl Entry {
-    /// Without the raises of revoked makers. Their revocation has not found a grant that was in the trash or in a backup.
+    /// Returns the role without the latest raises whose makers were revoked since. Such a revocation cannot
+    /// have found a grant that was in the trash or in a backup.
     pub fn valid_role(&self, ctx: &Context<'_>) -> Result<Option<Role>, Error> {
         let mut role = self.role;
         for raise in self.raises.iter().rev() {
@@ -64,13 +67,14 @@ pub fn load(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<En
     Ok(None)
 }
 
-/// Who has raised a grant to `role`. Earlier releases have not noted that.
+/// Returns the maker who raised a grant to `role`. Earlier releases did not record makers.
 pub fn maker(ctx: &Context<'_>, project: &str, grant: &Grant, role: Role) -> Result<Option<Maker>, Error> {
     let raises = load(ctx, project, grant)?.map(|entry| entry.raises).unwrap_or_default();
     Ok(raises.into_iter().rfind(|raise| raise.from < Some(role)).map(|raise| raise.maker))
 }
 
-/// The grant, and then the same of each entity that was merged into its member: memberships move along.
+/// Returns the grant, followed by the same grant for each entity that was merged into its member. Memberships
+/// move along in a merge.
 fn with_merged(ctx: &Context<'_>, grant: &Grant) -> Result<Vec<Grant>, Error> {
     let mut all = vec![grant.clone()];
     if let Grant::Member { entity_id } = grant
@@ -81,12 +85,12 @@ fn with_merged(ctx: &Context<'_>, grant: &Grant) -> Result<Vec<Grant>, Error> {
     Ok(all)
 }
 
-/// Notes what a transaction grants and withdraws, by whichever route.
+/// Records in the ledger what a transaction grants and withdraws, whichever route it came from.
 pub fn track(ctx: &mut Context<'_>, txn: &mut Txn, maker: impl Fn() -> Maker) -> Result<(), Error> {
     note(ctx, txn, &maker, false)
 }
 
-/// As [`track`]. What merely comes back keeps its maker.
+/// Like [`track`], for a restore, rollback or import. A grant that merely comes back keeps its maker.
 pub fn track_replay(ctx: &mut Context<'_>, txn: &mut Txn, maker: impl Fn() -> Maker) -> Result<(), Error> {
     note(ctx, txn, &maker, true)
 }
@@ -100,6 +104,7 @@ fn note(
     if !writes_any(txn, &[Kind::Project, Kind::Group]) || ctx.view.format() < format::GRANTS {
         return Ok(());
     }
+
     let preview = Preview::new(ctx.view, &txn.writes, None);
     let mut notes = Txn::default();
     for project in changed_projects(ctx, txn)? {
@@ -108,10 +113,13 @@ fn note(
         for grant in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
             let from = before.get(grant).copied();
             let role = after.get(grant).copied();
-            // A handler may have noted it already, with a maker that only it knows.
+            // A handler may have recorded the grant already, with a maker that only the handler knows.
             if from == role || (!is_replay && is_written(txn, &key(ctx, &project, grant))) {
                 continue;
             }
+
+            // A grant that ends with a deletion is not withdrawn. A replay counts as a decision only if it
+            // exceeds the role in the ledger.
             let known = load(ctx, &project, grant)?;
             let is_decision = match from {
                 Some(had) if role < from => grant.is_possible(&on_view(ctx, &preview), &project, had)?,
@@ -120,6 +128,8 @@ fn note(
             if !is_decision {
                 continue;
             }
+
+            // The time must grow with each change, because a merge keeps the later entry.
             let changed_ms = known.as_ref().map_or(0, |known| known.changed_ms + 1).max(ctx.now_ms);
             let mut raises = known.map(|known| known.raises).unwrap_or_default();
             raises.retain(|raise| raise.from < from.min(role));
@@ -140,6 +150,7 @@ fn note(
             }
         }
     }
+
     append_step(txn, notes);
     Ok(())
 }
@@ -148,7 +159,8 @@ fn is_written(txn: &Txn, key: &[u8]) -> bool {
     txn.writes.iter().any(|write| write.key == key)
 }
 
-/// A request that changes a group's members writes the group too.
+/// Returns the fixed names of the projects, and the scopes of the teams, whose grants `txn` may change.
+/// Looking at projects and groups is enough, because a change of a group's members writes the group too.
 fn changed_projects(ctx: &Context<'_>, txn: &Txn) -> Result<BTreeSet<String>, Error> {
     let mut projects = BTreeSet::new();
     for write in &txn.writes {
@@ -167,7 +179,7 @@ fn changed_projects(ctx: &Context<'_>, txn: &Txn) -> Result<BTreeSet<String>, Er
     Ok(projects)
 }
 
-/// The later decision counts, whichever state has it.
+/// Merges a ledger entry in a restore. The later decision wins, whichever state has it.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let [restored, present] = [difference.load_restored::<Entry>(ctx)?, difference.load_present(ctx)?]
         .map(|found| found.map(|found| found.value.changed_ms));

@@ -1,4 +1,5 @@
-//! What a change of keys does to their readers: referrers and shares follow a rename, and nobody is locked out unless it is forced.
+//! The effects of a change of keys on their readers. Referring secrets and shares follow a renamed key, and
+//! no service is locked out unless the change is forced.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// `txn` has the writes of the proposal, and gets those that follow from them.
+    /// Plans the effects of a proposal. `txn` has the proposal's writes, and receives the writes that follow
+    /// from them.
     pub fn plan(
         ctx: &mut Context<'_>,
         actor: &Actor<'_>,
@@ -40,6 +42,7 @@ impl Effects {
                 .warnings
                 .push(format!("The old name stays in {names}: change it there, or ask a maintainer to"));
         }
+
         for key in &followed.keys {
             for (receiver, is_moved) in share::follow_rename(ctx, actor, key, txn)? {
                 match is_moved {
@@ -50,11 +53,13 @@ impl Effects {
                 }
             }
         }
+
         let written = proposal.writes().into_iter().map(|write| write.path).collect();
         effects.lockouts = find(ctx, rights, owner, written, txn)?;
         Ok(effects)
     }
 
+    /// Refuses the change if it locks out services, unless it is forced.
     pub fn check(self, is_forced: bool) -> Result<Self, Error> {
         if self.lockouts.is_empty() || is_forced {
             return Ok(self);
@@ -63,7 +68,8 @@ impl Effects {
     }
 }
 
-/// Clients know it by its first words. The reasons come last, since each may end in a command.
+/// Builds the error for a lockout. Clients recognise it by its first words. The reasons come last, because
+/// each may end in a command.
 pub(super) fn refusal(reasons: &[String]) -> Error {
     Error::invalid(format!(
         "this would lock out services, so nothing is changed. To do it anyway, add -force.\n{}",
@@ -71,7 +77,7 @@ pub(super) fn refusal(reasons: &[String]) -> Error {
     ))
 }
 
-/// Why secrets that services could read before `txn` cannot be read after it.
+/// Returns the reasons why secrets that services could read before `txn` cannot be read after it.
 fn find(
     ctx: &mut Context<'_>,
     rights: &Rights<'_>,
@@ -86,7 +92,7 @@ fn find(
     let mut unshared = BTreeSet::new();
     for secret in references::with_referrers(ctx, table, written)? {
         let before = match references::targets(ctx, table, &secret) {
-            // A secret that is unreadable already must not hold up the change of another.
+            // A secret that is already unreadable must not hold up the change of another secret.
             Ok(None) | Err(Error::Corrupt(_)) => continue,
             targets => targets?.unwrap_or_default(),
         };
@@ -94,6 +100,8 @@ fn find(
             broken.insert(secret);
             continue;
         };
+
+        // The references still resolve. Check whether the services may read all their targets.
         let Some(Home { project, environment }) = Home::find(ctx, table, &secret)? else { continue };
         if targets.is_empty() || !has_services(&project, &environment) {
             continue;
@@ -109,6 +117,7 @@ fn find(
             }
         }
     }
+
     let broken = names(ctx, rights, owner, &broken)?
         .map(|names| format!("This breaks references in {names}: change those references first"));
     let unshared = names(ctx, rights, owner, &unshared)?.map(|names| {
@@ -117,9 +126,10 @@ fn find(
     Ok(broken.into_iter().chain(unshared).chain(reasons).collect())
 }
 
-/// For changes that no lockout may hold up: one warning for each of the `lost` shares that the environment's services need.
+/// Returns one warning for each of the `lost` shares that the environment's services need. This is for
+/// changes that a lockout must not hold up.
 ///
-/// It names no secret of the environment, since the caller may have no right to know them.
+/// The warnings name no secret of the environment, because the caller may have no right to know them.
 pub fn share_warnings(
     ctx: &Context<'_>,
     project: &Project,
@@ -129,6 +139,7 @@ pub fn share_warnings(
     if lost.is_empty() || !has_services(project, environment) {
         return Ok(Vec::new());
     }
+
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let folder = project.folder(&environment.name);
     let mut needed = BTreeSet::new();
@@ -150,6 +161,7 @@ pub fn share_warnings(
     if !matches!(searched, Err(Error::Corrupt(_))) {
         searched?;
     }
+
     let warning = |path: &String| {
         format!(
             "This locks out the services of {folder}: its secrets refer to {path}, and that share is removed. To share it again: {}",
@@ -159,13 +171,14 @@ pub fn share_warnings(
     Ok(needed.iter().map(warning).collect())
 }
 
-/// The services of a parent read its previews too.
+/// Whether any service reads the environment. A preview is also read by the services of its parent.
 pub(super) fn has_services(project: &Project, environment: &Environment) -> bool {
     let mut readers = project.parent(environment).into_iter().chain([environment]);
     readers.any(|one| project.services.iter().any(|service| service.environment == one.name))
 }
 
-/// What the caller may not know is only counted. The members of `owner` do know the environments that it shares with.
+/// Lists `secrets` for a message. Secrets that the caller may not know are only counted. But the members of
+/// `owner` know which environments it shares with, so those environments are named.
 fn names(
     ctx: &Context<'_>,
     rights: &Rights<'_>,
@@ -186,6 +199,7 @@ fn names(
             names.push(format!("a secret of {}", project.folder(&environment.name)));
         }
     }
+
     let unnamed = secrets.len() - names.len();
     names.dedup();
     names.extend((unnamed > 0).then(|| format!("secrets that are not named here ({unnamed})")));

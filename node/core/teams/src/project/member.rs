@@ -19,27 +19,29 @@ use super::{generated, ledger, precedence, share, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
-/// That can be added to one role, and that are shown of one group.
+/// Maximum number of members that can be added to one role by name, and that are shown for one group.
 pub(super) const MEMBERS_MAX: usize = 1_000;
 
 pub struct Member {
     pub person: ResolvedEntity,
-    /// The highest that they have.
+    /// The member's highest role.
     pub role: Role,
-    /// The group that gives it to them; `None`: they were added by name.
+    /// The group through which the member has that role, or `None` if they were added by name.
     pub via: Option<Group>,
 }
 
+/// The highest role of each member by entity ID, with the group through which they have it.
 #[derive(Default)]
 pub(super) struct Roster {
     pub by_id: BTreeMap<String, (Role, Option<Group>)>,
-    /// A group has more than [`MEMBERS_MAX`].
+    /// Whether the roster is incomplete, because a group has more than [`MEMBERS_MAX`] members.
     pub is_cut: bool,
 }
 
 pub(super) fn roster(ctx: &Context<'_>, project: &Project) -> Result<Roster, Error> {
     let mut roster = Roster::default();
     let mut seen = BTreeSet::new();
+    // The highest role comes first, because the first entry for a member stays.
     for role in Role::ALL.into_iter().rev() {
         let Some(own) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
         let mut open = vec![own.value.clone()];
@@ -60,7 +62,7 @@ pub(super) fn roster(ctx: &Context<'_>, project: &Project) -> Result<Roster, Err
     Ok(roster)
 }
 
-/// In the order of their names.
+/// Returns a project's members, in the order of their names.
 pub fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<Member>, Error> {
     let mut members = Vec::new();
     for (id, (role, via)) in roster(ctx, project)?.by_id {
@@ -74,7 +76,7 @@ pub fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<Member>, Error> {
     Ok(members)
 }
 
-/// The highest that they have, in whichever way.
+/// Returns a person's highest role in a project, however they got it.
 pub(super) fn role_of(project: &Project, person: &ResolvedEntity) -> Option<Role> {
     project.role_of(person.policies.iter().map(String::as_str))
 }
@@ -92,8 +94,8 @@ fn by_name(ctx: &Context<'_>, mounts: &MountTable, project: &Project, name: &str
     found.ok_or_else(|| Error::invalid(format!("{name:?} is no member of {}", project.name)))
 }
 
-/// The login mount at which a group is known, with its slash, and its name there. A team has `team/` for a mount, and another
-/// internal group has none.
+/// Returns the login mount at which a group is known, with its trailing slash, and the group's name there.
+/// For a team the mount is `team/`, and for any other internal group it is empty.
 pub(crate) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 2] {
     let Some(alias) = &group.alias else {
         return team::name_of(group).map_or(["", &group.name], |team| ["team/", team]);
@@ -104,7 +106,7 @@ pub(crate) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 
     ]
 }
 
-/// Also of an entity that was deleted.
+/// Returns the display name of an entity, even if the entity was deleted.
 fn name_of(ctx: &Context<'_>, id: &str) -> Result<Option<String>, Error> {
     let known =
         identity::entity(ctx, id)?.map(|found| found.value).or(former::load(ctx.view, ctx.barrier, id)?);
@@ -112,7 +114,8 @@ fn name_of(ctx: &Context<'_>, id: &str) -> Result<Option<String>, Error> {
 }
 
 impl Member {
-    /// Who has given them their present role. Their sponsors also include those of earlier roles.
+    /// Returns the name of the maker who gave the member their present role. The member's sponsors, in
+    /// contrast, also include those who gave earlier roles.
     pub(super) fn granted_by(&self, ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
         let grant = match &self.via {
             Some(group) => Grant::Group { group_id: group.id.clone() },
@@ -152,7 +155,7 @@ pub fn role_group(ctx: &Context<'_>, project: &Project, role: Role) -> Result<Gr
     found.ok_or_else(|| generated::needs_repair(project, "group", &name))
 }
 
-/// Gives an entity one role in the place of its others, or none.
+/// Gives an entity the role `wanted` in place of any other, or no role.
 pub fn set(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -180,6 +183,7 @@ pub fn set(
             draft.step(ctx, &project.path(), |ctx, _, txn| timed::plan_end(ctx, txn, &entity, &group.id))?;
         }
     }
+
     if before == Some(Role::Maintainer) && wanted < before {
         draft.warnings.extend(left_open(ctx, project)?);
     }
@@ -191,7 +195,8 @@ pub fn set(
     Ok(())
 }
 
-/// How a former maintainer may still read the project's secrets.
+/// Returns a warning about the services and shares through which a former maintainer may still read the
+/// project's secrets.
 pub(super) fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
     let services = project.services.len();
     let shared = share::outgoing(ctx, project)?.len();
@@ -203,7 +208,7 @@ pub(super) fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<S
     }))
 }
 
-/// The entity of somebody who is to join a project or a team.
+/// Finds or creates the entity of a person who is to join a project or a team.
 pub(super) fn newcomer(ctx: &mut Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<Entity, Error> {
     let entity =
         draft.step(ctx, "identity", |ctx, mounts, txn| person::find_or_create(ctx, txn, mounts, name))?;
@@ -215,6 +220,7 @@ pub(super) fn newcomer(ctx: &mut Context<'_>, draft: &mut Draft<'_>, name: &str)
     Ok(entity)
 }
 
+/// Requires an administrator if the entity logs in by a method that is meant for programs.
 pub(super) fn check_program(actor: &Actor<'_>, entity: &Entity) -> Result<(), Error> {
     let is_for_programs = |mount: &&Mount| {
         matches!(
@@ -256,9 +262,11 @@ pub fn write(
     if before.is_none() {
         draft.warnings.extend(invitation_warning(ctx, actor, &entity)?);
     }
+
     let sponsors = sponsor::given_by(ctx, actor, &project)?;
     set(ctx, &mut draft, &project, &entity.id, Some(role), &sponsors)?;
     let member = draft.read(ctx, |ctx| by_id(ctx, &project, &entity.id))?.ok_or(Error::NotFound)?;
+
     draft.warnings.extend(by_group(actor.mounts, &member));
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
     let raised = (Some(role) > before).then(|| project.role_name(role));
@@ -272,10 +280,13 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
     set(ctx, &mut draft, &project, &id, None, &Sponsors::new())?;
     let left = draft.read(ctx, |ctx| by_id(ctx, &project, &id))?;
     draft.warnings.extend(left.and_then(|member| by_group(actor.mounts, &member)));
+
+    // Nothing is written if the member has their role only through a group. The warning then is the error.
     let plan = draft.finish(Reply::no_content());
     if plan.txn.is_empty() { Err(Error::invalid(plan.reply.warnings.concat())) } else { Ok(plan) }
 }
 
+/// Returns a warning if a member keeps a role through a team or group.
 fn by_group(mounts: &MountTable, member: &Member) -> Option<String> {
     let group = member.via.as_ref()?;
     let name = display_name(&member.person.entity);
@@ -293,7 +304,8 @@ fn by_group(mounts: &MountTable, member: &Member) -> Option<String> {
     Some(format!("{name:?} stays a {} through {way}", member.role.name()))
 }
 
-/// Says that a member is another person than their sponsors. `check` decides whether the caller can know that.
+/// Confirms that a member is a different person from their sponsors. `check` decides whether the caller may
+/// confirm that.
 pub fn confirm(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,

@@ -1,4 +1,5 @@
-//! What follows a project's folders when they are renamed: the mount's list of former folders, its safeguards, and shares.
+//! Updates everything that follows a project's folders when they are renamed: the mount's list of former
+//! folders, its safeguards, and shares.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,10 @@ use conclave_proto::log::Txn;
 use super::record::{Environment, Project, Shared};
 use super::settings::is_in_use;
 
-/// Of one mount: they are in the mount table.
+/// Maximum number of former folders in one mount. They are stored in the mount table.
 const FORMER_FOLDERS_MAX: usize = 1_024;
 
-/// The present folder for each former one.
+/// Maps each former folder of a project to its present folder.
 pub(super) fn folders(project: &Project) -> BTreeMap<String, String> {
     let own = project.aliases.former_names.iter().map(|former| (former.clone(), project.name.clone()));
     let of_environments = project.environments.iter().flat_map(|one| {
@@ -21,7 +22,7 @@ pub(super) fn folders(project: &Project) -> BTreeMap<String, String> {
     own.chain(of_environments).collect()
 }
 
-/// Makes the mount follow the former names of a project that is written or deleted.
+/// Updates the mount's list of former folders for a project that is written or deleted.
 pub(super) fn plan_folders(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -34,6 +35,7 @@ pub(super) fn plan_folders(
     if old == new {
         return Ok(());
     }
+
     let mut table = MountTable::load(ctx.view, ctx.barrier)?;
     if let Some((path, folders)) = old
         && let Some(mount) = table.mounts.get_mut(path)
@@ -54,7 +56,8 @@ pub(super) fn plan_folders(
     Ok(())
 }
 
-/// For a project that comes back or changes its mount: a former name must not hide the secrets that are there by now.
+/// Releases the former names whose folders have secrets by now, and returns warnings about them. When a
+/// project comes back or changes its mount, a former name must not hide such secrets.
 pub(super) fn release_used_names(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -79,7 +82,8 @@ pub(super) fn release_used_names(
     Ok(warnings)
 }
 
-/// Moves the approvals and protections at and below the folders of `from` to those of `to`: the same project with other names.
+/// Moves the approval settings and deletion protections at and below the folders of `from` to the folders of
+/// `to`, which is the same project under other names.
 pub fn plan_safeguards(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -91,6 +95,7 @@ pub fn plan_safeguards(
         Some((from.folder(&one.name), to.folder(&to.fixed_environment(one.fixed_name())?.name)))
     });
     let moves = Vec::from_iter(environments.chain([(from.name.clone(), to.name.clone())]));
+
     let mut table = mounts.clone();
     let Some(mount) = table.mounts.get_mut(&to.mount) else { return Ok(()) };
     for paths in [&mut mount.record.approval_folders, &mut mount.record.protected] {
@@ -106,7 +111,7 @@ pub fn plan_safeguards(
     Ok(())
 }
 
-/// Gives the shares of a project the present paths of their secrets. Returns whether one has moved.
+/// Updates a project's shares to the present paths of their secrets. Returns whether any share has moved.
 pub fn follow_shares(mounts: &MountTable, project: &mut Project) -> bool {
     let mut has_moved = false;
     for one in &mut project.environments {
@@ -115,6 +120,7 @@ pub fn follow_shares(mounts: &MountTable, project: &mut Project) -> bool {
             let Some(path) = mounts.find(&shared.mount).and_then(|mount| mount.moved_to(secret)) else {
                 continue;
             };
+
             let moved = Shared { mount: shared.mount.clone(), path: path + key };
             one.shared.remove(&shared);
             let granted = one.granted_paths.remove(&shared.shown()).unwrap_or(shared.path);
@@ -127,7 +133,8 @@ pub fn follow_shares(mounts: &MountTable, project: &mut Project) -> bool {
 }
 
 impl Environment {
-    /// One of its shares as the ledger has it. So a rename neither withdraws a share nor grants it anew.
+    /// Returns a share under the path by which the ledger knows it, so that a rename neither withdraws the
+    /// share nor grants it anew.
     pub(crate) fn as_granted(&self, shared: &Shared) -> Shared {
         let path = self.granted_paths.get(&shared.shown()).unwrap_or(&shared.path);
         Shared { mount: shared.mount.clone(), path: path.clone() }

@@ -1,5 +1,6 @@
-//! A project's settings have a history and a place in the trash. Its services and previews have neither: one that was removed stays so.
-//! A rollback keeps the present names, since the secrets are where those say.
+//! Projects in the history and the trash. Only a project's settings are kept there, so a service or preview
+//! that was removed stays removed. A rollback keeps the present names, because the secrets are stored under
+//! those.
 
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
@@ -26,7 +27,7 @@ const PROJECT: ObjectType = ObjectType {
         if object.path != project.path() {
             object = object.also_at(project.path());
         }
-        // So it comes back from a backup with its members.
+        // Requiring the groups makes a project come back from a backup with its members.
         Ok(vec![Object { requires: generated::group_paths(&project).into(), ..object }])
     },
     put_back,
@@ -37,6 +38,8 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     if let Some(present) = earlier.present::<Project>(ctx)? {
         project = with_present_names(project, present)?;
     }
+
+    // Drop the former names that another project has taken, or whose folders have secrets by now.
     for name in project.aliases.former_names.clone() {
         if index::owner(ctx, &name)?.is_some_and(|owner| owner.id != project.id) {
             project.aliases.former_names.retain(|former| *former != name);
@@ -44,13 +47,15 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     }
     let warnings = moved::release_used_names(ctx, earlier.mounts, &mut project)?;
     moved::follow_shares(earlier.mounts, &mut project);
-    // A maintainer may write the project, and must not get back what an administrator has taken from it.
+
+    // The caller also needs the rights to write the policies and groups. A maintainer may write the project,
+    // but must not get back what an administrator has removed from it.
     let mut plan = PutBack { also_writes: generated::paths(&project), warnings, ..PutBack::default() };
     generated::plan_write(ctx, earlier.mounts, &mut plan.txn, &project, true)?;
     Ok(plan)
 }
 
-/// The earlier settings, with the identity, names, previews and services that the project has now.
+/// Returns the earlier settings, with the identity, names, previews and services that the project has now.
 fn with_present_names(mut earlier: Project, present: Project) -> Result<Project, Error> {
     for one in &mut earlier.environments {
         if let Some(now) = present.fixed_environment(one.fixed_name()).filter(|now| now.preview.is_none()) {
@@ -68,6 +73,7 @@ fn with_present_names(mut earlier: Project, present: Project) -> Result<Project,
             one.aliases.former_names.clear();
         }
     }
+
     let Project { id, name, aliases, environments, services, created_ms, .. } = present;
     earlier.environments.extend(environments.into_iter().filter(|one| one.preview.is_some()));
     Ok(Project { id, name, aliases, services, created_ms, ..earlier })

@@ -1,4 +1,5 @@
-//! Warns when a whole secret is written into a project: of the keys that this drops, or that `conclave run` does not read the secret.
+//! Warns when a whole secret is written into a project: that the write drops keys, or that `conclave run`
+//! will not read the secret.
 
 use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::shell::quoted;
@@ -10,10 +11,10 @@ use serde_json::{Map, Value};
 
 use super::record::Project;
 
-/// Keys that one warning names.
+/// Maximum number of keys that one warning names.
 const NAMED_MAX: usize = 1_000;
 
-/// For a write to any engine that has been planned, on the state before it.
+/// Returns the warning for a planned write to any engine. `ctx` must show the state before the write.
 pub fn warning(
     ctx: &Context<'_>,
     rights: &Rights<'_>,
@@ -24,10 +25,12 @@ pub fn warning(
     let found =
         found.and_then(|(mount, rest)| Some((mount, SecretPath::parse(rest.strip_prefix("data/")?).ok()?)));
     let Some((mount, path)) = found else { return Ok(None) };
+
     let (name, below) = path.as_str().split_once('/').unwrap_or((path.as_str(), ""));
     let (environment, leaf) = below.split_once('/').unwrap_or((below, "."));
     let project = Project::find(ctx, name)?.map(|found| found.value);
     let Some(project) = project.filter(|project| project.mount == mount.path()) else { return Ok(None) };
+
     let shown = quoted(&[mount.path(), path.as_str()].concat());
     if project.environment(environment).is_err() {
         // `advice::written` warns of an unknown environment.
@@ -50,13 +53,14 @@ pub fn warning(
     }
 }
 
-/// Those of `keys` that the write lacks, in words.
+/// Lists the `keys` that the write lacks, for a message.
 fn dropped(mut keys: Vec<String>, body: &Map<String, Value>) -> Option<String> {
     let write = WriteSecretRequest::parse(body).ok()?;
-    // An editor or a rollback: its user has seen the keys.
+    // The write comes from an editor or a rollback, whose user has seen the keys.
     if write.options.from_version.get().ok()?.is_some() {
         return None;
     }
+
     let fields = write.data?;
     keys.retain(|key| fields.get(key).is_none());
     let mut named: Vec<_> =

@@ -1,7 +1,8 @@
 //! The texts of a project's policies.
 //!
-//! Of all rules that match a path only the most specific counts, and rules with the same pattern add up. So all policies use the same
-//! patterns: a second role, or access for a time, never takes a right away.
+//! Of all rules that match a path, only the most specific counts, and rules with the same pattern add up. All
+//! policies therefore use the same patterns, so that a second role or temporary access never takes a right
+//! away.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -13,7 +14,7 @@ use super::record::{Environment, Project, Role};
 /// Longest path of a mount or a shared secret, in bytes.
 const PATH_BYTES_MAX: usize = 200;
 
-/// All of them, by name.
+/// Returns the texts of all of a project's policies, by name.
 pub fn of(project: &Project) -> BTreeMap<String, String> {
     let roles = Role::ALL.map(|role| (project.role_name(role), of_role(project, role)));
     let readers =
@@ -26,12 +27,12 @@ pub fn of(project: &Project) -> BTreeMap<String, String> {
     roles.into_iter().chain(readers).chain(writers).collect()
 }
 
-/// Each generated rule is one line.
+/// Whether a policy's text contains a generated rule. Each generated rule is one line.
 pub fn has_rule(text: &str, rule: &str) -> bool {
     text.lines().any(|line| line == rule)
 }
 
-/// Refuses a path that a policy would not take literally.
+/// Refuses a path that a policy would not match literally.
 pub fn check_literal(path: &str) -> Result<(), Error> {
     let is_literal = |sign: char| sign.is_alphanumeric() || "/-_.@=:".contains(sign);
     if path.len() <= PATH_BYTES_MAX && path.chars().all(is_literal) {
@@ -59,6 +60,7 @@ fn of_role(project: &Project, role: Role) -> String {
             rules.allow_folder(&format!("sys/trash/restore/{}", project.mount), one, "update");
         }
     }
+
     rules.allow(format!("{}metadata/{}/", project.mount, project.name), "list");
     rules.allow("auth/+/second-factor", "read update");
     for (below, capabilities) in [
@@ -71,10 +73,11 @@ fn of_role(project: &Project, role: Role) -> String {
     ] {
         rules.allow(format!("{own}{below}"), capabilities);
     }
+
     if maintains {
         rules.allow(format!("{own}/*"), "read update delete");
         rules.allow(own, "update");
-        // These answer by the caller's other rights.
+        // These routes filter their responses by the caller's other rights.
         rules.allow("sys/invitations", "read update");
         rules.allow("sys/invitations/*", "delete");
         rules.allow("sys/trash", "read");
@@ -101,7 +104,8 @@ fn of_writer(project: &Project, environment: &Environment) -> String {
     rules.text()
 }
 
-/// The services of an environment serve its previews too, so that a preview needs no credential of its own.
+/// Returns an environment and its previews. The environment's services serve the previews too, so that a
+/// preview needs no credential of its own.
 fn with_previews<'a>(
     project: &'a Project,
     environment: &'a Environment,
@@ -110,7 +114,7 @@ fn with_previews<'a>(
     previews.chain([environment])
 }
 
-/// Lists of folders and of capabilities have spaces between their words.
+/// Collects the rules of one policy. Its methods take endpoints and capabilities as space-separated lists.
 struct Rules<'a> {
     project: &'a Project,
     by_pattern: BTreeMap<String, BTreeSet<&'static str>>,
@@ -119,7 +123,8 @@ struct Rules<'a> {
 impl<'a> Rules<'a> {
     fn new(project: &'a Project) -> Self {
         let mut rules = Self { project, by_pattern: BTreeMap::new() };
-        // These answer by the caller's other rights. A `default` policy of an earlier release lacks them.
+        // These routes filter their responses by the caller's other rights. The `default` policy of an
+        // earlier release does not allow them.
         for path in [
             "events/subscribe/*",
             "secrets/diff/*",

@@ -1,5 +1,5 @@
-//! The rules of a project are specific, and so take the place of somebody's broader ones: of a `deny`, or of an administrator's rights.
-//! Only an administrator may cause that.
+//! A project's rules are specific, so they override a person's broader rules, such as a `deny` or an
+//! administrator's rights. Only an administrator may cause that.
 
 use std::sync::Arc;
 
@@ -20,8 +20,9 @@ pub(super) fn compile(ctx: &Context<'_>, policies: &[&str], subject: &Subject) -
     Acl::compile(&named, subject, ctx.now_ms)
 }
 
-/// Checks roles for `who`, at each of their known logins. `raised`: the policies of those that are higher than before.
-/// Returns the warning for an administrator.
+/// Checks whether the caller may give `who` a role, considering each of their known logins. `raised` has the
+/// policies of the roles that are higher than before. If a role overrides other rules, only an administrator
+/// passes, and gets a warning.
 pub(super) fn check_role(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -31,6 +32,7 @@ pub(super) fn check_role(
     let (who, role) = (Arc::new(who), compile(ctx, raised, &Subject::default())?);
     let review = Review { acl: actor.acl(), mounts: actor.mounts, methods: METHODS };
     let logins = review.logins_of(ctx, &who, &mut Vec::new())?;
+
     let of_logins = logins.iter().map(|login| Vec::from_iter(login.policies()));
     for mut policies in of_logins.chain([Vec::from_iter(who.policies.iter().map(String::as_str))]) {
         policies.retain(|name| !name.starts_with("project."));
@@ -50,7 +52,7 @@ pub(super) fn check_role(
     Ok(None)
 }
 
-/// Checks that the caller may get access for a time.
+/// Checks that temporary access to an environment would not override a `deny` in the caller's policies.
 pub fn check_access(
     ctx: &Context<'_>,
     actor: &Actor<'_>,

@@ -6,7 +6,8 @@ use conclave_kv::reference_syntax::Reference;
 use super::record::{Environment, Project};
 use super::unshared::{Home, Readers};
 
-/// As [`conclave_kv::proposal::Retarget`], for a promotion between two environments of `project`.
+/// Implements [`conclave_kv::proposal::Retarget`] for a promotion between two environments of `project`.
+/// Returns the path that the reference must name afterwards, or `None` if its path stays.
 pub fn retarget(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -18,6 +19,9 @@ pub fn retarget(
     let Some(Home { project: owner, environment: old }) = Home::find(ctx, table, reference.path)? else {
         return Ok(None);
     };
+
+    // The reference moves only if it led into the counterpart of the promotion's source: an environment of
+    // the same name, or one on the side of production that the promotion leaves.
     let is_namesake = old.name == from.name;
     let changes_sides = old.production == from.production && old.production != to.production;
     let Some(new) =
@@ -27,14 +31,17 @@ pub fn retarget(
     };
     let below = &reference.path[owner.mount.len() + owner.folder(&old.name).len()..];
     let path = [&owner.mount, &owner.folder(&new.name), below].concat();
-    // Environments can use one value on purpose, but production never keeps the one of the promoted stage.
+
+    // Environments can share one value on purpose: then the target may read the old path but not the new one.
+    // But production never keeps the value of the stage that it is promoted from.
     let readers = Readers::load(ctx, table, project, to)?;
     let is_common =
         readers.may_use(reference.path, reference.field) && !readers.may_use(&path, reference.field);
     Ok((!is_common || (is_namesake && to.production)).then_some(path))
 }
 
-/// The environment of the same name. For production, else the only one in production.
+/// Returns the environment of `owner` that has the same name as `to`. If there is none and `to` is
+/// production, returns the owner's production environment, provided that it has only one.
 fn counterpart<'p>(owner: &'p Project, to: &Environment) -> Option<&'p Environment> {
     let namesake = owner.environment(&to.name).ok().filter(|one| one.preview.is_none());
     let mut production = owner.environments.iter().filter(|one| one.production && to.production);

@@ -1,7 +1,7 @@
-//! The record of a project, and the names of all that is generated from it.
+//! The record of a project, and the names of everything that is generated from it.
 //!
-//! Generated names join their parts with dots, which no part can have. So those of two projects never collide.
-//! A rename does not change them, since tokens, workflows and manifests have them.
+//! Generated names join their parts with dots, which no part can contain, so the names of two projects never
+//! collide. A rename does not change generated names, because tokens, workflows and manifests contain them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use super::service_record::Service;
 /// Longest name of a project, environment or service, in bytes.
 const NAME_BYTES_MAX: usize = 48;
 
-/// Each can do all that the one before it can.
+/// A member's role. Each role can do everything that the role before it can.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -44,19 +44,20 @@ impl Role {
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Project {
-    /// Tells it from an earlier project of the same name.
+    /// Distinguishes the project from an earlier project of the same name.
     pub id: String,
     pub name: String,
     #[serde(flatten)]
     pub aliases: Aliases,
     pub description: String,
-    /// The path of a KV v2 mount, with its slash.
+    /// The path of the project's KV v2 mount, with its trailing slash.
     pub mount: String,
-    /// In the order in which values are promoted, and then the previews.
+    /// The environments in the order in which values are promoted, followed by the previews.
     pub environments: Vec<Environment>,
-    /// The lowest role that may skip an approval in an emergency; `None`: no member may.
+    /// The lowest role that may skip an approval in an emergency, or `None` if no member may.
     pub emergency_role: Option<Role>,
-    /// Developers may do so too, but only to read. Release 0.4 ignores this, and so is stricter.
+    /// Whether developers may also declare an emergency, but only to read. Release 0.4 ignores this field,
+    /// and so is stricter.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_emergency_reads: bool,
     pub services: Vec<Service>,
@@ -69,30 +70,30 @@ pub struct Environment {
     #[serde(flatten)]
     pub aliases: Aliases,
     pub production: bool,
-    /// Secrets elsewhere that all its readers may read too.
+    /// Secrets elsewhere that all readers of this environment may read too.
     pub shared: BTreeSet<Shared>,
-    /// For each share whose secret has moved with a rename: the path by which the ledger knows it.
+    /// For each share whose secret has moved with a rename, the path by which the ledger knows the share.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub granted_paths: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<Preview>,
 }
 
-/// The other names of a project or an environment. Since format 9.
+/// The other names of a project or an environment. Stored since format 9.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Aliases {
-    /// Its part in generated names, if that is not its name.
+    /// The name that generated names use, if it was fixed apart from the present name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fixed_name: Option<String>,
-    /// They lead to it until they are released.
+    /// Earlier names, which still lead here until they are released.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_names: Vec<String>,
 }
 
-/// Of an environment that inherits from another, and expires. Since format 9.
+/// The settings of an environment that inherits from another, and expires. Stored since format 9.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preview {
-    /// Its fixed name.
+    /// The fixed name of the parent environment.
     pub parent: String,
     pub expires_ms: u64,
     pub created_by: String,
@@ -100,18 +101,19 @@ pub struct Preview {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Shared {
-    /// Of KV v2, with its slash.
+    /// The path of the KV v2 mount, with its trailing slash.
     pub mount: String,
-    /// Below the mount. That of a folder ends in a slash.
+    /// The path below the mount. A folder's path ends in a slash, and a single key follows a `#`.
     pub path: String,
 }
 
 impl Shared {
-    /// As people type it.
+    /// Returns the share's full path, as people type it.
     pub fn shown(&self) -> String {
         format!("{}{}", self.mount, self.path)
     }
 
+    /// Whether this share gives access to all keys of a secret.
     pub fn covers(&self, secret: &str) -> bool {
         secret.strip_prefix(&self.shown()).is_some_and(|rest| rest.is_empty() || self.path.ends_with('/'))
     }
@@ -132,17 +134,17 @@ impl Project {
         barrier.key(Kind::Project, [fixed_name])
     }
 
-    /// The name that it was created with.
+    /// Returns the name that the project was created with.
     pub fn fixed_name(&self) -> &str {
         self.aliases.fixed_name.as_deref().unwrap_or(&self.name)
     }
 
-    /// Its name, and the former ones.
+    /// Returns the project's present name, followed by its former names.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.name).chain(&self.aliases.former_names).map(String::as_str)
     }
 
-    /// By its name, or by a former one.
+    /// Loads a project by its present name, or by a former name.
     pub fn find(ctx: &Context<'_>, name: &str) -> Result<Option<Stored<Self>>, Error> {
         let fixed_name = index::fixed_name(ctx, name)?;
         let found = Self::find_fixed(ctx, fixed_name.as_deref().unwrap_or(name))?;
@@ -153,7 +155,7 @@ impl Project {
         stored::load(ctx.view, ctx.barrier, &Self::key(ctx.barrier, fixed_name), 0)
     }
 
-    /// Loads it, and makes `txn` require that it stays as it is.
+    /// Loads a project, and makes `txn` require that it stays unchanged.
     pub fn require(ctx: &Context<'_>, txn: &mut Txn, name: &str) -> Result<Self, Error> {
         let found = Self::find(ctx, checked_name("project", name)?)?.ok_or_else(|| {
             Error::invalid(format!("there is no project {name}: 'conclave project list' shows yours"))
@@ -168,7 +170,7 @@ impl Project {
         Ok(found.value)
     }
 
-    /// In arbitrary order.
+    /// Visits all projects, in arbitrary order.
     pub fn each(ctx: &Context<'_>, visit: impl FnMut(Self) -> Result<(), Error>) -> Result<(), Error> {
         stored::each(ctx.view, ctx.barrier, Kind::Project, 0, visit)
     }
@@ -182,7 +184,7 @@ impl Project {
         Ok(projects)
     }
 
-    /// By its name, or by a former one.
+    /// Finds an environment by its present name, or by a former name.
     pub fn environment(&self, name: &str) -> Result<&Environment, Error> {
         self.environments.iter().find(|found| found.has_name(name)).ok_or_else(|| {
             let names: Vec<_> = self.environments.iter().map(|found| found.name.as_str()).collect();
@@ -199,35 +201,38 @@ impl Project {
         self.environments.iter().find(|found| found.fixed_name() == fixed_name)
     }
 
-    /// One that is not added yet. A renamed environment may still have this name in its policies and roles.
+    /// Builds an environment, without adding it. If a renamed environment still uses this name in its
+    /// policies and roles, the new environment gets a numbered fixed name.
     pub fn new_environment(&self, name: &str) -> Environment {
         let mut environment = Environment { name: name.to_owned(), ..Environment::default() };
         let mut number = 1;
         while self.fixed_environment(environment.fixed_name()).is_some() {
             number += 1;
-            // No name ends in an underscore.
+            // The trailing underscore rules out a collision, because no valid name ends in one.
             environment.aliases.fixed_name = Some(format!("{name}_{number}_"));
         }
         environment
     }
 
-    /// The environment that a preview inherits from. Production passes nothing on.
+    /// Returns the environment that a preview inherits from, or `None` if that is gone or has become
+    /// production.
     pub fn parent(&self, environment: &Environment) -> Option<&Environment> {
         self.fixed_environment(&environment.preview.as_ref()?.parent).filter(|parent| !parent.production)
     }
 
-    /// When a preview is removed: at once if it has lost its parent.
+    /// Returns when a preview is removed, which is at once if it has lost its parent. Returns `None` for an
+    /// environment that is no preview.
     pub fn expiry_ms(&self, environment: &Environment) -> Option<u64> {
         let preview = environment.preview.as_ref()?;
         Some(self.parent(environment).map_or(0, |_| preview.expires_ms))
     }
 
-    /// Those of the environment, and those that it inherits.
+    /// Returns an environment's own shares, and those that it inherits as a preview.
     pub fn shares<'a>(&'a self, environment: &'a Environment) -> impl Iterator<Item = &'a Shared> {
         self.parent(environment).into_iter().chain([environment]).flat_map(|one| &one.shared)
     }
 
-    /// The folder of an environment below the mount, without a slash at its end.
+    /// Returns the folder of an environment below the mount, without a trailing slash.
     pub fn folder(&self, environment: &str) -> String {
         format!("{}/{environment}", self.name)
     }
@@ -241,32 +246,33 @@ impl Project {
         })
     }
 
-    /// The mount keeps this setting, since every write must ask for it.
+    /// Whether changes in an environment need approval. The mount stores this setting, because every write
+    /// must check it.
     pub fn approves_changes(&self, mounts: &MountTable, environment: &str) -> bool {
         mounts.find(&self.mount).is_some_and(|mount| mount.needs_approval(&self.folder(environment)))
     }
 
-    /// Its path in the API.
+    /// Returns the project's API path.
     pub fn path(&self) -> String {
         format!("sys/projects/{}", self.name)
     }
 
-    /// The name of a role's policy, and of its group.
+    /// Returns the name of a role's policy, which is also the name of its group.
     pub fn role_name(&self, role: Role) -> String {
         format!("project.{}.{}", self.fixed_name(), role.name())
     }
 
-    /// The name of the policy that reads and watches one environment.
+    /// Returns the name of the policy that reads and watches one environment.
     pub fn reader_policy(&self, environment: &str) -> String {
         self.generated_name(environment, "read")
     }
 
-    /// The name of the policy of an environment's services that may write.
+    /// Returns the name of the policy for an environment's services that may write.
     pub fn writer_policy(&self, environment: &str) -> String {
         self.generated_name(environment, "write")
     }
 
-    /// The name of a service's role at its login mount.
+    /// Returns the name of a service's role at its login mount.
     pub fn service_role(&self, service: &Service) -> String {
         self.generated_name(&service.environment, &service.name)
     }
@@ -276,7 +282,7 @@ impl Project {
         format!("project.{}.{environment}.{last_part}", self.fixed_name())
     }
 
-    /// The highest role among these policies.
+    /// Returns the highest of the project's roles whose policy is among `policies`.
     pub fn role_of<'p>(&self, policies: impl IntoIterator<Item = &'p str>) -> Option<Role> {
         let role_of = |policy: &str| {
             let role = policy.strip_prefix("project.")?.strip_prefix(self.fixed_name())?.strip_prefix('.')?;
@@ -286,7 +292,7 @@ impl Project {
     }
 }
 
-/// Such a name means nothing special in a policy, a path or a shell.
+/// Validates a name. A valid name has no special meaning in a policy, a path or a shell.
 pub fn checked_name<'n>(noun: &str, name: &'n str) -> Result<&'n str, Error> {
     let is_plain = |sign: char| sign.is_ascii_lowercase() || sign.is_ascii_digit();
     let is_usable = name.chars().all(|sign| is_plain(sign) || matches!(sign, '-' | '_'));

@@ -10,16 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use super::record::Project;
 
-/// A program that reads one environment. It is a role at a login mount.
+/// A program that reads one environment. It logs in through a role at a login mount.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     pub environment: String,
     pub name: String,
     pub method: ServiceMethod,
     pub mount_accessor: String,
-    /// Who may log in as it, by the fields of the request that added it.
+    /// The restrictions on who may log in as this service, by the field names of the request that added it.
     pub bound: BTreeMap<String, String>,
-    /// It may also create and change the secrets.
+    /// Whether the service may also create and change the environment's secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes: bool,
     pub created_by: String,
@@ -65,7 +65,7 @@ impl ServiceMethod {
         }
     }
 
-    /// Its path and its type.
+    /// Returns the path and the type of the method's usual login mount.
     pub fn default_mount(self) -> (&'static str, &'static str) {
         match self {
             Self::AppRole => ("auth/approle/", "approle"),

@@ -1,4 +1,4 @@
-//! A project's settings as requests and answers have them, and which changes are for administrators alone.
+//! A project's settings in requests and responses, and which changes only administrators may make.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +14,17 @@ use super::record::{Environment, Project, Role, Shared, checked_name};
 use crate::actor::Actor;
 use crate::draft::decode;
 
-/// The author, in history and trash, of the removal of a preview.
+/// The author that history and trash show for the removal of a preview.
 pub const PREVIEW_REMOVAL: &str = "removal of a preview";
 const ENVIRONMENTS_MAX: usize = 16;
 pub const ENVIRONMENTS_DEFAULT: [&str; 3] = ["dev", "staging", "prod"];
-/// Words in the names of environments, the first list in the order of promotion.
+/// Words that mark an environment's name as one for tests, in the order of promotion.
 const FOR_TESTS: [&str; 11] =
     ["local", "dev", "development", "ci", "test", "testing", "qa", "preview", "stg", "stage", "staging"];
+/// Words that mark an environment's name as production.
 const FOR_PRODUCTION: [&str; 4] = ["prod", "production", "prd", "live"];
+/// The values of the `emergency` setting, strictest first, each with its `emergency_role` and
+/// `has_emergency_reads`.
 const EMERGENCY: [(&str, (Option<Role>, bool)); 4] = [
     ("nobody", (None, false)),
     ("maintainers", (Some(Role::Maintainer), false)),
@@ -29,7 +32,7 @@ const EMERGENCY: [(&str, (Option<Role>, bool)); 4] = [
     ("developers", (Some(Role::Developer), false)),
 ];
 
-/// As the history and the trash have them.
+/// Returns a project's settings as the history and the trash show them.
 pub fn show(project: &Project) -> Value {
     let environment = |one: &Environment| {
         let shared = Vec::from_iter(one.shared.iter().map(Shared::shown));
@@ -48,12 +51,12 @@ pub fn emergency_name(project: &Project) -> Option<&'static str> {
     emergency_rank(project).map(|rank| EMERGENCY[rank].0)
 }
 
-/// Higher if more members may skip an approval.
+/// Ranks the `emergency` setting. The rank is higher if more members may skip an approval.
 pub fn emergency_rank(project: &Project) -> Option<usize> {
     EMERGENCY.iter().position(|(_, who)| *who == (project.emergency_role, project.has_emergency_reads))
 }
 
-/// Sets the environments, but for previews.
+/// Replaces the list of environments. Previews are kept as they are.
 pub fn set_environments(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -63,7 +66,8 @@ pub fn set_environments(
     let mut all = Vec::new();
     for name in names {
         match project.environment(name) {
-            // Clients of release 0.4 send back all that they have read.
+            // A preview is ignored here, because clients of release 0.4 send back everything that they have
+            // read.
             Ok(known) if known.preview.is_some() => {}
             Ok(_) => all.push(lasting_environment(project, name)?.clone()),
             Err(_) => all.push(new_environment(ctx, mount, project, name)?),
@@ -72,12 +76,13 @@ pub fn set_environments(
     if all.is_empty() || all.len() > ENVIRONMENTS_MAX || BTreeSet::from_iter(names).len() < names.len() {
         return Err(Error::invalid(format!("name 1 to {ENVIRONMENTS_MAX} environments, each once")));
     }
+
     all.extend(project.environments.drain(..).filter(|one| one.preview.is_some()));
     project.environments = all;
     Ok(())
 }
 
-/// Adds one at its likely place in the order of promotion, unless it exists.
+/// Adds an environment at its likely place in the order of promotion, unless it exists.
 pub fn add_environment(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -87,6 +92,7 @@ pub fn add_environment(
     if project.environment(name).is_ok() {
         return lasting_environment(project, name).map(drop);
     }
+
     let new = new_environment(ctx, mount, project, name)?;
     let mut names = Vec::from_iter(project.environments.iter().map(|one| one.name.clone()));
     let first_production = project.environments.iter().position(|one| one.production);
@@ -94,7 +100,8 @@ pub fn add_environment(
     set_environments(ctx, mount, project, &names)
 }
 
-/// It counts as production by its name; if it has secrets already, also in doubt.
+/// Builds an environment. It counts as production if its name says so, or if its folder already has secrets
+/// and its name does not say that it is for tests.
 fn new_environment(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -107,7 +114,8 @@ fn new_environment(
     Ok(Environment { production, ..project.new_environment(name) })
 }
 
-/// Refuses a preview, and a former name: a list of settings could mean a new environment by it.
+/// Returns the environment with exactly this name. Refuses a preview, and also a former name, because a list
+/// of settings could mean a new environment by that name.
 pub fn lasting_environment<'p>(project: &'p Project, name: &str) -> Result<&'p Environment, Error> {
     let found = project.environment(name)?;
     let folder = project.folder(name);
@@ -129,11 +137,12 @@ pub fn is_production_name(name: &str) -> bool {
     position(&FOR_PRODUCTION, name).is_some()
 }
 
+/// Returns the index of the first of `words` that occurs as a whole word in `name`.
 fn position(words: &[&str], name: &str) -> Option<usize> {
     words.iter().position(|word| name.split(|sign: char| !sign.is_ascii_lowercase()).any(|own| own == *word))
 }
 
-/// Sets the other fields that the request has.
+/// Applies the request's `description`, `production` and `emergency` fields.
 pub fn apply(project: &mut Project, request: &ProjectRequest) -> Result<(), Error> {
     if let Some(description) = &request.description {
         project.description.clone_from(description);
@@ -157,7 +166,8 @@ pub fn require_environments(project: &Project, names: &[String]) -> Result<(), E
     names.iter().try_for_each(|name| lasting_environment(project, name).map(drop))
 }
 
-/// A maintainer may tighten the settings, and add what is empty.
+/// Checks that the caller may change the settings from `before` to `after`. A maintainer may only tighten
+/// them, and add environments whose folders are empty.
 pub fn check_change(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -182,6 +192,7 @@ pub fn check_change(
             Ok(_) => {}
         }
     }
+
     for one in after.environments.iter().filter(|one| before.environment(&one.name).is_err()) {
         if is_in_use(ctx, mount, &after.folder(&one.name))? {
             actor.require_administrator("add an environment whose folder has secrets already")?;
@@ -190,12 +201,13 @@ pub fn check_change(
     Ok(())
 }
 
-/// Whether there are secrets at or below a path, also in the trash. What a preview has left there does not count.
+/// Whether there are secrets at or below a path, including those in the trash. Secrets that a removed preview
+/// has left in the trash do not count.
 pub fn is_in_use(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result<bool, Error> {
     Folder::new(mount, folder)?.is_in_use(ctx, PREVIEW_REMOVAL)
 }
 
-/// Refuses a new folder that would bring secrets, or readers by an earlier share.
+/// Refuses a new folder that already has secrets, or that already has readers through an earlier share.
 pub fn check_unclaimed(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result<(), Error> {
     let path = [mount.path(), folder].concat();
     if is_in_use(ctx, mount, folder)? {
@@ -203,6 +215,7 @@ pub fn check_unclaimed(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result
             "{path} has secrets already, perhaps in the trash: choose another name"
         )));
     }
+
     Project::each(ctx, |project| {
         let is_inside =
             |shared: &Shared| is_at_or_below(shared.shown().split('#').next().unwrap_or_default(), &path);
@@ -216,7 +229,8 @@ pub fn check_unclaimed(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result
     })
 }
 
-/// The folders and secrets right in a project's folder, in the likely order of promotion.
+/// Returns the names of the folders and secrets directly in a project's folder, in the likely order of
+/// promotion.
 pub fn names_in_folder(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -233,6 +247,7 @@ pub fn names_in_folder(
         Err(error) => return Err(error),
     };
     let Some(data) = data else { return Ok(Vec::new()) };
+
     let listed = serde_json::from_slice(&data).map_err(|_| stored::unknown())?;
     let Keys { keys } = decode(&listed)?;
     let mut names =

@@ -1,4 +1,5 @@
-//! Lets all who read an environment read a secret elsewhere too, or resolve one of its keys, as references demand.
+//! A share lets all readers of an environment also read a secret elsewhere, or resolve one of its keys.
+//! References to that secret need such a share.
 
 use std::collections::BTreeSet;
 
@@ -18,23 +19,24 @@ use super::{generated, lockout, policies, unshared};
 use crate::actor::Actor;
 use crate::draft::append_planned;
 
-/// Of one environment.
+/// Maximum number of shared paths, and of shared keys, in one environment.
 const SHARED_MAX: usize = 32;
 const SHARED_KEYS_MAX: usize = 64;
 
 impl Shared {
-    /// The secret or folder as people type it, and the key if only that is shared.
+    /// Returns the path of the secret or folder as people type it, and the key if only one key is shared.
     pub fn split(&self) -> (String, Option<&str>) {
         let (path, key) = split_key(&self.path);
         ([&self.mount, path].concat(), key)
     }
 
-    /// The path of the rule that grants it.
+    /// Returns the path pattern of the policy rule that grants the share.
     pub fn pattern(&self) -> String {
         let mount = &self.mount;
         match split_key(&self.path) {
             (path, Some(key)) => shared_key::rule_path(&format!("{mount}data/{path}"), key),
-            // With `data` in the place of `+`, this would outrank the rules by which the secret's owners write it.
+            // With `data` in place of `+`, this rule would outrank the rules by which the secret's owners
+            // write it.
             (path, None) => format!("{mount}+/{path}{}", if path.ends_with('/') { "*" } else { "" }),
         }
     }
@@ -44,18 +46,18 @@ fn split_key(typed: &str) -> (&str, Option<&str>) {
     typed.split_once('#').map_or((typed, None), |(path, key)| (path, Some(key)))
 }
 
-/// A share as people type it, with the present names of renamed projects and environments.
+/// Rewrites a share, as people type it, with the present names of renamed projects and environments.
 pub(crate) fn present(table: &MountTable, typed: &str) -> String {
     let (path, _) = split_key(typed);
     table.moved_to(path).map_or_else(|| typed.to_owned(), |moved| moved + &typed[path.len()..])
 }
 
-/// The beginning or the end of a share with one environment. A request stores it until it is approved.
+/// The addition or removal of one environment's share. A request stores the change until it is approved.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ShareChange {
     pub shared: Shared,
     pub removes: bool,
-    /// It ends even if that locks out a service.
+    /// Whether the share is removed even if that locks out a service.
     #[serde(default)]
     pub is_forced: bool,
     is_by_administrator: bool,
@@ -73,6 +75,7 @@ impl ShareChange {
         let (path, key) = split_key(&typed);
         policies::check_literal(path)?;
         key.map_or(Ok(()), policies::check_literal)?;
+
         let present = &project.environment(environment)?.shared;
         let shared = if removes {
             let found = present.iter().find(|one| one.shown() == typed).cloned();
@@ -90,7 +93,8 @@ impl ShareChange {
         })
     }
 
-    /// `author_policies`: those that the person who has asked for it has now. Its approver need not maintain the source.
+    /// Plans the change. `author_policies` are the present policies of the person who asked for it. They
+    /// count for the right to share the secret, so an approver need not maintain the source project.
     pub(crate) fn plan<'p>(
         &self,
         ctx: &mut Context<'_>,
@@ -116,6 +120,8 @@ impl ShareChange {
             if key.is_some() && ctx.view.format() < format::KEYS {
                 return Err(Error::invalid("a single key cannot be shared until all nodes are upgraded"));
             }
+
+            // Check the author's right to pass the secret on.
             let source = draft
                 .step(ctx, &project.path(), |ctx, _, txn| self.check_source(ctx, txn, author_policies))?;
             if source.is_some_and(|source| source.production) && !changed.production {
@@ -125,6 +131,8 @@ impl ShareChange {
                     project.name
                 ));
             }
+
+            // A missing secret or key is only a warning, because it may be written later.
             if !Location::find(actor.mounts, &secret)?.has_secrets(ctx)? {
                 draft.warnings.push(format!("There is no secret at {secret} yet"));
             } else if let Some(key) = key
@@ -133,6 +141,7 @@ impl ShareChange {
                 draft.warnings.push(format!("{secret} has no key {key} yet: check the name"));
             }
             draft.warnings.extend(unguarded_warning(actor.mounts, &project, environment, &self.shared));
+
             changed.shared.insert(self.shared.clone());
             if key.is_some()
                 && let Some(whole) = changed.shared.iter().find(|one| one.covers(&secret))
@@ -150,9 +159,12 @@ impl ShareChange {
                 )));
             }
         }
+
         let reply = Reply::of(&SharedPaths { shared: changed.shared.iter().map(Shared::shown).collect() });
         project.environment_mut(environment)?.clone_from(&changed);
         generated::put(ctx, &mut draft, &project)?;
+
+        // A removal locks readers out if it leaves references unshared that were shared before.
         if self.removes {
             let lacking =
                 |ctx: &mut Context<'_>| unshared::of_environment(ctx, actor.mounts, (&project, &changed));
@@ -163,7 +175,9 @@ impl ShareChange {
         Ok(draft.finish(reply))
     }
 
-    /// Returns the warning for the end of a share that is in use. It names no secret: the caller may belong to another project.
+    /// Returns the warning for removing a share that is in use, or refuses the removal if it locks out
+    /// services and is not forced. The messages name no referring secret, because the caller may belong to
+    /// another project.
     fn admit_lockout(&self, project: &Project, environment: &Environment) -> Result<String, Error> {
         let folder = project.folder(&environment.name);
         let path = self.shared.shown();
@@ -175,7 +189,8 @@ impl ShareChange {
         Ok(format!("{problem}, so its services and members lose these too. To undo that: {command}"))
     }
 
-    /// To read a secret is not enough to pass it on. Returns the environment that has it.
+    /// Checks that the author may share the secret, and returns the environment that contains it. Being able
+    /// to read a secret is not enough to pass it on.
     fn check_source<'p>(
         &self,
         ctx: &Context<'_>,
@@ -188,6 +203,7 @@ impl ShareChange {
         let found = Project::find(ctx, name)?;
         let fixed_name = found.as_ref().map_or(name, |found| found.value.fixed_name());
         txn.require(Project::key(ctx.barrier, fixed_name), found.as_ref().map_or(0, |found| found.revision));
+
         let owner = found.map(|found| found.value).filter(|owner| owner.mount == self.shared.mount);
         let source = owner.as_ref().and_then(|owner| owner.environment(environment).ok()).cloned();
         if source.is_none() || owner.and_then(|owner| owner.role_of(policies)) != Some(Role::Maintainer) {
@@ -209,8 +225,8 @@ impl ShareChange {
     }
 }
 
-/// Gives the shares of a key its new name, where the caller could do so by hand without approval. Returns each receiving
-/// `PROJECT/ENV`, and whether its share has followed.
+/// Updates the shares of a renamed key, wherever the caller could do so by hand without approval. Returns
+/// each receiving `PROJECT/ENV`, and whether its share was updated.
 pub(super) fn follow_rename(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -224,11 +240,12 @@ pub(super) fn follow_rename(
             if shared.iter().all(|one| one.shown() != old) {
                 continue;
             }
+
             let right = Right::new(Operation::Write, format!("{}/shared/{name}", project.path()));
             let replace = |ctx: &mut Context<'_>| {
                 let mut both = Txn::default();
                 for (typed, removes) in [(&old, true), (&new, false)] {
-                    // The rename as a whole is checked for lockouts.
+                    // Forcing is safe here, because the rename as a whole is checked for lockouts.
                     let change = ShareChange {
                         is_forced: true,
                         ..ShareChange::new(actor, &project, name, typed, removes)?
@@ -239,6 +256,7 @@ pub(super) fn follow_rename(
                 }
                 Ok(both)
             };
+
             let is_allowed = actor.acl().holds(&right) && !project.approves_changes(actor.mounts, name);
             let is_moved = match is_allowed.then(|| append_planned(ctx, txn, replace)) {
                 None | Some(Err(Error::Refused(_) | Error::Invalid(_))) => false,
@@ -250,6 +268,7 @@ pub(super) fn follow_rename(
     Ok(receivers)
 }
 
+/// Returns a warning if changes of the environment need approval, but changes of the shared secret do not.
 pub(crate) fn unguarded_warning(
     table: &MountTable,
     project: &Project,
@@ -264,6 +283,7 @@ pub(crate) fn unguarded_warning(
     })
 }
 
+/// Returns all shares of secrets in the owner's folder, with the environments that receive them.
 pub(crate) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<OutgoingShare>, Error> {
     let folder = format!("{}{}/", owner.mount, owner.name);
     let mut all = BTreeSet::new();
@@ -277,7 +297,8 @@ pub(crate) fn outgoing(ctx: &Context<'_>, owner: &Project) -> Result<BTreeSet<Ou
     Ok(all)
 }
 
-/// Shares and references name a mount, so they do not follow a project to another.
+/// Returns a warning for each share of a project that moves to another mount. Shares and references name a
+/// mount, so they do not follow the project.
 pub(super) fn mount_warnings(ctx: &Context<'_>, before: &Project, mount: &str) -> Result<Vec<String>, Error> {
     let warning = |OutgoingShare { path, environment }: OutgoingShare| {
         let command = unshared::command(&environment, &path.replacen(before.mount.as_str(), mount, 1));
@@ -288,7 +309,8 @@ pub(super) fn mount_warnings(ctx: &Context<'_>, before: &Project, mount: &str) -
     Ok(outgoing(ctx, before)?.into_iter().map(warning).collect())
 }
 
-/// Shares go by path, so they can be older than an environment, or than its being production.
+/// Returns a warning if an existing share covers an environment that is new, or has just become production.
+/// Shares go by path, so they can be older than either.
 pub(super) fn earlier_warning(
     ctx: &Context<'_>,
     before: Option<&Project>,
@@ -298,6 +320,7 @@ pub(super) fn earlier_warning(
         let old = before.and_then(|before| before.environment(&one.name).ok());
         old.is_none_or(|old| one.production && !old.production)
     };
+
     let all = outgoing(ctx, after)?;
     Ok(after.environments.iter().filter(is_new).find_map(|one| {
         let folder = format!("{}{}", after.mount, after.folder(&one.name));

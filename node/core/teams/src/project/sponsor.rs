@@ -1,6 +1,8 @@
-//! To whom somebody owes their account or their role: these could be the same person, so approvals between them do not count.
+//! Sponsors are the people to whom somebody owes their account or their role. A sponsor could be that same
+//! person, so approvals between the two do not count.
 //!
-//! A record names the sponsors' own sponsors too, so no chain breaks when somebody in its middle leaves.
+//! A record also names the sponsors' own sponsors, so a chain does not break when somebody in its middle
+//! leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +17,19 @@ use super::record::Project;
 use super::team::{Team, roles_among};
 use crate::actor::Actor;
 
-/// IDs of entities. Some may have been merged into others since: compare them with all of `Entity::ids`.
+/// Entity IDs. Some entities may have been merged into others since, so compare these with all of
+/// `Entity::ids`.
 pub type Sponsors = BTreeSet<String>;
 
-/// Under the ID of an entity, or of a team or group that has a role.
+/// The sponsors of an entity, or of a team or group that has a role. The record is stored under that ID.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Record {
+    /// The sponsors of the account itself, who count in all projects.
     account: Sponsors,
-    /// By the project's ID. They stay when a member is removed, who could else be added again without them.
+    /// The sponsors of roles, by project ID. They stay when a member is removed, because the member could
+    /// otherwise be added again without them.
     roles: BTreeMap<String, Sponsors>,
-    /// By the project's ID: those of whom the member was confirmed to be independent.
+    /// The sponsors of whom the member was confirmed to be independent, by project ID.
     cleared: BTreeMap<String, Sponsors>,
 }
 
@@ -47,7 +52,8 @@ fn update(
     stored::put(ctx, txn, &key, id, &record, 0)
 }
 
-/// All to whom a person owes their account or their role in a project. `txn` comes to require that this stays so.
+/// Returns everybody to whom a person owes their account or their role in a project. Makes `txn` require that
+/// the sponsor records stay unchanged.
 pub fn of(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -65,11 +71,14 @@ pub fn of(
         }
         cleared.extend(record.cleared.remove(&project.id).unwrap_or_default());
     }
+
+    // Nobody is their own sponsor.
     cleared.extend(person.entity.ids().cloned());
     Ok(&all - &cleared)
 }
 
-/// A person owes nothing to a team with a lower role than their own. Else a role for everybody would tie all maintainers to its giver.
+/// Whether `id` is a team whose role is lower than the person's own. The sponsors of such a team do not
+/// count. Otherwise a role for everybody would tie all maintainers to the person who gave it.
 fn is_outranked_team(
     ctx: &Context<'_>,
     project: &Project,
@@ -82,7 +91,8 @@ fn is_outranked_team(
     Ok(given < member::role_of(project, person))
 }
 
-/// The sponsors of whomever the caller lets in: the caller and their own, or none for an administrator.
+/// Returns the sponsors of a person whom the caller lets in: the caller and the caller's own sponsors, or
+/// none if the caller is an administrator.
 pub fn given_by(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Result<Sponsors, Error> {
     if actor.is_administrator() {
         return Ok(Sponsors::new());
@@ -107,7 +117,7 @@ pub(super) fn is_invited_by_other(
     Ok(!inviters.is_empty() && actor.entity().is_none_or(|own| !inviters.contains(&own.id)))
 }
 
-/// Notes who has invited a new entity. It counts in all projects.
+/// Records who has invited a new entity. These sponsors count in all projects.
 pub fn put_account(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -120,7 +130,7 @@ pub fn put_account(
     update(ctx, txn, entity_id, |record| record.account.extend(sponsors.iter().cloned()))
 }
 
-/// Notes who has given an entity or a group its role.
+/// Records who has given an entity or a group its role.
 pub(super) fn put_role(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -133,12 +143,12 @@ pub(super) fn put_role(
     }
     update(ctx, txn, id, |record| {
         record.roles.entry(project.id.clone()).or_default().extend(sponsors.iter().cloned());
-        // A confirmation was for the role that they had then.
+        // An earlier confirmation was only for the role that the member had at that time.
         record.cleared.entry(project.id.clone()).or_default().retain(|id| !sponsors.contains(id));
     })
 }
 
-/// Frees a member of their present sponsors in one project.
+/// Records that a member is independent of their present sponsors in one project.
 pub fn confirm(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

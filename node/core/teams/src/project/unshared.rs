@@ -1,6 +1,7 @@
-//! Finds references that lead out of what an environment's readers may read. Each locks them out of the whole secret.
+//! Finds references to secrets that an environment's readers may not read. One such reference locks them out
+//! of the whole secret that contains it.
 //!
-//! Only what the project grants is known here, and not what other policies add.
+//! Only the project's own grants are considered, not the rights that other policies add.
 
 use std::collections::BTreeSet;
 
@@ -23,14 +24,14 @@ use super::audience::Audiences;
 use super::record::{Environment, Project};
 use super::{policies, precedence};
 
-/// References that one answer names.
+/// Maximum number of references that one response names.
 pub(super) const NAMED_MAX: usize = 5;
-/// Records that take as long to read as a policy takes to compile.
+/// The cost of compiling a policy, as the number of records that could be read in the same time.
 const POLICY_STEPS: usize = 20;
 
 type Place<'a> = (&'a Project, &'a Environment);
 
-/// The environment that has a secret.
+/// The project and the environment that contain a secret.
 pub(super) struct Home {
     pub project: Project,
     pub environment: Environment,
@@ -92,12 +93,13 @@ impl<'a> Readers<'a> {
     }
 }
 
+/// A reference in `secret` to a key of `target` that the readers of an environment may not use.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Unshared {
     secret: String,
     target: String,
     key: String,
-    /// `PROJECT/ENV`.
+    /// The environment that contains `secret`, as `PROJECT/ENV`.
     folder: String,
     is_production: bool,
 }
@@ -108,7 +110,8 @@ enum Remedy {
 }
 
 impl Unshared {
-    /// Those of a stored secret, also through other secrets.
+    /// Returns the unshared references of a stored secret, including those that it reaches through other
+    /// secrets.
     fn all(
         ctx: &Context<'_>,
         table: &MountTable,
@@ -119,14 +122,17 @@ impl Unshared {
         Ok(Readers::load(ctx, table, project, environment)?.lacking(secret, &targets))
     }
 
-    /// Whether an answer may name it.
+    /// Whether the caller may know both secrets and the target's keys, so that a response may name the
+    /// reference.
     pub fn is_known(&self, ctx: &Context<'_>, rights: &Rights<'_>) -> Result<bool, Error> {
         Ok(references::is_known(ctx, rights, &self.secret)?
             && references::is_known(ctx, rights, &self.target)?
             && references::are_keys_known(ctx, rights, &self.target)?)
     }
 
-    /// The narrowest share, unless that opens a way round the approval of changes, or gives production a value of staging.
+    /// Returns the command for the narrowest share. Returns advice instead if that share would bypass an
+    /// approval, give production a value that is not for production, or name a key that a policy cannot
+    /// match.
     fn remedy(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Remedy, Error> {
         let source = Home::find(ctx, table, &self.target)?;
         Ok(if is_unguarded(table, &self.secret, &self.target) {
@@ -154,7 +160,7 @@ impl Unshared {
     }
 }
 
-/// What the caller may not know is only counted.
+/// Counts unshared references, and collects the first few that the caller may know.
 #[derive(Default)]
 struct Tally {
     count: usize,
@@ -187,7 +193,8 @@ pub(super) fn command(folder: &str, target: &str) -> String {
     format!("conclave project share {folder} {}", quoted(target))
 }
 
-/// For any write: about the secrets in `txn`, and those that refer to them.
+/// Returns warnings about unshared references after any write: in the secrets that `txn` writes, and in the
+/// secrets that refer to them.
 pub fn warnings(ctx: &mut Context<'_>, rights: &Rights<'_>, txn: &Txn) -> Result<Vec<String>, Error> {
     let preview = Preview::new(ctx.view, &txn.writes, None);
     let mut tally = Tally::default();
@@ -197,6 +204,7 @@ pub fn warnings(ctx: &mut Context<'_>, rights: &Rights<'_>, txn: &Txn) -> Result
             tally.add(ctx, rights, (&project, &environment), &secret)?;
         }
     }
+
     let unnamed = tally.count - tally.named.len();
     let rest = (unnamed > 0).then(|| {
         format!("References that are not named here lock out a project's services until 'conclave project share' gives them the target: {unnamed}. 'conclave doctor' finds them")
@@ -204,7 +212,7 @@ pub fn warnings(ctx: &mut Context<'_>, rights: &Rights<'_>, txn: &Txn) -> Result
     tally.named.iter().map(|one| one.warning(ctx, rights.table)).chain(rest.map(Ok)).collect()
 }
 
-/// The rows of a proposal for an environment, each with its `warnings`.
+/// Returns the rows of a proposal for an environment, each with its `warnings`.
 pub(crate) fn diff(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -220,6 +228,7 @@ pub(crate) fn diff(
     let readers = environment.map(|one| Readers::load(ctx, table, project, one)).transpose()?;
     let audiences =
         (is_pending && !proposal.sources().is_empty()).then(|| Audiences::load(ctx)).transpose()?;
+
     let mut rows = Vec::new();
     for (edit, targets) in edits.into_iter().zip(proposal.targets()) {
         ctx.view.spend(targets.len())?;
@@ -239,7 +248,7 @@ pub(crate) fn diff(
     Ok(rows)
 }
 
-/// Those of an environment and its previews.
+/// Returns the unshared references of an environment and its previews.
 pub(super) fn of_environment(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -255,7 +264,7 @@ pub(super) fn of_environment(
             all.extend(Unshared::all(ctx, table, (project, one), secret)?);
             Ok(())
         });
-        // A damaged secret must not keep a right alive.
+        // A damaged secret must not prevent the removal of a share.
         if !matches!(searched, Err(Error::Corrupt(_))) {
             searched?;
         }
@@ -263,7 +272,7 @@ pub(super) fn of_environment(
     Ok(all)
 }
 
-/// For `doctor`.
+/// Returns `doctor`'s finding about unshared references.
 pub fn finding(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Result<Option<Finding>, Error> {
     let rights = Rights { caller, table };
     let mut tally = Tally::default();
@@ -275,17 +284,20 @@ pub fn finding(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Result
             })
         })
     })?;
+
     let Tally { count, named } = tally;
     let mut problems =
         vec![format!("References lock out the services and members of an environment: {count}")];
     problems.extend(named.iter().map(|one| format!("{} refers to {}", one.secret, one.target)));
     problems.dedup();
+
     let mut commands = BTreeSet::new();
     for one in &named {
         if let Remedy::Command(command) = one.remedy(ctx, table)? {
             commands.insert(command);
         }
     }
+
     let remedy =
         "Change the reference, or share its target with the environment if that bypasses no approval";
     let finding = Finding::new("unshared-reference", problems.join("; "), remedy);

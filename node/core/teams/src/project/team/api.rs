@@ -17,17 +17,18 @@ use crate::draft::Draft;
 use crate::project::member::{self, MEMBERS_MAX};
 use crate::project::{Project, Role};
 
-/// People of one request.
+/// Maximum number of people in one request.
 const LISTED_MAX: usize = 100;
 
 pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
     let can_manage = actor.is_administrator();
-    // A maintainer must know whom a role would let in.
+    // Maintainers see all teams, because they must know whom a team's role would let in.
     let mut sees_all = can_manage;
     Project::each(ctx, |project| {
         sees_all |= project.role_of(actor.policies()) == Some(Role::Maintainer);
         Ok(())
     })?;
+
     let mut teams = Vec::new();
     let mut warnings = Vec::new();
     for team in Team::all(ctx)? {
@@ -65,7 +66,7 @@ fn visible_roles(ctx: &Context<'_>, actor: &Actor<'_>, group_ids: &[String]) -> 
         .collect())
 }
 
-/// Returns the name of the team's group.
+/// Checks that the caller may change or delete a team, and returns the name of the team's group.
 fn require_rights(actor: &Actor<'_>, operation: Operation, team: &str) -> Result<String, Error> {
     let group = group_name(team)?;
     actor.require_administrator("create, change or delete a team")?;
@@ -94,6 +95,7 @@ pub fn write(
         }
         _ => return Err(Error::invalid("mode must be create or update")),
     };
+
     let mut draft = Draft::of(actor);
     let mut change = GroupRequest::default();
     for typed in &add {
@@ -114,6 +116,7 @@ pub fn write(
     for person in &leavers {
         after_leaving(ctx, &mut draft, person, &roles)?;
     }
+
     let shown = draft.read(ctx, |ctx| show(ctx, actor, &Team::named(ctx, name)?))?;
     if !add.is_empty() && shown.members.len() > MEMBERS_MAX {
         return Err(Error::invalid(format!("a team has at most {MEMBERS_MAX} members: create another team")));
@@ -128,7 +131,7 @@ fn leaver(ctx: &Context<'_>, actor: &Actor<'_>, team: &str, typed: &str) -> Resu
     })
 }
 
-/// `None`: they have a login, and no entity yet.
+/// Finds a person's entity. Returns `None` if the person has a login, but no entity yet.
 fn find(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<Option<ResolvedEntity>, Error> {
     match person::find(ctx, actor.mounts, typed)? {
         Match::Entity(entity) => ResolvedEntity::load(ctx.view, ctx.barrier, &entity.id),
@@ -136,7 +139,8 @@ fn find(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<Option<Reso
     }
 }
 
-/// Ends their temporary access, and says what they keep in the team's projects.
+/// Ends the temporary access that a person loses by leaving a team, and warns of what they keep in the team's
+/// projects.
 fn after_leaving(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -165,7 +169,7 @@ fn after_leaving(
     Ok(())
 }
 
-/// Its group goes to the trash, and comes back from there with its members and roles.
+/// Deletes a team. Its group goes to the trash, from which it can come back with its members and roles.
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Plan, Error> {
     require_rights(actor, Operation::Delete, name)?;
     let id = Team::named(ctx, name)?.group.id;
@@ -173,7 +177,7 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Pl
     identity::handle(ctx, IdentityRequest::GroupDeleteById, &mounts, mfa::forget_entity, &id, &Map::new())
 }
 
-/// Only in the projects that the caller may read.
+/// Responds with a person's teams, and their roles in the projects that the caller may read.
 pub fn memberships(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<Reply, Error> {
     let mut shown = Memberships {
         name: typed.to_owned(),
@@ -182,6 +186,7 @@ pub fn memberships(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<
         projects: Vec::new(),
     };
     let Some(person) = find(ctx, actor, typed)? else { return Ok(Reply::of(&shown)) };
+
     for TeamRole { project, role } in visible_roles(ctx, actor, &person.direct_group_ids)? {
         shown.projects.push(Membership { project, role, team: None, group: None });
     }
@@ -194,6 +199,7 @@ pub fn memberships(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<
         }
         shown.teams.extend(team);
     }
+
     shown.teams.sort_unstable();
     shown.projects.sort_by_cached_key(|one| (one.project.clone(), one.group.clone(), one.team.clone()));
     let name = display_name(&person.entity).to_owned();

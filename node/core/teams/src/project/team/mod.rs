@@ -1,7 +1,7 @@
-//! A team: an internal group of people, which goes into the groups of roles.
+//! A team is an internal group of people. It gets a role by becoming a member of the role's group.
 //!
-//! Only administrators choose its members, since it may have roles in many projects. Each membership is a grant in the ledger, under the
-//! team's *scope* in the place of a project's name.
+//! Only administrators choose a team's members, because the team may have roles in many projects. Each
+//! membership is a grant in the ledger, with the team's *scope* in place of a project's name.
 
 pub mod api;
 pub mod role;
@@ -16,16 +16,17 @@ use super::record::{Project, Role, checked_name};
 use crate::draft::Draft;
 
 const GROUP_PREFIX: &str = "project-team.";
-/// No project has a dot in its name.
+/// The prefix of a team's scope. It cannot collide with a project, because no project's name contains a dot.
 const SCOPE_PREFIX: &str = "team.";
-/// That the ledger follows. A team's group can also be filled below `identity/`.
+/// Maximum number of a team's members that the ledger follows. A team's group can also be filled through
+/// `identity/`.
 const GRANTS_MAX: usize = 100_000;
 
 pub struct Team {
     pub group: Group,
 }
 
-/// `None`: the group is no team.
+/// Returns the name of the team that a group stands for, or `None` if the group is no team.
 pub(super) fn name_of(group: &Group) -> Option<&str> {
     group.name.strip_prefix(GROUP_PREFIX).filter(|_| group.kind == GroupKind::Internal)
 }
@@ -50,7 +51,7 @@ impl Team {
         })
     }
 
-    /// In the order of their names.
+    /// Returns all teams, in the order of their names.
     pub fn all(ctx: &Context<'_>) -> Result<Vec<Self>, Error> {
         let mut all = Vec::new();
         stored::each(ctx.view, ctx.barrier, Kind::Group, 0, |group| {
@@ -69,12 +70,14 @@ impl Team {
         [SCOPE_PREFIX, &self.group.id].concat()
     }
 
-    /// `None`: it is a project's name, or the team is gone.
+    /// Loads the team of a ledger scope. Returns `None` if the scope is a project's name, or if the team is
+    /// gone.
     pub fn of_scope(ctx: &Context<'_>, scope: &str) -> Result<Option<Self>, Error> {
         scope.strip_prefix(SCOPE_PREFIX).map_or(Ok(None), |id| Self::by_id(ctx, id))
     }
 
-    /// A team has no ranks, so all count as viewers.
+    /// Returns the team's memberships as grants. A team has no roles of its own, so all members count as
+    /// viewers.
     pub(crate) fn grants(&self, ctx: &Context<'_>) -> Result<Grants, Error> {
         let ids = identity::member_ids(ctx, &self.group.id, GRANTS_MAX)?;
         Ok(ids.into_iter().map(|entity_id| (Grant::Member { entity_id }, Role::Viewer)).collect())
@@ -94,12 +97,13 @@ impl Team {
     }
 }
 
-/// The person after the steps so far.
+/// Loads a person as they will be after the draft's steps so far.
 fn resolve(ctx: &mut Context<'_>, draft: &Draft<'_>, id: &str) -> Result<Option<ResolvedEntity>, Error> {
     draft.read(ctx, |ctx| ResolvedEntity::load(ctx.view, ctx.barrier, id))
 }
 
-/// Temporary access to a project that the person has left must not resume if they join again.
+/// Deletes the temporary access that a person has lost by the draft's steps, so that it does not resume if
+/// they join the project again.
 fn end_lost_access(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -117,7 +121,7 @@ fn end_lost_access(
     Ok(())
 }
 
-/// The roles whose groups are among these, in the order of their projects' names.
+/// Returns the project roles whose groups are among `group_ids`, in the order of the projects' names.
 pub(super) fn roles_among(ctx: &Context<'_>, group_ids: &[String]) -> Result<Vec<(Project, Role)>, Error> {
     let mut roles = Vec::new();
     for id in group_ids {

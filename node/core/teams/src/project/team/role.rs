@@ -1,4 +1,5 @@
-//! A team's role in a project. Each of its people passes the checks for a member who is added by name.
+//! A team's role in a project. Each person in the team must pass the same checks as a member who is added by
+//! name.
 
 use std::collections::BTreeSet;
 
@@ -24,11 +25,14 @@ pub fn write(
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let team = Team::named(ctx, name)?;
     let before = group::set(ctx, &mut draft, &project, &team.group.id, Some(role))?;
+
     if Some(role) > before {
         let people = people(ctx, &team)?;
         if people.len() > MEMBERS_MAX {
             return Err(Error::invalid(format!("{name} has more than {MEMBERS_MAX} people: split the team")));
         }
+
+        // The caller becomes a sponsor of the team, and of each person whose role this raises.
         let mut sponsored = vec![team.group.id];
         for person in people {
             if Some(role) > member::role_of(&project, &person) {
@@ -55,6 +59,7 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
             project.name
         ))
     })?;
+
     for person in people(ctx, &team)? {
         end_lost_access(ctx, &mut draft, &person)?;
     }
@@ -64,7 +69,8 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
     Ok(draft.finish(Reply::no_content()))
 }
 
-/// Checks that the caller may give a person these roles, by their policies. The refusal or warning names the person.
+/// Checks that the caller may give a person the roles whose policies are named in `roles`. The refusal or
+/// warning names the person.
 pub(super) fn check(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -81,7 +87,8 @@ pub(super) fn check(
     }
 }
 
-/// With those of the groups within the team. It stops once there are more than [`MEMBERS_MAX`].
+/// Returns the people in a team, including those in its subgroups. The search stops once it has found more
+/// than [`MEMBERS_MAX`].
 fn people(ctx: &Context<'_>, team: &Team) -> Result<Vec<ResolvedEntity>, Error> {
     let mut ids = BTreeSet::new();
     let mut seen = BTreeSet::new();
