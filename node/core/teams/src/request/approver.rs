@@ -1,4 +1,5 @@
-//! Who counts as somebody else: the one rule for approving requests and for confirming members.
+//! Decides who counts as a different person. The same rule serves for approving requests and for confirming
+//! members.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +15,18 @@ use crate::actor::Actor;
 use crate::project::member::{self, display_name};
 use crate::project::{Project, Role, sponsor};
 
-/// Whether they see, refuse and cancel the requests of all members.
+/// Whether the caller may see, refuse and cancel the requests of all members.
 pub(super) fn manages(actor: &Actor<'_>, project: &Project) -> bool {
     project.role_of(actor.policies()) == Some(Role::Maintainer) || actor.is_administrator()
 }
 
-/// The caller, if their token is that of a person's login. Other tokens are made to be handed to programs or other people.
+/// Returns the caller's entity, if the token comes from a person's own login. Other tokens are refused,
+/// because they are made to be handed to programs or other people.
 pub(super) fn person<'a>(actor: &Actor<'a>, action: &str) -> Result<&'a ResolvedEntity, Error> {
     let entry = &actor.caller.entry;
     let is_person = entry.login.as_ref().is_some_and(|login| match login.method {
         Method::Userpass | Method::Ldap | Method::Github => true,
-        // Programs show a JWT at `login`; people come back from their provider.
+        // Programs present a JWT at `login`, whereas people come back from their identity provider.
         Method::Jwt | Method::Oidc => {
             ["/oidc/callback", "/oidc/poll"].iter().any(|end| entry.path.ends_with(end))
         }
@@ -32,6 +34,7 @@ pub(super) fn person<'a>(actor: &Actor<'a>, action: &str) -> Result<&'a Resolved
             false
         }
     });
+
     actor.caller.resolved.as_deref().filter(|_| is_person).ok_or_else(|| {
         Error::refused(format!(
             "permission denied: only a person can {action}, with the token of their own login by password, OIDC, LDAP or GitHub. \
@@ -40,7 +43,8 @@ pub(super) fn person<'a>(actor: &Actor<'a>, action: &str) -> Result<&'a Resolved
     })
 }
 
-/// Returns the requester. `txn` comes to require all that the verdict depends on.
+/// Checks that the caller may approve a request, and returns the requester. Makes `txn` require everything
+/// that the verdict depends on.
 pub(super) fn check(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -55,6 +59,7 @@ pub(super) fn check(
         )));
     }
     let approver = person(actor, "approve")?;
+
     let has_role =
         |person: &ResolvedEntity| project.role_of(person.policies.iter().map(String::as_str)).is_some();
     let requester =
@@ -68,7 +73,8 @@ pub(super) fn check(
     Ok(requester)
 }
 
-/// Checks that the caller is a person who has nothing in common with `member`: neither owes anything to the other, nor both to a third.
+/// Checks that the caller is a person who is independent of `member`: neither is a sponsor of the other, and
+/// they have no sponsor in common.
 pub fn check_independent(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -79,7 +85,8 @@ pub fn check_independent(
     compare(ctx, txn, project, person(actor, "confirm a member")?, member, true)
 }
 
-/// The names of the maintainers who could approve. Administrators are not known by name.
+/// Returns the names of the maintainers who could approve a request. Administrators are not listed, because
+/// they are not known by name.
 pub(super) fn candidates(
     ctx: &Context<'_>,
     project: &Project,
@@ -100,17 +107,21 @@ pub(super) fn candidates(
             Err(error) => return Err(error),
         }
     }
+
     names.sort_unstable();
     names.dedup();
     Ok(names)
 }
 
-/// Else a maintainer who approves an account of their own making gains nothing: they can read and write alone.
+/// Whether the request is a change that not even a maintainer may make alone. For other requests, a
+/// maintainer gains nothing by approving an account of their own making, because they can read and write by
+/// themselves.
 fn needs_two_people(mounts: &MountTable, project: &Project, request: &Request) -> bool {
     request.is_change() && project.approves_changes(mounts, &request.environment)
 }
 
-/// `is_mutual`: the other's sponsors count too.
+/// Refuses an approver who could be the same person as `other`. The approver's sponsors always count. With
+/// `is_mutual`, the sponsors of `other` count too.
 fn compare(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -129,6 +140,7 @@ fn compare(
             "permission denied: you cannot approve yourself{why}. Ask another maintainer"
         )));
     }
+
     let yours = sponsors(ctx, txn, project, approver)?;
     let theirs = if is_mutual { sponsors(ctx, txn, project, other)? } else { Vec::new() };
     let has = |sponsors: &[Entity], person: &Entity| sponsors.iter().any(|one| is_same_person(one, person));
@@ -152,6 +164,8 @@ fn compare(
     )))
 }
 
+/// Loads the entities of a person's sponsors. A deleted sponsor still counts, with their former names if
+/// those are known.
 fn sponsors(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -167,7 +181,8 @@ fn sponsors(
     sponsor::of(ctx, txn, project, person)?.into_iter().map(load).collect()
 }
 
-/// `ann` and `ann@example.com` count as one person; `ann@example.com` and `ann@example.org` do not.
+/// Whether two entities could be one person, judged by their IDs and login names. `ann` and `ann@example.com`
+/// count as one person, but `ann@example.com` and `ann@example.org` do not.
 fn is_same_person(one: &Entity, other: &Entity) -> bool {
     let (own, others) = (login_names(one), login_names(other));
     let has_address_of = |addresses: &BTreeSet<String>, names: &BTreeSet<String>| {

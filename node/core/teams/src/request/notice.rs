@@ -1,4 +1,4 @@
-//! Messages about requests, for the outbox. None has a value.
+//! Messages about requests, for the outbox. No message contains a secret's value.
 
 use conclave_api::teams::Approval;
 use conclave_core::alert::Settings;
@@ -29,6 +29,7 @@ pub(super) fn plan(
     if settings.receivers_of(Topic::Requests).next().is_none() {
         return Ok(());
     }
+
     let state = request.written_state;
     let notice = Notice {
         request: request.show(state, ctx.now_ms),
@@ -39,7 +40,7 @@ pub(super) fn plan(
     outbox::plan(ctx, txn, &settings, Topic::Requests, &[message])
 }
 
-/// One line, which the incoming webhooks of chat servers show.
+/// Returns the one line of text that the incoming webhooks of chat servers show.
 fn text(request: &Request, state: State) -> String {
     let Request { id, project, environment, .. } = request;
     let what = match request.subject {
@@ -52,6 +53,7 @@ fn text(request: &Request, state: State) -> String {
             format!("{end}a share of {} with {project}/{environment}", quoted(&change.shared.shown()))
         }
     };
+
     let requester = quoted(&request.requester);
     let reason = quoted(&request.reason);
     let by = quoted(request.ended.as_ref().or(request.decided.as_ref()).map_or("", |step| &step.by));

@@ -1,8 +1,9 @@
-//! What was read with access for a time. The first read of each version commits a record before it is answered, so the list is
-//! complete without an audit device, and after any failover.
+//! Records what was read with temporary access. The first read of each version commits a record before it is
+//! answered, so the list is complete without an audit device, and after any failover.
 //!
-//! Values leave by many routes: four APIs, references, diffs, copies. So no route reports its reads. Instead, a decision for such
-//! a caller runs on a view that notes which stored values it loads.
+//! Values leave by many routes: four APIs, references, diffs and copies. So the routes do not report their
+//! reads. Instead, the requests of such a caller are decided on a view that records which stored values are
+//! loaded.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,26 +24,26 @@ use serde::{Deserialize, Serialize};
 
 use super::record::KEPT_MS;
 
-/// Versions that one request may read for the first time.
+/// Maximum number of versions that one request may read for the first time.
 const NEW_READS_MAX: usize = 2_000;
-/// Of one version under one access request.
+/// Maximum number of places that one version is copied to under one access request.
 const COPIES_MAX: usize = 32;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Read {
     path: String,
-    /// `None`: the mount keeps no versions.
+    /// The version that was read, or `None` if the mount keeps no versions.
     version: Option<u64>,
     time_ms: u64,
     /// The API path of the request.
     via: String,
-    /// The secrets or folders that the server has copied it to, or was asked to by a proposal.
+    /// The secrets or folders that the server has copied the version to, or that a proposal has asked it to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     copied_to: BTreeSet<String>,
 }
 
 impl Read {
-    /// Returns whether the request did not have it yet.
+    /// Records this read under an access request. Returns whether the read, or the place of its copy, is new.
     fn plan(
         &self,
         ctx: &mut Context<'_>,
@@ -55,6 +56,7 @@ impl Read {
         let found = stored::load::<Self>(ctx.view, ctx.barrier, &key, 0)?;
         let (revision, mut read) =
             found.map_or_else(|| (0, self.clone()), |found| (found.revision, found.value));
+
         let is_new = copied_to.is_some_and(|to| read.copied_to.insert(to.to_owned())) || revision == 0;
         if read.copied_to.len() > COPIES_MAX {
             return Err(Error::TooLarge(format!(
@@ -69,7 +71,8 @@ impl Read {
     }
 }
 
-/// For people, and for the caches of release 0.4.
+/// Returns the warning that says when the access ends. People read it, and the caches of release 0.4 parse
+/// it.
 pub fn end_warning(ttl_ms: u64) -> String {
     format!(
         "{WARNING_ACCESS_ENDS}{}",
@@ -77,7 +80,7 @@ pub fn end_warning(ttl_ms: u64) -> String {
     )
 }
 
-/// A view that notes the keys of the values that are loaded from it.
+/// A view that records the keys of the KV values that are loaded from it.
 pub struct RecordingView<'a> {
     view: &'a dyn View,
     caller: &'a Identified,
@@ -86,7 +89,7 @@ pub struct RecordingView<'a> {
 }
 
 impl<'a> RecordingView<'a> {
-    /// `None`: the caller has no access for a time.
+    /// Wraps `view`, or returns `None` if the caller has no active temporary access.
     #[inline]
     pub fn of(view: &'a dyn View, caller: &'a Identified, now_ms: u64) -> Option<Self> {
         let timed = &caller.resolved.as_ref()?.timed;
@@ -108,6 +111,8 @@ impl<'a> RecordingView<'a> {
         for key in self.loaded.take() {
             let Some((read, data_path)) = describe(ctx, mounts, &key, via)? else { continue };
             let Some(rule) = self.caller.identity.acl().find(&data_path, Operation::Read) else { continue };
+
+            // Only the access whose policy allows this read records it.
             let used = self
                 .active
                 .iter()
@@ -115,7 +120,7 @@ impl<'a> RecordingView<'a> {
             let last_end_ms = used.clone().map(|access| access.ends_ms).max();
             first_end_ms = first_end_ms.into_iter().chain(last_end_ms).min();
             for access in used {
-                // The answer must not leave if the access was ended meanwhile.
+                // The response must not be sent if the access was ended in the meantime.
                 let granted = timed::key(ctx.barrier, &access.id);
                 let revision = ctx.view.stamp(&granted)?.ok_or(Error::Denied)?.revision;
                 count += usize::from(read.plan(ctx, &mut plan.txn, access, copied_to)?);
@@ -129,6 +134,7 @@ impl<'a> RecordingView<'a> {
                 )));
             }
         }
+
         if let Some(ends_ms) = first_end_ms {
             plan.reply.access_ttl_ms = Some(ends_ms - ctx.now_ms);
             plan.reply.warnings.push(end_warning(ends_ms - ctx.now_ms));
@@ -147,7 +153,7 @@ impl<'a> RecordingView<'a> {
     }
 }
 
-/// The read of the value at `key`, and the API path by which policies allow it.
+/// Returns the read of the value at `key`, and the API path by which policies allow that read.
 fn describe(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -162,6 +168,7 @@ fn describe(
         Some((name, version)) if key[0] == Kind::KvData.byte() => (name, version.parse().ok()),
         _ => (rest, None),
     };
+
     let top = mount.path();
     let data = if mount.is_versioned() { "data/" } else { "" };
     let read = Read {
@@ -174,7 +181,7 @@ fn describe(
     Ok(Some((read, format!("{top}{data}{name}"))))
 }
 
-/// The reads of a request, the oldest first.
+/// Returns the reads under an access request, oldest first.
 pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<RecordedRead>, Error> {
     let mut reads = Vec::new();
     let prefix = ctx.barrier.key(Kind::TimedAccess, [id, "reads"]);
@@ -182,6 +189,7 @@ pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<RecordedRead>, Err
         reads.push(read);
         Ok(())
     })?;
+
     reads.sort_by_cached_key(|read| (read.time_ms, read.path.clone(), read.version));
     let row = |read: Read| RecordedRead {
         path: read.path,
@@ -193,7 +201,7 @@ pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<RecordedRead>, Err
     Ok(reads.into_iter().map(row).collect())
 }
 
-/// Cursors are not watched: lists walk over values for their names alone.
+/// Reads through cursors are not recorded, because lists walk over values only for their names.
 impl View for RecordingView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
         self.note(key);

@@ -1,4 +1,5 @@
-//! The record of a request. No backup has it, so a restore neither reopens a request nor forgets one.
+//! The record of a request. Backups do not contain it, so a restore neither reopens a request nor forgets
+//! one.
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_api::teams::{Approval, RequestedShare};
@@ -16,6 +17,7 @@ use crate::project::share::{self, ShareChange};
 
 /// How long a request waits for a decision.
 const PENDING_MS: u64 = 7 * DAY_MS;
+/// How long a request is stored after its creation.
 pub const KEPT_MS: u64 = 90 * DAY_MS;
 
 #[derive(Serialize, Deserialize)]
@@ -28,18 +30,18 @@ pub struct Request {
     pub reason: String,
     pub is_emergency: bool,
     pub requester: String,
-    /// Empty: an emergency change by a token without an entity.
+    /// The requester's entity ID. Empty for an emergency change by a token without an entity.
     pub requester_id: String,
-    /// The requester, and then the approver.
+    /// The requester as a maker. An approval adds the approver.
     #[serde(default)]
     pub maker: Maker,
-    /// The requester had a role, and must still have one to be approved.
+    /// Whether the requester had a role in the project. If so, an approval requires that they still have one.
     pub is_of_member: bool,
     pub created_ms: u64,
-    /// As it was last written: see [`Request::state`].
+    /// The state that was last written. Time may have changed it since: see [`Request::state`].
     pub written_state: State,
     pub decided: Option<Step>,
-    /// Of access that was ended early.
+    /// Who ended the access early, and when.
     pub ended: Option<Step>,
 }
 
@@ -49,11 +51,12 @@ pub enum Subject {
     Access {
         ttl_s: u32,
     },
-    /// The proposal has a record of its own, which lists need not open, and which expires with the chance to approve it.
+    /// A change of secrets. Its proposal is a separate record, which lists need not open, and which expires
+    /// when the request can no longer be approved.
     Change {
         secrets: Vec<String>,
     },
-    /// Since format 9.
+    /// The addition or removal of a share. Stored since format 9.
     Share(ShareChange),
 }
 
@@ -105,7 +108,7 @@ impl Request {
         ctx.barrier.key(Kind::Request, [project.id.as_str(), id])
     }
 
-    /// In arbitrary order.
+    /// Visits a project's requests, in arbitrary order.
     pub fn each(
         ctx: &Context<'_>,
         project: &Project,
@@ -114,7 +117,8 @@ impl Request {
         each_stored(ctx, project, |request| visit(request.with_present_names(ctx, project)?))
     }
 
-    /// Projects and environments may have been renamed since it was stored.
+    /// Updates the names in the request, because projects and environments may have been renamed since it was
+    /// stored.
     pub fn with_present_names(mut self, ctx: &Context<'_>, project: &Project) -> Result<Self, Error> {
         self.project.clone_from(&project.name);
         if let Ok(environment) = project.environment(&self.environment) {
@@ -134,7 +138,8 @@ impl Request {
         stored::put(ctx, txn, &key, &self.id, self, self.created_ms + KEPT_MS)
     }
 
-    /// `None`: it is about access or a share, or has expired.
+    /// Loads the request's proposal. Returns `None` if the request is about access or a share, or if the
+    /// proposal has expired.
     pub fn proposal(&self, ctx: &Context<'_>) -> Result<Option<Proposal>, Error> {
         let key = ctx.barrier.key(Kind::Proposal, [self.id.as_str()]);
         let Some(mut found) = stored::load::<Proposal>(ctx.view, ctx.barrier, &key, ctx.now_ms)? else {
@@ -155,7 +160,7 @@ impl Request {
         stored::put(ctx, txn, &key, &self.id, proposal, self.created_ms + kept_ms)
     }
 
-    /// Its path in the API.
+    /// Returns the request's API path.
     pub fn path(&self) -> String {
         format!("sys/projects/{}/requests/{}", self.project, self.id)
     }
@@ -168,7 +173,7 @@ impl Request {
         actor.entity().is_some_and(|entity| entity.ids().any(|id| *id == self.requester_id))
     }
 
-    /// `None`: they were deleted or are disabled.
+    /// Loads the requester. Returns `None` if their entity was deleted or is disabled.
     pub fn person(&self, ctx: &Context<'_>) -> Result<Option<ResolvedEntity>, Error> {
         Ok(ResolvedEntity::load(ctx.view, ctx.barrier, &self.requester_id)?
             .filter(|person| !person.entity.disabled))
@@ -182,7 +187,7 @@ impl Request {
         self.written_state == State::Pending && now_ms < self.pending_until_ms()
     }
 
-    /// The end of access that was granted, and that nobody has cancelled.
+    /// Returns when the granted access ends, or `None` if no access was granted or somebody has cancelled it.
     pub fn granted_until_ms(&self) -> Option<u64> {
         match (&self.subject, self.written_state, &self.decided) {
             (Subject::Access { ttl_s }, State::Active, Some(step)) => {
@@ -192,12 +197,14 @@ impl Request {
         }
     }
 
-    /// Also while the access is only suspended, as that of a disabled entity is.
+    /// Whether the request is pending, or its access has not ended yet. Access that is only suspended, like
+    /// that of a disabled entity, can be cancelled too.
     pub fn can_be_cancelled(&self, now_ms: u64) -> bool {
         self.is_pending(now_ms) || self.granted_until_ms() > Some(now_ms)
     }
 
-    /// Access is active only while the requester's tokens have it.
+    /// Returns the request's present state. Access counts as active only while the requester's tokens really
+    /// have it.
     pub fn state(&self, ctx: &Context<'_>) -> Result<State, Error> {
         let has_it = |person: ResolvedEntity| person.timed.iter().any(|access| access.id == self.id);
         Ok(match self.written_state {
@@ -211,7 +218,7 @@ impl Request {
         })
     }
 
-    /// What is the same for all readers.
+    /// Returns the part of a response that is the same for all readers.
     pub fn show(&self, state: State, now_ms: u64) -> Approval {
         let (kind, ttl_s, secrets) = match &self.subject {
             Subject::Access { ttl_s } => ("access", Some(ttl_s), &[][..]),
@@ -224,11 +231,13 @@ impl Request {
             }
             _ => None,
         };
+
         let decided = self.decided.as_ref();
         let ended = self.ended.as_ref();
-        // When access has ended with a membership, the time is not known.
+        // If the access has ended early with a membership, its end time is unknown.
         let planned_ms =
             self.granted_until_ms().filter(|ends_ms| state == State::Active || *ends_ms <= now_ms);
+
         Approval {
             id: self.id.clone(),
             project: self.project.clone(),
@@ -263,7 +272,7 @@ fn each_stored(
     stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, request| visit(request))
 }
 
-/// The requests that are pending or active, each with the name of its environment as it is stored.
+/// Returns the ID of each pending or active request, with the name of its environment as it is stored.
 pub(crate) fn open_ids(ctx: &Context<'_>, project: &Project) -> Result<Vec<(String, String)>, Error> {
     let mut open = Vec::new();
     each_stored(ctx, project, |request| {

@@ -1,4 +1,4 @@
-//! Shows requests: members see their own, and those who manage a project see all of it.
+//! Shows requests. Members see their own requests, and those who manage a project see all of its requests.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use crate::project::{Project, Shared, share, unshared};
 
 const LISTED_MAX: usize = 1_000;
 
-/// Loads a request that the caller may see, and makes `txn` require that it stays as it is.
+/// Loads a request that the caller may see, and makes `txn` require that it stays unchanged.
 pub(super) fn require(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -35,13 +35,13 @@ pub(super) fn require(
     found.value.with_present_names(ctx, project)
 }
 
-/// The refusal of what needs a request that is still open.
+/// Returns the error for an action that needs a pending request.
 pub(super) fn closed(request: &Request, state: State) -> Error {
     let by = request.decided.as_ref().map(|step| format!(", decided by {}", step.by)).unwrap_or_default();
     Error::invalid(format!("this request is no longer pending: it is {}{by}", state.name()))
 }
 
-/// Also returns whether the caller is its author.
+/// Returns the proposal of a pending request, and whether the caller is its author.
 pub fn pending_proposal(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -66,7 +66,8 @@ pub fn show(ctx: &Context<'_>, actor: &Actor<'_>, project: &str, id: &str) -> Re
     Ok(Reply::of(&details(ctx, actor, &project, &request, state, proposal.as_ref())?))
 }
 
-/// Those of one project, or of all whose requests the caller may list. The pending ones come first, then the newest.
+/// Lists the requests of one project, or of all projects whose requests the caller may list. Pending requests
+/// come first, and then the newest.
 pub fn list(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -78,6 +79,7 @@ pub fn list(
     if !wanted.is_empty() && !states.contains(&wanted.as_str()) {
         return Err(Error::invalid(format!("state must be one of {}", states.join(", "))));
     }
+
     let mut projects = Vec::new();
     match project {
         Some(name) => projects.push(Project::require(ctx, &mut Txn::default(), name)?),
@@ -88,6 +90,8 @@ pub fn list(
             Ok(())
         })?,
     }
+
+    // Keep only the first `LISTED_MAX` requests in the order of the response.
     let mut first = BTreeMap::new();
     let mut is_truncated = false;
     for project in &projects {
@@ -105,7 +109,8 @@ pub fn list(
             Ok(())
         })?;
     }
-    // A row may load the requester and all sponsors.
+
+    // Each row may load the requester and all sponsors.
     ctx.view.spend(first.len() * 10)?;
     let rows = first.values().map(|(project, request, state)| row(ctx, actor, project, request, *state));
     let rows = rows.collect::<Result<Vec<_>, _>>()?;
@@ -128,6 +133,7 @@ fn row(
             Some(Err(error)) => return Err(error),
             Some(Ok(_)) | None => is_stale.then(|| "a secret has changed since this was proposed".to_owned()),
         };
+
     Ok(ApprovalRow {
         request: request.show(state, ctx.now_ms),
         stale: is_stale,
@@ -158,6 +164,7 @@ pub(super) fn details(
             false => share::unguarded_warning(actor.mounts, project, &request.environment, &change.shared),
         });
     }
+
     let place = (project, request.environment.as_str());
     let diff = |proposal| unshared::diff(ctx, actor.mounts, place, proposal, is_pending);
     let gives_access = !request.is_change() && matches!(state, State::Pending | State::Active);

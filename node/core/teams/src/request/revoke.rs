@@ -1,4 +1,5 @@
-//! Requests as offboarding and the answer to a leak see them: those that wait or give access end, and the others say what a person knows.
+//! Requests in offboarding and in the response to a leak. Pending requests and active access are ended. Past
+//! requests tell which secrets a person knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,6 +51,7 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) ->
         let Some(found) = stored::load::<Request>(ctx.view, ctx.barrier, &key, ctx.now_ms)? else { continue };
         txn.require(key, found.revision);
         let mut request = found.value;
+
         let comment = "Revoked by an offboarding, or after a leak".to_owned();
         let step = Some(Step { by: "revocation".to_owned(), at_ms: ctx.now_ms, comment });
         if request.is_pending(ctx.now_ms) {
@@ -60,6 +62,7 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) ->
             request.written_state = State::Ended;
             request.ended = step;
         }
+
         if let Some(mut proposal) = request.proposal(ctx)? {
             proposal.forget_values();
             request.put_proposal(ctx, txn, &proposal)?;
@@ -70,7 +73,7 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) ->
     Ok(())
 }
 
-/// The secrets that these entities know through their requests, each with the reason.
+/// Returns the secrets that these entities know through their requests, each with the reason.
 pub fn known_secrets(
     ctx: &Context<'_>,
     entity_ids: &BTreeSet<String>,

@@ -24,7 +24,7 @@ const TTL_S: u64 = 3_600;
 const TTL_S_MAX: u32 = 24 * 3_600;
 const TEXT_BYTES_MAX: usize = 500;
 const ID_CHARACTERS: usize = 8;
-/// Of one person in one project: those that wait, and all that are kept.
+/// Maximum number of one person's requests in one project: pending requests, and all that are stored.
 const PENDING_MAX: usize = 20;
 const KEPT_MAX: usize = 2_000;
 
@@ -32,28 +32,29 @@ pub enum Asked<'a> {
     Access {
         ttl_s: u32,
     },
-    /// With the rights of the caller, for an emergency.
+    /// A change of secrets, with the caller's rights, which are needed in an emergency.
     Change(&'a mut Proposal, &'a Caller),
-    /// With the project that says whether the caller may declare an emergency. In one, the caller of [`open`] writes the share.
+    /// A change of a share, with the project whose settings say whether the caller may declare an emergency.
+    /// In an emergency, the code that calls [`open`] writes the share.
     Share(ShareChange, &'a Project),
 }
 
 pub struct Grounds {
     pub reason: String,
-    /// It takes effect at once, and raises an alert.
+    /// Whether the request takes effect at once, and raises an alert.
     pub is_emergency: bool,
 }
 
 pub struct Opened {
     pub txn: Txn,
-    /// The request, as a read of it will answer.
+    /// The request, as a later read will show it.
     pub shown: ApprovalDetails,
     pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy)]
 pub enum Verdict<'a> {
-    /// With the rights of the caller, for a change.
+    /// Approves the request. The approver's rights are needed to apply a change.
     Approve(&'a Caller),
     Refuse,
     /// Withdraws a pending request, or ends access.
@@ -74,6 +75,7 @@ pub fn ask_for_access(
     if !(1..=TTL_S_MAX).contains(&ttl_s) {
         return Err(Error::invalid("access lasts between 1s and 24h: ask for a time such as 30m"));
     }
+
     let role = own_role(actor, &project).ok_or_else(|| {
         Error::refused(format!(
             "permission denied: only a member of {} can ask for access. Log in as one",
@@ -86,12 +88,14 @@ pub fn ask_for_access(
         return Err(Error::invalid(format!("a {role} can read {folder} without a request")));
     }
     precedence::check_access(ctx, actor, &project, &environment.name)?;
+
     let grounds = Grounds { reason: asked.reason, is_emergency: asked.emergency };
     let opened = open(ctx, actor, &project, &environment.name, Asked::Access { ttl_s }, grounds)?;
     txn.append(opened.txn);
     Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::of(&opened.shown) } })
 }
 
+/// Opens a request. An emergency takes effect at once, and raises an alert.
 pub fn open(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -124,9 +128,11 @@ pub fn open(
         decided: None,
         ended: None,
     };
+
     admit(ctx, actor, project, &request)?;
     let mut txn = Txn::default();
     txn.require(Request::key(ctx, project, &request.id), 0);
+
     if request.is_emergency {
         admit_emergency(actor, callers_project, &request)?;
         request.decided = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment: String::new() });
@@ -149,6 +155,7 @@ pub fn open(
         };
         alert::queue::plan(ctx, &mut txn, alert::Rule::Emergency, client, &request.path())?;
     }
+
     let shown = save(ctx, &mut txn, actor, project, &request, change.map(|(proposal, _)| &*proposal))?;
     let mut warnings = Vec::new();
     if shown.approvers.as_ref().is_some_and(Vec::is_empty) {
@@ -160,6 +167,7 @@ pub fn open(
     Ok(Opened { txn, shown, warnings })
 }
 
+/// Checks that the caller's role may declare this emergency.
 fn admit_emergency(actor: &Actor<'_>, project: &Project, new: &Request) -> Result<(), Error> {
     let only_reads = !new.is_change();
     let lowest = if only_reads && project.has_emergency_reads {
@@ -170,6 +178,8 @@ fn admit_emergency(actor: &Actor<'_>, project: &Project, new: &Request) -> Resul
     if (lowest.is_some() && project.role_of(actor.policies()) >= lowest) || actor.is_administrator() {
         return Ok(());
     }
+
+    // Name the setting that would allow it.
     let who = lowest.map_or("administrator", Role::name);
     let setting = match lowest {
         _ if only_reads => "developers-read",
@@ -183,15 +193,16 @@ fn admit_emergency(actor: &Actor<'_>, project: &Project, new: &Request) -> Resul
     )))
 }
 
-/// Checks that the caller may open it.
+/// Checks that the caller may open the request, and that it stays within their limits.
 fn admit(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project, new: &Request) -> Result<(), Error> {
     if new.reason.is_empty() {
         return Err(Error::invalid("a request needs a reason, which the maintainers will read"));
     }
     if new.is_change() && !new.is_emergency {
-        // Else a maintainer could propose as a service or as root, and approve as themselves.
+        // Otherwise a maintainer could propose as a service or as root, and approve as themselves.
         approver::person(actor, "propose a change")?;
     }
+
     let mut pending = 0;
     let mut kept = 0;
     Request::each(ctx, project, |other| {
@@ -210,6 +221,7 @@ fn admit(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project, new: &Request)
         }
         Ok(())
     })?;
+
     if pending >= PENDING_MAX {
         return Err(Error::invalid(format!(
             "you have {PENDING_MAX} pending requests in this project: cancel some first"
@@ -236,6 +248,7 @@ pub fn decide(
     let mut proposal = request.proposal(ctx)?;
     let DecisionRequest { comment, force } = DecisionRequest::parse(body)?;
     let comment = line(comment, "comment")?;
+
     let mut warnings = Vec::new();
     let step = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment });
     match (verdict, request.is_pending(ctx.now_ms)) {
@@ -276,6 +289,8 @@ pub fn decide(
         }
         (_, false) => return Err(report::closed(&request, request.state(ctx)?)),
     }
+
+    // A proposal's values are not kept once it is decided.
     if let Some(proposal) = &mut proposal {
         proposal.forget_values();
     }
@@ -287,6 +302,7 @@ pub fn decide(
     Ok(Plan { txn, reply })
 }
 
+/// Gives the requester the temporary access that the request asks for.
 fn grant(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -305,6 +321,7 @@ fn grant(
             request.requester, project.name
         )));
     }
+
     let access = TimedAccess {
         id: request.id.clone(),
         policy: project.reader_policy(&request.environment),
@@ -314,6 +331,7 @@ fn grant(
     timed::plan_grant(ctx, txn, &person.entity.id, &access)
 }
 
+/// Marks a request as applied, and returns the writes of its proposal.
 fn apply(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -329,7 +347,8 @@ fn apply(
     proposal.apply(ctx, actor.mounts, rights, &author, &request.requester_id)
 }
 
-/// Writes it and tells the webhook. Returns it as the caller sees it.
+/// Stores a request and its proposal, and queues the message for the webhook. Returns the request as the
+/// caller sees it.
 fn save(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -346,7 +365,7 @@ fn save(
     report::details(ctx, actor, project, request, request.written_state, proposal)
 }
 
-/// The role of the caller's entity, whatever policies the token has itself.
+/// Returns the role of the caller's entity, ignoring the policies of the token itself.
 fn own_role(actor: &Actor<'_>, project: &Project) -> Option<Role> {
     project.role_of(actor.caller.resolved.as_ref()?.policies.iter().map(String::as_str))
 }
@@ -357,7 +376,7 @@ fn name_of(actor: &Actor<'_>) -> String {
         .map_or_else(|| actor.caller.requester("").name(), |entity| member::display_name(entity).to_owned())
 }
 
-/// A text for other people, in one line.
+/// Normalises a text that other people will read to a single line.
 fn line(text: String, field: &str) -> Result<String, Error> {
     let text = bounded(text, field, TEXT_BYTES_MAX)?;
     let words =

@@ -1,4 +1,5 @@
-//! Where a service in CI admits more jobs than it seems: the warnings for its maintainers, and the finding of `doctor`.
+//! Finds CI services that admit more jobs than they seem to: warnings for their maintainers, and a finding
+//! for `doctor`.
 
 use conclave_access::policy::{Acl, Right};
 use conclave_kernel::finding::Finding;
@@ -14,10 +15,10 @@ use super::github::FORK_EVENTS;
 use super::gitlab;
 use crate::project::{Project, Service, ServiceMethod};
 
-/// Services that one finding names.
+/// Maximum number of services that one finding names.
 const NAMED_MAX: usize = 20;
 
-/// Whom a service admits, by its role as it is now.
+/// The jobs that a CI service admits, according to its login role as it is now.
 pub struct Admission<'a> {
     project: &'a Project,
     service: &'a Service,
@@ -49,7 +50,7 @@ impl<'a> Admission<'a> {
         }))
     }
 
-    /// The service's fields, with the IDs that a login has added.
+    /// Returns the service's restrictions, including the IDs that its first login has added.
     pub fn bound(&self) -> Bound {
         let id = |name: &str| Some((name.to_owned(), self.claims.get(name)?.as_str()?.to_owned()));
         self.service.bound.clone().into_iter().chain(ID_CLAIMS.into_iter().filter_map(id)).collect()
@@ -63,7 +64,7 @@ impl<'a> Admission<'a> {
         self.is_production && !is_restricted
     }
 
-    /// For the one who sets the service up.
+    /// Returns the warnings for the person who sets the service up.
     pub fn warnings(&self) -> Vec<String> {
         let all = match self.service.method {
             ServiceMethod::GitLab => self.gitlab_warnings(),
@@ -122,11 +123,13 @@ impl<'a> Admission<'a> {
         ]
     }
 
-    /// A new service has a day for its first login.
+    /// Describes what the service admits but should not. A new service gets a day for its first login, which
+    /// binds it to the repository's IDs.
     fn excess(&self, now_ms: u64) -> Vec<&'static str> {
         if self.service.method == ServiceMethod::GitLab {
             return Vec::from_iter(self.is_open_to_any_branch().then_some("unprotected branches"));
         }
+
         let is_new = self.has_checks && now_ms < self.service.created_ms + DAY_MS;
         let branches = match self.claims.contains_key("environment") {
             true => "every branch unless GitHub protects the environment",
@@ -147,6 +150,7 @@ impl<'a> Admission<'a> {
         if self.is_production && reference(&fields).is_none() {
             fields.insert("branch".to_owned(), "BRANCH".to_owned());
         }
+
         let mut flags = Vec::from_iter(fields.iter().map(|(field, value)| {
             let flag = match field.as_str() {
                 "repository" | "gitlab_project_id" => self.service.method.name().to_owned(),
@@ -162,7 +166,8 @@ impl<'a> Admission<'a> {
     }
 }
 
-/// For `doctor`. Services of projects that the caller may not read are only counted.
+/// Returns `doctor`'s finding about CI services that admit too much. Services of projects that the caller may
+/// not read are only counted.
 pub fn finding(ctx: &Context<'_>, acl: &Acl, mounts: &MountTable) -> Result<Option<Finding>, Error> {
     let mut count = 0;
     let mut problems = Vec::new();
@@ -187,6 +192,7 @@ pub fn finding(ctx: &Context<'_>, acl: &Acl, mounts: &MountTable) -> Result<Opti
         }
         Ok(())
     })?;
+
     problems.insert(0, format!("Services in CI that admit too much: {count}"));
     let remedy = "Remove each, add it again, and run its job once. The lines in its workflow stay the same";
     Ok((count > 0)

@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 
 pub const TAGS: &str = "refs/tags/";
 
-/// Who may log in, by the fields of the request.
+/// The restrictions on who may log in, by the field names of the request.
 pub type Bound = BTreeMap<String, String>;
 
-/// As the platforms spell it in their tokens.
+/// Whether `text` is a numeric ID as the platforms write it in their tokens: without leading zeros.
 pub fn is_id(text: &str) -> bool {
     !text.starts_with('0') && text.parse::<u64>().is_ok()
 }
 
-/// The full name of the branch or tag.
+/// Returns the full Git reference of the branch or tag, such as `refs/heads/main`.
 pub fn reference(bound: &Bound) -> Option<String> {
     let branch = bound.get("branch");
     match bound.get("tag").or(branch.filter(|name| name.starts_with(TAGS))) {
@@ -39,7 +39,7 @@ pub fn allowed_events(bound: &Bound) -> impl Iterator<Item = &str> {
     bound.get("allow_events").into_iter().flat_map(|events| events.split(',')).map(str::trim)
 }
 
-/// Claims that are null are not checked.
+/// Builds the JWT role for a CI service. Claims whose value is null are left out, and so are not checked.
 pub fn role(bound: &Bound, audience: &str, mut claims: BTreeMap<&str, Value>) -> Value {
     claims.retain(|_, value| !value.is_null());
     json!({
@@ -47,7 +47,7 @@ pub fn role(bound: &Bound, audience: &str, mut claims: BTreeMap<&str, Value>) ->
         "user_claim": "sub",
         "bound_audiences": [audience],
         "bound_claims": claims,
-        // Only a tag can have a star.
+        // Only a tag can contain a `*`.
         "bound_claims_type": if bound.contains_key("tag") { "glob" } else { "string" },
     })
 }

@@ -34,7 +34,8 @@ impl ServiceRequest<'_> {
         Ok(Reply::of(&ServiceCredentials { credentials }))
     }
 
-    /// Its logins end first, then its tokens, and then it is deleted. So no login slips through, and an interrupted request can be repeated.
+    /// Retires one credential in three steps: its logins are refused, its tokens are revoked, and then it is
+    /// deleted. So no login slips through, and an interrupted request can be repeated.
     pub fn retire(&self, ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
         let RetireRequest { force } = RetireRequest::parse(self.fields)?;
         let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
@@ -43,12 +44,14 @@ impl ServiceRequest<'_> {
         let role = project.service_role(service);
         let path = role_path(mount, &project, service);
         let named = format!("{} {}", project.folder(&service.environment), service.name);
+
         let all = draft.step(ctx, &path, |ctx, _, txn| service_secret::all(ctx, txn, mount, &role))?;
         let secret = all.iter().find(|one| one.accessor == id).ok_or_else(|| {
             Error::invalid(format!(
                 "the service has no such credential: 'conclave project service credential list {named}' shows their IDs"
             ))
         })?;
+
         if !secret.is_retiring {
             if !force {
                 let tokens = tokens_by_credential(ctx, mount, &role)?.remove(id).unwrap_or_default();
@@ -58,16 +61,19 @@ impl ServiceRequest<'_> {
                 .step(ctx, &path, |ctx, _, txn| service_secret::begin_retiring(ctx, txn, mount, &role, id))?;
             return Ok(unfinished(draft));
         }
+
         if end_tokens_if(ctx, &mut draft, |token| {
             is_login_of(token, mount, &role) && token.maker.accessor() == Some(id)
         })? {
             return Ok(unfinished(draft));
         }
+
         destroy_secret(ctx, &mut draft, &path, id)?;
         Ok(draft.finish(Reply::no_content()))
     }
 }
 
+/// Refuses to retire a credential that the service may still need.
 fn require_unneeded(
     secret: &ServiceSecret,
     all: &[ServiceSecret],

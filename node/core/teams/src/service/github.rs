@@ -10,7 +10,8 @@ use super::ci::{self, Bound, TAGS, allowed_events, reference};
 use crate::project::Environment;
 
 pub const ISSUER: &str = "https://token.actions.githubusercontent.com";
-/// A pull request from a fork can cause these, and their jobs have the default branch as `ref`. The first can never be allowed.
+/// The events that a pull request from a fork can cause, and whose jobs have the default branch as their
+/// `ref`. The first of them can never be allowed.
 pub const FORK_EVENTS: [&str; 3] = ["pull_request_target", "workflow_run", "issue_comment"];
 
 pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {
@@ -34,7 +35,8 @@ pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {
     }))
 }
 
-/// Only for a new service: a branch is the recommended binding, and its protection at GitHub cannot be seen from here.
+/// Returns a warning to protect the branch of a production service. It is only given for a new service,
+/// because a branch is the recommended binding, and the cluster cannot see whether GitHub protects it.
 pub fn branch_warning(bound: &Bound, environment: &Environment) -> Option<String> {
     let is_for_branch = reference(bound).is_some_and(|name| !name.starts_with(TAGS));
     let warning = "Everybody who can push to this branch can read production. Protect it at GitHub: under Settings, Rules, \
@@ -52,7 +54,8 @@ pub fn role(bound: &Bound, audience: &str) -> Value {
     ci::role(bound, audience, claims)
 }
 
-/// None while a member would ignore them.
+/// Returns the login checks that refuse the fork events which are not allowed. Returns `None` while a node of
+/// an earlier release would ignore the checks.
 pub fn checks(ctx: &Context<'_>, bound: &Bound) -> Option<GithubActions> {
     let refused =
         FORK_EVENTS.into_iter().filter(|event| allowed_events(bound).all(|allowed| allowed != *event));

@@ -39,7 +39,8 @@ pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {
     }))
 }
 
-/// At another GitLab, the same ID is a stranger's project.
+/// Checks that the login mount trusts the service's GitLab instance. At another instance, the same ID is a
+/// stranger's project.
 pub fn check_issuer(ctx: &Context<'_>, mount: &Mount, bound: &Bound) -> Result<(), Error> {
     let path = mount.path();
     let wanted = issuer(bound);
@@ -62,7 +63,7 @@ pub fn role(bound: &Bound, audience: &str, is_production: bool) -> Value {
         ("environment", json!(bound.get("gitlab_environment"))),
     ]);
     if is_production {
-        // One is enough, and GitLab's free tier cannot protect environments.
+        // One kind of protection is enough, and GitLab's free tier cannot protect environments.
         let protection = if reference.is_some() { "ref_protected" } else { "environment_protected" };
         claims.insert(protection, "true".into());
     }

@@ -1,4 +1,4 @@
-//! The lines that start a service, for the console and the command line alike.
+//! The instructions for starting a service, which both the console and the command line show.
 
 use conclave_api::teams::{ClusterAddress, ServiceInstruction};
 use conclave_kernel::crypto::Kind;
@@ -32,7 +32,8 @@ const MANIFESTS: [(&str, &str, &str); 6] = [
     ),
 ];
 
-/// Only the client knows by which address the cluster is reached. There may be several, with commas.
+/// Validates the cluster's address as the client has given it, because only the client knows how the cluster
+/// is reached. There may be several addresses, separated by commas.
 pub fn address(cluster: &ClusterAddress) -> Result<String, Error> {
     let given = &cluster.address;
     let is_plain = given.chars().all(|sign| sign.is_ascii_alphanumeric() || ":/.-_[],~%".contains(sign));
@@ -43,7 +44,8 @@ pub fn address(cluster: &ClusterAddress) -> Result<String, Error> {
     }
 }
 
-/// The secret that the lines read, below the mount: the usual one, unless an adopted environment is itself a secret.
+/// Returns the path below the mount of the secret that the instructions read. That is `app` in the
+/// environment's folder, unless an adopted environment is itself a secret.
 pub fn main_secret(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -62,12 +64,12 @@ pub fn main_secret(
 pub struct Instructions<'a> {
     pub project: &'a Project,
     pub service: &'a Service,
-    /// Without `auth/` and its last slash.
+    /// The path of the login mount, without `auth/` and without its trailing slash.
     pub login_mount: &'a str,
     pub address: &'a str,
     pub secret: &'a str,
     pub role_id: &'a str,
-    /// It is known only when it is made.
+    /// The secret ID, which is known only to the request that creates it.
     pub secret_id: Option<&'a str>,
 }
 
@@ -88,6 +90,7 @@ impl Instructions<'_> {
                 self.gitlab_job(),
             )],
         };
+
         if self.service.writes {
             blocks.push(("write", "To change a key, in the service's shell", self.write()));
         }
@@ -122,7 +125,7 @@ impl Instructions<'_> {
 
     fn manifest(&self, template: &str) -> String {
         let bound = |field: &str| self.service.bound.get(field).map_or("", String::as_str);
-        // The other values were checked when they were given. A mount may have been moved since.
+        // The other values were checked when they were given, but the login mount may have been moved since.
         let login_mount = check_literal(self.login_mount).map_or("LOGIN_PATH", |()| self.login_mount);
         [
             ("$account", bound("service_account")),
@@ -147,7 +150,7 @@ impl Instructions<'_> {
             ServiceMethod::Kubernetes | ServiceMethod::GitLab => {
                 Some(format!("role={role} jwt=@\"$CONCLAVE_JWT_FILE\""))
             }
-            // The action exports its token.
+            // The GitHub action exports its token, so no login is needed.
             ServiceMethod::GitHub => None,
         };
         let path = quoted(&format!("auth/{}/login", self.login_mount));
@@ -162,7 +165,7 @@ impl Instructions<'_> {
         )
     }
 
-    // In YAML, a text in JSON's quotes stays a text.
+    // JSON's quotes keep the name a string in YAML.
     fn environment_line(&self, field: &str) -> String {
         self.service
             .bound
@@ -171,7 +174,8 @@ impl Instructions<'_> {
             .unwrap_or_default()
     }
 
-    /// Other projects' jobs may use the same runner, so neither the ID token nor a cache stays there.
+    /// Returns the lines for a GitLab job. Other projects' jobs may use the same runner, so neither the ID
+    /// token nor a cache is left there.
     fn gitlab_job(&self) -> String {
         let environment = self.environment_line("gitlab_environment");
         let address = quoted(self.address);

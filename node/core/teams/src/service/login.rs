@@ -13,7 +13,8 @@ use crate::actor::Actor;
 use crate::draft::Draft;
 use crate::project::{Environment, Project, Service, ServiceMethod, check_literal};
 
-/// The fields that say who may log in, each with its methods and the signs that it may have besides letters and digits.
+/// Returns the fields that restrict who may log in. Each has its name, its value, the methods that it is for,
+/// and the characters that it may contain besides letters and digits.
 fn bound_fields(request: &AddServiceRequest) -> [(&str, &Option<String>, &[ServiceMethod], &str); 12] {
     use ServiceMethod::{GitHub, GitLab, Kubernetes};
     [
@@ -26,7 +27,7 @@ fn bound_fields(request: &AddServiceRequest) -> [(&str, &Option<String>, &[Servi
         ("repository_owner_id", &request.repository_owner_id, &[GitHub], ""),
         ("allow_events", &request.allow_events, &[GitHub, GitLab], "_, "),
         ("github_environment", &request.github_environment, &[GitHub], "-._/ "),
-        // A path is refused later, with better advice.
+        // A project path passes here, so that it can be refused later with better advice.
         ("gitlab_project_id", &request.gitlab_project_id, &[GitLab], "-._/"),
         ("gitlab_url", &request.gitlab_url, &[GitLab], "-._/:[]"),
         ("gitlab_environment", &request.gitlab_environment, &[GitLab], "-._/ "),
@@ -43,6 +44,7 @@ pub fn method(name: &str) -> Result<ServiceMethod, Error> {
     }
 }
 
+/// Validates the request's restrictions on who may log in, and returns those that are set.
 pub fn bound(
     method: ServiceMethod,
     environment: &Environment,
@@ -64,6 +66,7 @@ pub fn bound(
         }
         bound.insert(field.to_owned(), text);
     }
+
     match method {
         ServiceMethod::Kubernetes if !bound.contains_key("namespace") => {
             return Err(Error::invalid("name the namespace that the service runs in"));
@@ -78,7 +81,9 @@ pub fn bound(
     Ok(bound)
 }
 
-/// A maintainer may use the usual mount, and those that an administrator has chosen for another service of the project.
+/// Returns the login mount for a new service, and enables and configures it if necessary. A maintainer may
+/// use the method's usual mount, and any mount that an administrator has chosen for another service of the
+/// project.
 pub fn mount(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -98,6 +103,7 @@ pub fn mount(
     if path != usual && !project.services.iter().any(is_chosen) {
         actor.require_administrator(&format!("add a project's first service at {path}"))?;
     }
+
     let has = |settings| match actor.mounts.find(&path) {
         Some(mount) => {
             ctx.view.stamp(&ctx.barrier.key(settings, [mount.uuid()])).map(|found| found.is_some())
@@ -112,6 +118,8 @@ pub fn mount(
             path.trim_start_matches("auth/").trim_end_matches('/')
         )));
     }
+
+    // The first CI service at a mount makes the cluster trust the platform's tokens.
     let config = format!("{path}config");
     let new_issuer = match method {
         _ if has(Kind::JwtConfig)? => None,
@@ -125,6 +133,7 @@ pub fn mount(
         ))?;
         actor.acl().require(&Right::new(Operation::Write, &config))?;
     }
+
     let mount = draft.ensure_mount(ctx, actor, &path, kind)?;
     if let Some((_, url)) = new_issuer {
         draft.plan(ctx, &config, |ctx, _| conclave_logins::trust_issuer(ctx, &mount, url))?;
@@ -139,8 +148,9 @@ pub fn mount(
     Ok(mount)
 }
 
-/// The role's name is also the audience of the platform's tokens. So no token that was issued for another purpose logs in by it, and
-/// gets the rights of its entity.
+/// Builds a service's login role. The role's name is also the audience that the platform's tokens must have.
+/// So a token that was issued for another purpose cannot log in through the role, and get the rights of its
+/// entity.
 pub fn role(project: &Project, environment: &Environment, service: &Service) -> Value {
     let audience = project.service_role(service);
     let bound = |field: &str| service.bound.get(field).cloned();
@@ -154,6 +164,7 @@ pub fn role(project: &Project, environment: &Environment, service: &Service) -> 
         ServiceMethod::GitHub => github::role(&service.bound, &audience),
         ServiceMethod::GitLab => gitlab::role(&service.bound, &audience, environment.production),
     };
+
     let mut policies = vec![project.reader_policy(&environment.name)];
     policies.extend(service.writes.then(|| project.writer_policy(&environment.name)));
     role["token_policies"] = policies.into();

@@ -1,4 +1,5 @@
-//! A project's services. Each is a role at a login mount, with the policy that reads one environment, and perhaps the one that writes it.
+//! A project's services. Each is a role at a login mount, with the policy that reads one environment, and
+//! optionally the policy that writes it.
 
 mod admission;
 mod ci;
@@ -31,11 +32,11 @@ use crate::actor::Actor;
 use crate::draft::{Draft, decode};
 use crate::project::{self, Project, Service, ServiceMethod, checked_name};
 
-/// Of one project.
+/// Maximum number of services in one project.
 const SERVICES_MAX: usize = 256;
-/// Of one service at a time.
+/// Maximum number of secret IDs that one service has at a time.
 const SECRET_IDS_MAX: usize = 16;
-/// That one transaction ends.
+/// Maximum number of tokens that one transaction revokes.
 const TOKENS_MAX: usize = 2_048;
 
 /// The reply of AppRole's `role/NAME/role-id`.
@@ -67,6 +68,7 @@ impl ServiceRequest<'_> {
         if project.services.len() >= SERVICES_MAX {
             return Err(Error::invalid(format!("a project has at most {SERVICES_MAX} services")));
         }
+
         let request = AddServiceRequest::parse(self.fields)?;
         let method = login::method(&request.method)?;
         if (request.write || method == ServiceMethod::GitLab) && ctx.view.format() < format::GRANTS {
@@ -76,6 +78,7 @@ impl ServiceRequest<'_> {
         }
         let bound = login::bound(method, environment, name, &request)?;
         let mount = login::mount(ctx, &self.actor, &mut draft, &project, method, &bound, &request.mount)?;
+
         if method == ServiceMethod::GitHub {
             draft.warnings.extend(github::branch_warning(&bound, environment));
         }
@@ -85,6 +88,7 @@ impl ServiceRequest<'_> {
                 project.folder(&environment.name)
             ));
         }
+
         let service = Service {
             environment: environment.name.clone(),
             name: name.to_owned(),
@@ -95,6 +99,7 @@ impl ServiceRequest<'_> {
             created_by: self.actor.caller.requester("").name(),
             created_ms: ctx.now_ms,
         };
+
         let path = role_path(&mount, &project, &service);
         if method.has_role(ctx, &mount, &project.service_role(&service))? {
             return Err(Error::invalid(format!(
@@ -108,6 +113,7 @@ impl ServiceRequest<'_> {
             })?,
             (_, role) => draft.login_method(ctx, Write, &path, &role)?,
         };
+
         project.services.push(service);
         project.services.sort_by(|one, other| one.name.cmp(&other.name));
         project::put(ctx, &mut draft, &project)?;
@@ -121,14 +127,16 @@ impl ServiceRequest<'_> {
         Ok(self.answer(ctx, draft, mount, &project, &cluster, false)?.reply)
     }
 
-    /// The earlier secrets end first, then their tokens: so no login slips through in between.
+    /// Gives an AppRole service a new secret ID. Unless `keep_old` is set, the earlier secret IDs are
+    /// destroyed first, and then their tokens are revoked, so that no login slips through in between.
     pub fn renew_secret(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
         let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
         let service = self.find(&project)?;
         let mount = self.approle_mount(ctx, &project)?;
         let request = ServiceSecretRequest::parse(self.fields)?;
-        // A wrong address must fail before the earlier secrets end.
+        // An invalid address must fail before the earlier secret IDs are destroyed.
         instructions::address(&request.cluster)?;
+
         let path = role_path(mount, &project, service);
         let earlier = match draft.login_method(ctx, List, &format!("{path}/secret-id"), &Value::Null) {
             Err(Error::NotFound) => Vec::new(),
@@ -146,15 +154,18 @@ impl ServiceRequest<'_> {
                 "a service has at most {SECRET_IDS_MAX} secrets: retire one, or replace them all"
             )));
         }
+
         self.answer(ctx, draft, mount, &project, &request.cluster, true)
     }
 
-    /// The role goes first, then its tokens. The project lists the service until both are gone.
+    /// Removes a service: first its login role, and then its tokens. The project lists the service until both
+    /// are gone.
     pub fn remove(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
         let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
         let service = self.find(&project)?.clone();
         let mounts = self.actor.mounts;
         let role = project.service_role(&service);
+
         if let Some(mount) = service.mount(mounts) {
             if service.method.has_role(ctx, mount, &role)? {
                 draft.login_method(ctx, Delete, &role_path(mount, &project, &service), &Value::Null)?;
@@ -171,6 +182,7 @@ impl ServiceRequest<'_> {
                 trashed.record.path
             )));
         }
+
         project.services.retain(|other| *other != service);
         project::put(ctx, &mut draft, &project)?;
         Ok(draft.finish(Reply::no_content()))
@@ -204,6 +216,8 @@ impl ServiceRequest<'_> {
         }
     }
 
+    /// Finishes the draft with the response that describes the service, and how to start it. With
+    /// `with_secret`, an AppRole service also gets a new secret ID.
     fn answer(
         &self,
         ctx: &mut Context<'_>,
@@ -216,6 +230,7 @@ impl ServiceRequest<'_> {
         let service = self.find(project)?;
         let path = role_path(mount, project, service);
         let mut shown = service.show(Some(mount), project);
+
         let mut role_id = None;
         let mut secret_id = None;
         let mut credential_id = None;
@@ -230,10 +245,12 @@ impl ServiceRequest<'_> {
                 credential_id = Some(made.secret_id_accessor);
             }
         }
+
         if let Some(admission) = draft.read(ctx, |ctx| Admission::of(ctx, mount, project, service))? {
             shown.bound = admission.bound();
             draft.warnings.extend(admission.warnings());
         }
+
         let instructions = Instructions {
             project,
             service,
@@ -254,7 +271,7 @@ impl ServiceRequest<'_> {
     }
 }
 
-/// The environment of the service whose token asks, and its main secret.
+/// Responds with the environment and the main secret of the service whose token makes the request.
 pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
     let login = actor.caller.entry.login.as_ref().ok_or(Error::NotFound)?;
     let name = login.subject.split('.').nth(1).ok_or(Error::NotFound)?;
@@ -264,6 +281,7 @@ pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Er
             && service.mount(actor.mounts).is_some_and(|mount| mount.uuid() == login.mount_uuid)
     };
     let Service { environment, .. } = project.services.iter().find(is_caller).ok_or(Error::NotFound)?;
+
     let path = project.mount.clone() + &instructions::main_secret(ctx, actor.mounts, &project, environment)?;
     let own = project.environment(environment)?;
     let previews = project.environments.iter().filter(|one| project.parent(one) == Some(own));
@@ -295,7 +313,7 @@ fn is_login_of(token: &TokenEntry, mount: &Mount, role: &str) -> bool {
     token.login.as_ref().is_some_and(|login| login.mount_uuid == mount.uuid() && login.subject == role)
 }
 
-/// Returns whether the role had any.
+/// Revokes a batch of the tokens that were issued by logins with a role. Returns whether there were any.
 pub(crate) fn end_tokens(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -317,12 +335,14 @@ fn end_tokens_if(
         }
         Ok(if found.len() < TOKENS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
+
     let tokens = found.iter().map(|token| (token.hash.as_str(), &token.entry));
     draft.step(ctx, "auth/token", |ctx, _, txn| token::end_all(ctx, txn, tokens))?;
     Ok(!found.is_empty())
 }
 
-/// The server goes on by itself. This is the answer only if its time runs out.
+/// Commits the draft as one step of a request. The server continues with the next step by itself, so the
+/// client gets this response only if the request runs out of time.
 fn unfinished(draft: Draft<'_>) -> Plan {
     let warnings = vec!["Not all of the service's tokens are revoked yet: repeat this request".to_owned()];
     draft.finish(Reply { has_more_steps: true, warnings, ..Reply::empty(202) })
