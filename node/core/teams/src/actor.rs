@@ -11,7 +11,7 @@ use conclave_kernel::{Error, MountTable};
 #[derive(Clone, Copy)]
 pub struct Actor<'a> {
     pub caller: &'a Identified,
-    /// As they were before the request.
+    /// The mount table as it was before the request.
     pub mounts: &'a MountTable,
     pub types: RecordTypes,
 }
@@ -25,18 +25,18 @@ impl<'a> Actor<'a> {
         self.caller.resolved.as_deref().map(|resolved| &resolved.entity)
     }
 
-    /// Those of the token, its entity and its groups.
+    /// Returns the policies of the caller's token, entity and groups.
     pub fn policies(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let of_entity = self.caller.resolved.iter().flat_map(|resolved| &resolved.policies);
         self.caller.entry.policies.iter().chain(of_entity).map(String::as_str)
     }
 
-    /// Whether they may write policies, and so can get every other right.
+    /// Whether the caller may write policies, and so can obtain every other right.
     pub fn is_administrator(&self) -> bool {
         lock_out::administers(self.acl(), self.policies())
     }
 
-    /// `action` completes "only an administrator can".
+    /// Refuses a caller who is no administrator. `action` completes the message "only an administrator can".
     pub fn require_administrator(&self, action: &str) -> Result<(), Error> {
         match self.is_administrator() || planted::is(Bug::MaintainerUnlimited) {
             true => Ok(()),

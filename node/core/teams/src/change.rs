@@ -1,4 +1,4 @@
-//! `sys/projects/NAME/changes`: shows, writes or proposes a change of the secrets of one environment.
+//! `sys/projects/NAME/changes`: previews, writes or proposes a change to the secrets of one environment.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +34,8 @@ pub fn handle(
     let asked = ChangeRequest::parse(body)?;
     let environment = &project.environment(&asked.environment)?.name;
     let place = (&project, environment.as_str());
+
+    // A caller who lacks the rights to write needs an approval, even where the environment demands none.
     let mut proposal = draft(ctx, rights, &project, &asked)?;
     let needs_approval = match proposal.require_rights(ctx, table, caller) {
         Err(Error::Refused(_)) => true,
@@ -73,6 +75,7 @@ pub fn handle(
     if outcome == "written" {
         effects = Effects::plan(ctx, actor, rights, place, &mut proposal, &mut txn)?.check(asked.force)?;
     }
+
     let changes = match opened.as_ref().and_then(|request| request.changes.as_ref()) {
         Some(rows) => rows.clone(),
         None => unshared::diff(ctx, table, place, &proposal, false)?,
@@ -85,9 +88,10 @@ pub fn handle(
         lockouts: effects.lockouts,
         request: opened,
     };
+
     let mut reply = Reply { warnings, ..Reply::of(&result) };
     reply.warnings.extend(proposal.warnings().chain(effects.warnings));
-    // The rows of a pending request have these themselves, for its approvers.
+    // The rows of a pending request already contain these warnings, for its approvers.
     if !asked.from.is_empty() && outcome != "proposed" {
         let audiences = Audiences::load(ctx)?;
         let wider = result.changes.iter().flat_map(|row| audiences.promotion_warnings(&row.edit));
@@ -100,6 +104,7 @@ pub fn handle(
     Ok(Plan { txn, reply })
 }
 
+/// Builds the proposal for a request. With `from`, its values are promoted from that environment.
 fn draft(
     ctx: &Context<'_>,
     &Rights { caller, table }: &Rights<'_>,
@@ -112,6 +117,7 @@ fn draft(
     if from == Some(to) {
         return Err(Error::invalid("an environment cannot be promoted to itself: name another"));
     }
+
     let retarget = &|ctx: &Context<'_>, reference: Reference<'_>| {
         from.map_or(Ok(None), |from| promotion::retarget(ctx, table, project, [from, to], reference))
     };
@@ -125,7 +131,8 @@ fn draft(
     Ok(proposal)
 }
 
-/// A member who may not use a reference usually lacks the same share as the services do.
+/// Adds the proposal's warnings about unshared references to a refusal. A member who may not use a reference
+/// usually lacks the same share as the services do, and those warnings say how to add it.
 fn with_remedies(
     ctx: &Context<'_>,
     rights: &Rights<'_>,
@@ -139,7 +146,7 @@ fn with_remedies(
     Error::refused(lines.join("\n"))
 }
 
-/// The new values of a pending request.
+/// Responds with the new values that a pending request proposes.
 pub fn values(
     ctx: &Context<'_>,
     actor: &Actor<'_>,

@@ -1,5 +1,5 @@
-//! Joins the plans of several requests into one transaction. Each is planned on the writes before it, and passes history, trash and
-//! protection as if it had been sent alone.
+//! Joins the plans of several requests into one transaction. Each step is planned on top of the earlier
+//! steps' writes. History, trash and deletion protection treat it as if it had been sent alone.
 
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa;
@@ -21,17 +21,21 @@ use serde_json::{Map, Value};
 
 use crate::actor::Actor;
 
-/// What one step is announced as, so that a draft with many leaves the threads that answer.
+/// The cost that each step reports to the view, so that a draft with many steps is moved off the threads that
+/// answer requests.
 const STEP_COST: usize = 100;
 
-/// Only [`Draft::ensure_mount`] checks rights: the code that adds a step has decided that the caller may cause it.
+/// A transaction that is built from several steps.
+///
+/// Only [`Draft::ensure_mount`] checks rights. The code that adds any other step must have decided that the
+/// caller may cause it.
 pub struct Draft<'a> {
     txn: Txn,
     types: RecordTypes,
     author: Requester<'a>,
-    /// For revocations, which no protection from deletion may hold up.
+    /// Whether deletion protection is ignored. Set for revocations, which nothing may hold up.
     pub(crate) ignores_protection: bool,
-    /// For the answer.
+    /// Warnings that are added to the response.
     pub warnings: Vec<String>,
 }
 
@@ -54,7 +58,8 @@ impl<'a> Draft<'a> {
         read(&mut on_view(ctx, &preview))
     }
 
-    /// Adds what `plan` puts into the transaction that it is given. `path` is the whole API path of what it changes.
+    /// Adds one step: the writes that `plan` puts into the transaction that it is given. `path` is the full
+    /// API path of the object that the step changes.
     pub fn step<T>(
         &mut self,
         ctx: &mut Context<'_>,
@@ -66,6 +71,8 @@ impl<'a> Draft<'a> {
         let result = self.read(ctx, |ctx| {
             let mut table = MountTable::load(ctx.view, ctx.barrier)?;
             let result = plan(ctx, &table, &mut txn)?;
+
+            // Apply history, trash and deletion protection, as for a request of its own.
             if self.ignores_protection {
                 table.protected.clear();
                 table.mounts.values_mut().for_each(|mount| mount.record.protected.clear());
@@ -76,11 +83,12 @@ impl<'a> Draft<'a> {
             Tracker { realm, path, query, author, cause: VersionCause::Write }.track(ctx, &mut txn)?;
             Ok(result)
         })?;
+
         append_step(&mut self.txn, txn);
         Ok(result)
     }
 
-    /// As [`Draft::step`], for a planner that returns a plan. Returns the data of its reply.
+    /// Like [`Draft::step`], for a planner that returns a `Plan`. Returns the data of the plan's reply.
     pub fn plan(
         &mut self,
         ctx: &mut Context<'_>,
@@ -95,7 +103,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// A request below `identity/`. `captured` is the ID or name in its path.
+    /// Adds a request below `identity/` as a step. `captured` is the ID or name in the request's path.
     pub fn identity(
         &mut self,
         ctx: &mut Context<'_>,
@@ -137,7 +145,8 @@ impl<'a> Draft<'a> {
         self.identity(ctx, IdentityRequest::GroupWriteById, group_id, &request.to_body()).map(drop)
     }
 
-    /// A request below a login mount, by its whole path. It must need no effect.
+    /// Adds a request to a login mount as a step. `path` is the full API path. The request must not need an
+    /// effect.
     pub fn login_method(
         &mut self,
         ctx: &mut Context<'_>,
@@ -161,10 +170,12 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// The mount at `path`, such as `secret/` or `auth/approle/`. A missing one is enabled with the caller's own rights.
+    /// Returns the mount at `path`, such as `secret/` or `auth/approle/`. A missing mount is enabled with the
+    /// caller's own rights.
     ///
     /// # Errors
-    /// [`Error::Refused`]: they lack these. [`Error::Invalid`]: the mount there has another type.
+    /// [`Error::Refused`]: the caller may not enable the mount. [`Error::Invalid`]: the existing mount has
+    /// another type.
     pub fn ensure_mount(
         &mut self,
         ctx: &mut Context<'_>,
@@ -180,6 +191,7 @@ impl<'a> Draft<'a> {
             });
             Ok(())
         })?;
+
         let table = self.read(ctx, |ctx| MountTable::load(ctx.view, ctx.barrier))?;
         let fits = |found: &&Mount| found.engine_type() == kind || (kind == "kv-v2" && found.is_versioned());
         let found = table.find(path).filter(fits).cloned();
@@ -193,12 +205,13 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Reads the reply of another planner.
+/// Parses the reply data of another planner.
 pub(crate) fn decode<T: Response>(data: &Value) -> Result<T, Error> {
     T::from_json(data).map_err(|_| stored::unknown())
 }
 
-/// Adds what is planned on the writes of `txn`, for objects that history and trash shall see as one change.
+/// Plans on top of the writes of `txn`, and appends the result. Unlike with separate steps, history and trash
+/// see all these writes as one change.
 pub fn append_planned(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -211,6 +224,7 @@ pub fn append_planned(
     Ok(())
 }
 
+/// Plans to enable a secrets engine or a login method, if the caller has the right to.
 fn enable(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -227,6 +241,7 @@ fn enable(
             "{path}/ is not enabled. Ask an administrator to run: conclave {command} enable -path={name} {kind}"
         ))
     })?;
+
     let body = Map::from_iter([("type".to_owned(), kind.into())]);
     match login {
         Some(name) => mount::enable_auth(ctx, &permit, table, name, &body),

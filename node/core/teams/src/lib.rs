@@ -1,7 +1,7 @@
 //! Projects, with their members and services, invitations, and requests for approval.
 //!
-//! None of this is a second model of rights. It writes ordinary policies, groups and roles by their own planners, which a [`Draft`]
-//! joins into one transaction.
+//! This crate is not a second model of rights. It writes ordinary policies, groups and roles through their
+//! own planners, whose plans a [`Draft`] joins into one transaction.
 
 mod actor;
 pub mod change;
@@ -21,6 +21,7 @@ mod testing;
 pub use actor::Actor;
 pub use draft::Draft;
 
-/// What offboarding and the answer to a leak find beside credentials.
+/// The types of grants and requests that offboarding and the response to a leak find in addition to
+/// credentials.
 pub const GRANT_TYPES: &[conclave_kernel::credential::CredentialType] =
     &[grant::MEMBER, grant::GROUP, grant::SERVICE, grant::SHARE, request::revoke::REQUEST];

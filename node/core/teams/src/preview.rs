@@ -1,6 +1,7 @@
-//! `sys/previews`: environments that inherit the secrets of another, and expire.
+//! `sys/previews`: environments that inherit the secrets of a parent environment, and expire.
 //!
-//! The routes need no rule of their own, so that the policies of existing projects stay as they are. The right to write the parent decides.
+//! The routes need no policy rule of their own, so the policies of existing projects stay as they are. Access
+//! depends on the right to write the parent.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +22,14 @@ use crate::project::held::ServiceLogin;
 use crate::project::settings::{self, PREVIEW_REMOVAL};
 use crate::project::{self, Environment, Preview, Project, Role, api, checked_name, index, member};
 
-/// Of one project.
+/// Maximum number of previews in one project.
 const PREVIEWS_MAX: usize = 32;
 const DAY_S: u64 = 86_400;
 const TTL_S: u64 = 7 * DAY_S;
 const TTL_S_MAX: u64 = 90 * DAY_S;
 
-/// Creates a preview, or gives it a new expiry and the secrets that its parent has got since.
+/// Creates a preview. An existing preview gets a new expiry, and inherits the secrets that were added to its
+/// parent since.
 pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (mut draft, mut project) = begin(ctx, actor, body)?;
     let asked = PreviewRequest::parse(body)?;
@@ -38,11 +40,13 @@ pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>
     }
     let from = asked.from.as_deref().filter(|from| !from.is_empty());
     let from = from.map(|from| project.environment(from).cloned()).transpose()?;
+
     let expires_ms = ctx.now_ms + ttl_s * 1_000;
     if project.environment(name).is_err() && !asked.extend_only {
         let preview = create(ctx, actor, &project, name, from.as_ref(), expires_ms)?;
         project.environments.push(preview);
-        // `create` has refused all secrets but those that an earlier preview has left in the trash.
+        // `create` has refused any existing secrets, except those that an earlier preview has left in the
+        // trash.
         if Folder::new(project.require_mount(actor.mounts)?, &project.folder(name))?.is_in_use(ctx, "")? {
             let path = format!("{}{}", project.mount, project.folder(name));
             draft.warnings.push(format!(
@@ -50,6 +54,7 @@ pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>
             ));
         }
     }
+
     let folder = project.folder(name);
     let preview = find(actor, &project, name)?;
     let parent = project.parent(preview).filter(|_| project.expiry_ms(preview) > Some(ctx.now_ms)).cloned();
@@ -61,6 +66,7 @@ pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>
             parent.name
         )));
     }
+
     if let Some(preview) = &mut project.environment_mut(name)?.preview {
         preview.expires_ms = expires_ms;
     }
@@ -69,7 +75,8 @@ pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>
     Ok(draft.finish(Reply::of(&api::show_environment(actor.mounts, &project, project.environment(name)?))))
 }
 
-/// The refusal does not tell strangers whether the project exists.
+/// Loads the project and begins a draft, if the caller may manage the previews of any environment. The
+/// refusal does not tell strangers whether the project exists.
 fn begin<'a>(
     ctx: &mut Context<'_>,
     actor: &Actor<'a>,
@@ -105,6 +112,7 @@ fn refusal() -> Error {
     )
 }
 
+/// Returns the preview with this name, if the caller may manage it.
 fn find<'p>(actor: &Actor<'_>, project: &'p Project, name: &str) -> Result<&'p Environment, Error> {
     let found = project.environment(name)?;
     if found.preview.is_none() {
@@ -113,6 +121,8 @@ fn find<'p>(actor: &Actor<'_>, project: &'p Project, name: &str) -> Result<&'p E
     may_manage(actor, project, project.parent(found).unwrap_or(found)).then_some(found).ok_or_else(refusal)
 }
 
+/// Builds a new preview. Without `from`, its parent is the first possible environment whose previews the
+/// caller may manage.
 fn create(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -127,6 +137,7 @@ fn create(
     let parent = from.or_else(first).filter(is_possible).ok_or_else(|| {
         Error::invalid("a preview cannot inherit from production or from another preview: name another environment with -from")
     })?;
+
     if settings::is_production_name(name) {
         return Err(Error::invalid(format!("{name} would look like production: choose another name")));
     }
@@ -137,6 +148,7 @@ fn create(
         )));
     }
     settings::check_unclaimed(ctx, project.require_mount(actor.mounts)?, &project.folder(name))?;
+
     let person = actor.entity().filter(|_| project.role_of(actor.policies()).is_some());
     let created_by = person
         .map_or_else(|| actor.caller.requester("").name(), |entity| member::display_name(entity).to_owned());
@@ -144,7 +156,7 @@ fn create(
     Ok(Environment { preview: Some(preview), ..project.new_environment(name) })
 }
 
-/// Gives the preview a secret for each of its parent's that it lacks.
+/// Adds an inheriting secret to the preview for each secret of the parent that the preview lacks.
 fn inherit(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -158,6 +170,7 @@ fn inherit(
     let own = BTreeMap::from_iter(Folder::new(mount, &folder)?.suffixes(ctx)?);
     let mut inherited = Folder::new(mount, &parent)?.suffixes(ctx)?;
     inherited.retain(|(_, has_value)| *has_value);
+
     if inherited.is_empty() {
         draft.warnings.push(format!(
             "{parent} has no secret to inherit yet. When it has one, run: conclave project preview extend {folder}"
@@ -168,6 +181,7 @@ fn inherit(
             .warnings
             .push(format!("{folder} is protected from deletion, so its secrets will outlast the preview"));
     }
+
     draft.step(ctx, &project.path(), |ctx, _, txn| {
         for (suffix, _) in inherited.iter().filter(|(suffix, _)| !own.contains_key(suffix)) {
             let source = format!("{}{parent}{suffix}", project.mount);
@@ -187,16 +201,19 @@ pub fn remove(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
     let (_, project) = begin(ctx, actor, body)?;
     let name = PreviewName::parse(body)?.name;
     find(actor, &project, &name)?;
+
     let mut txn = Txn::default();
     if plan_removal(ctx, &mut txn, actor.caller.requester(""), project.fixed_name(), &name)? {
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
-    // The server goes on by itself. This is the answer only if its time runs out.
+    // The server continues with the next step by itself. The client gets this response only if the request
+    // runs out of time.
     let warnings = vec!["The preview is not removed yet: repeat this request".to_owned()];
     Ok(Plan { txn, reply: Reply { has_more_steps: true, warnings, ..Reply::empty(202) } })
 }
 
-/// For the leader: the next step in the removal of an expired preview. A damaged project holds up no other.
+/// Plans the next step in the removal of an expired preview, for the leader. A damaged project does not hold
+/// up the others.
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let mut outcome = Ok(None);
     for fixed_name in index::with_expired_previews(ctx)? {
@@ -218,7 +235,8 @@ fn plan_expiry(ctx: &mut Context<'_>, fixed_name: &str) -> Result<Txn, Error> {
     Ok(txn)
 }
 
-/// One step: the roles and tokens of its services, then its secrets, then the environment. Returns whether it is the last.
+/// Plans one step of a preview's removal: first the roles and tokens of its services, then its secrets, and
+/// then the environment. Returns whether this step is the last.
 fn plan_removal(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -233,12 +251,14 @@ fn plan_removal(
                 return Ok(false);
             }
         }
+
         let has_secrets = draft.step(ctx, &project.path(), |ctx, mounts, txn| {
             if let Ok(mount) = project.require_mount(mounts) {
                 Folder::new(mount, &project.folder(name))?.plan_deletions(ctx, txn, PREVIEW_REMOVAL)?;
             }
             Ok(!txn.is_empty())
         })?;
+
         if !has_secrets {
             project.services.retain(|service| service.environment != name);
             project.environments.retain(|one| one.name != name);
@@ -246,6 +266,7 @@ fn plan_removal(
         }
         Ok(!has_secrets)
     })?;
+
     grant::track(ctx, txn, Maker::default)?;
     Ok(is_last)
 }

@@ -1,4 +1,4 @@
-//! All record types of a server. A kind of the cluster's that has no row does not compile.
+//! All record types of a server.
 
 use conclave_core::record_types::COMMON as OF_CORE;
 use conclave_kernel::backend::{Engines, RecordType, RecordTypes};
@@ -22,6 +22,8 @@ pub const fn with_engines(engines: Engines) -> RecordTypes {
     }
 }
 
+// Fails the build if a kind of record that belongs to the cluster, and that backups restore, has no record
+// type.
 const _: () = {
     let mut is_declared = [false; 256];
     let mut lists = COMMON;
@@ -33,6 +35,7 @@ const _: () = {
         }
         lists = later;
     }
+
     let mut kinds = Kind::ALL;
     while let [kind, rest @ ..] = kinds {
         let lifecycle = kind.lifecycle();

@@ -1,7 +1,8 @@
 //! Renames a project or an environment, and releases a former name.
 //!
-//! One transaction moves the secrets, and rewrites the record, its policies and the shares of other projects. The former name then
-//! stands for the new one in requests and references, and rights are those at the new path.
+//! One transaction moves the secrets, and rewrites the project's record, its policies and the shares of other
+//! projects. The former name then stands for the new name in requests and references, and the rights at the
+//! new path apply.
 
 use std::collections::BTreeSet;
 
@@ -25,16 +26,18 @@ use crate::draft::Draft;
 use crate::project::{self, Aliases, Project, api, checked_name, index, moved, settings};
 use crate::request;
 
-/// Of a project, and of each environment.
+/// Maximum number of former names of a project, and of each environment.
 const FORMER_NAMES_MAX: usize = 4;
-/// Below a project's API path, the name of an environment follows these.
+/// The routes below a project's API path that are followed by the name of an environment.
 pub const ENVIRONMENT_ROUTES: [&str; 2] = ["services", "shared"];
-/// Those of KV v2 at which rights are compared.
+/// The KV v2 endpoints at which rights are compared before and after a rename.
 pub const ENDPOINTS: [&str; 8] =
     ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "import", "rotation"];
 
-/// No transaction can require a range of keys. So the server plans this again after each commit, which moves the secrets and shares
-/// that were created meanwhile.
+/// Renames a project, or one of its environments.
+///
+/// A transaction cannot require that a range of keys stays unchanged. So the server plans this request again
+/// after each commit, which moves the secrets and shares that were created in the meantime.
 pub fn rename(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -44,6 +47,7 @@ pub fn rename(
     let asked = RenameRequest::parse(body)?;
     let (mut draft, before) = project::begin(ctx, actor, name)?;
     let mount = before.require_mount(actor.mounts)?;
+
     let mut project = before.clone();
     let [old, new] = match &asked.environment {
         Some(environment) => rename_environment(&mut project, environment, &asked.to)?,
@@ -54,6 +58,8 @@ pub fn rename(
             [before.name.clone(), project.name.clone()]
         }
     };
+
+    // The names are equal if the rename is already committed. Then only leftover contents are moved.
     if old != new {
         settings::check_unclaimed(ctx, mount, &new)?;
         project::put(ctx, &mut draft, &project)?;
@@ -63,12 +69,14 @@ pub fn rename(
     }
     let mounts = draft.read(ctx, |ctx| MountTable::load(ctx.view, ctx.barrier))?;
     move_contents(ctx, &mut draft, &mounts, &project, &new)?;
+
     let shown = api::summary(ctx, &Actor { mounts: &mounts, ..*actor }, &project)?;
     let mut plan = draft.finish(Reply::of(&shown));
     if old != new {
         let differences = compare_access(ctx, actor, &plan.txn, mount, [&old, &new])?;
         plan.reply.warnings.extend(admit(actor, &asked, &differences)?);
     }
+
     if asked.dry_run {
         return Ok(plan.reply.into());
     }
@@ -76,13 +84,14 @@ pub fn rename(
     Ok(plan)
 }
 
-/// Returns its old folder and its new one.
+/// Renames an environment in the project's record. Returns its old folder and its new folder.
 fn rename_environment(project: &mut Project, name: &str, to: &str) -> Result<[String; 2], Error> {
     let old = settings::lasting_environment(project, &project.environment(name)?.name)?.name.clone();
     if project.environment(checked_name("environment", to)?).is_ok_and(|other| other.name != old) {
         settings::lasting_environment(project, to)?;
         return Err(Error::invalid(format!("{} exists: choose another name", project.folder(to))));
     }
+
     let environment = project.environment_mut(&old)?;
     if !environment.production && settings::is_production_name(to) && !settings::is_production_name(&old) {
         return Err(Error::invalid(format!(
@@ -90,6 +99,7 @@ fn rename_environment(project: &mut Project, name: &str, to: &str) -> Result<[St
              'conclave project update'"
         )));
     }
+
     set_name(&mut environment.name, &mut environment.aliases, to)?;
     for service in project.services.iter_mut().filter(|service| service.environment == old) {
         to.clone_into(&mut service.environment);
@@ -97,11 +107,14 @@ fn rename_environment(project: &mut Project, name: &str, to: &str) -> Result<[St
     Ok([project.folder(&old), project.folder(to)])
 }
 
+/// Changes `name` to `to`, and keeps the old name as a former name. The first rename also fixes the name that
+/// policies, groups and roles keep.
 fn set_name(name: &mut String, aliases: &mut Aliases, to: &str) -> Result<(), Error> {
     let old = std::mem::replace(name, to.to_owned());
     aliases.fixed_name.get_or_insert_with(|| old.clone());
     aliases.former_names.push(old);
     aliases.former_names.retain(|former| former != to);
+
     if aliases.former_names.len() <= FORMER_NAMES_MAX {
         return Ok(());
     }
@@ -110,7 +123,8 @@ fn set_name(name: &mut String, aliases: &mut Aliases, to: &str) -> Result<(), Er
     )))
 }
 
-/// Moves the secrets and shares that are at former paths of `folder`. `mounts` has those paths already.
+/// Moves the secrets and shares that are still at former paths of `folder`. `mounts` must already list those
+/// former paths.
 fn move_contents(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -123,6 +137,7 @@ fn move_contents(
             project::put(ctx, draft, &other)?;
         }
     }
+
     let mount = project.require_mount(mounts)?;
     for former in mount.former_paths(folder) {
         draft.step(ctx, &project.path(), |ctx, _, txn| Folder::new(mount, &former)?.plan_move(ctx, txn))?;
@@ -130,7 +145,8 @@ fn move_contents(
     Ok(())
 }
 
-/// Who is judged otherwise at the new folder after `txn` than at the old one now.
+/// Describes how access to the new folder after `txn` would differ from access to the old folder now.
+/// `folders` has the old folder first.
 fn compare_access(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -139,18 +155,22 @@ fn compare_access(
     folders: [&str; 2],
 ) -> Result<Vec<String>, Error> {
     let after = Preview::new(ctx.view, &txn.writes, None);
+
+    // Collect the API paths that contain the renamed name.
     let mut places = Vec::from(ENDPOINTS.map(|endpoint| (format!("{}{endpoint}/", mount.path()), folders)));
     match folders.map(|folder| folder.split_once('/')) {
         [Some((project, old)), Some((_, new))] => places
             .extend(ENVIRONMENT_ROUTES.map(|route| (format!("sys/projects/{project}/{route}/"), [old, new]))),
         _ => places.push(("sys/projects/".to_owned(), folders)),
     }
+
+    // Pair each possible request at an old path with the same request at the new path.
     let mut requests = Vec::<MovedRequest>::new();
     for (prefix, names) in places {
         let paths = names.map(|name| format!("{prefix}{name}"));
         let mut suffixes = BTreeSet::from(["/*".to_owned()]);
         suffixes.extend(access::named_suffixes(ctx, &paths)?);
-        // Statements and templates can name single secrets too.
+        // Statements and templates can also name individual secrets.
         if prefix.ends_with("/data/") {
             suffixes
                 .extend(Folder::new(mount, folders[0])?.suffixes(ctx)?.into_iter().map(|(suffix, _)| suffix));
@@ -169,11 +189,13 @@ fn compare_access(
             }
         }
     }
+
     let review = Review { acl: &Acl::root(), mounts: actor.mounts, methods: METHODS };
     access::differences(ctx, &after, review, &requests)
 }
 
-/// Refuses a rename that changes access, unless it is forced. Returns the warnings for that.
+/// Refuses a rename that changes access, unless an administrator forces it. Returns the differences as
+/// warnings.
 fn admit(actor: &Actor<'_>, asked: &RenameRequest, differences: &[String]) -> Result<Vec<String>, Error> {
     if differences.is_empty() {
         return Ok(Vec::new());
@@ -190,6 +212,7 @@ fn admit(actor: &Actor<'_>, asked: &RenameRequest, differences: &[String]) -> Re
     )))
 }
 
+/// Releases a former name of a project or an environment, so that it no longer leads to the present name.
 pub fn release_name(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -206,6 +229,7 @@ pub fn release_name(
         actor.require_administrator("release a former name of a project")?;
         vec![former.clone()]
     };
+
     let open = request::open_ids(ctx, &project)?;
     let aliases =
         if asked.environment { &mut project.environment_mut(former)?.aliases } else { &mut project.aliases };
@@ -215,6 +239,8 @@ pub fn release_name(
         )));
     }
     aliases.former_names.retain(|own| own != former);
+
+    // Open requests store names, so they need the former name to keep working.
     let has_name = |(id, environment): &&(String, String)| match asked.environment {
         true => environment == former,
         false => id.rsplit_once('-').is_some_and(|(project, _)| project == former),
@@ -224,6 +250,8 @@ pub fn release_name(
             "the request {id} still uses the name {former}. Wait for its end, or cancel it: conclave access cancel {id}"
         )));
     }
+
+    // Previews may still inherit from a former path, so point them to the present one.
     draft.step(ctx, &project.path(), |ctx, _, txn| {
         for preview in project.environments.iter().filter(|environment| environment.preview.is_some()) {
             let folder = Folder::new(mount, &project.folder(&preview.name))?;
@@ -238,10 +266,12 @@ pub fn release_name(
             draft.read(ctx, |ctx| check_no_referrer(ctx, actor, &project, mount, folder))?;
         }
     }
+
     project::put(ctx, &mut draft, &project)?;
     Ok(draft.finish(Reply::of(&api::summary(ctx, actor, &project)?)))
 }
 
+/// Refuses to release a former folder that a secret still refers to.
 fn check_no_referrer(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -258,7 +288,8 @@ fn check_no_referrer(
     )))
 }
 
-/// For a move of secrets that takes the folder of a project or an environment along. `source` is as `kv mv` takes it.
+/// Returns a warning if a move of secrets takes the whole folder of a project or an environment along.
+/// `source` is a path as `kv mv` takes it.
 pub fn move_warning(ctx: &Context<'_>, actor: &Actor<'_>, source: &str) -> Result<Option<String>, Error> {
     let Some((mount, path)) = actor.mounts.resolve(source.trim_matches('/')) else { return Ok(None) };
     let (name, environment) = path.split_once('/').unzip();

@@ -1,5 +1,5 @@
-//! `sys/projects/NAME/shared/ENV` and `unshare`. A share is a part of what an environment's services read, so where changes need
-//! approval, it begins and ends by a request.
+//! `sys/projects/NAME/shared/ENV` and `unshare`. A share changes what an environment's services read. So
+//! where changes need approval, adding or removing a share needs a request too.
 
 use conclave_api::teams::{ProposedShare, ShareGrounds, ShareRequest, UnshareRequest};
 use conclave_kernel::{Context, Error, Plan, Reply, format};
@@ -21,7 +21,7 @@ pub fn write(
     plan(ctx, actor, (project, environment), None, &ShareRequest::parse(body)?)
 }
 
-/// Ends a share, for the maintainers of the project that has the secret.
+/// Removes a share on behalf of the maintainers of the project that owns the secret.
 pub fn withdraw(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -38,6 +38,7 @@ pub fn withdraw(
             owner.name
         ))
     })?;
+
     let removal = ShareRequest { path: wanted.path, remove: true, grounds };
     let mut plan = plan(ctx, actor, place, Some(&owner), &removal)?;
     plan.txn.append(txn);
@@ -45,7 +46,10 @@ pub fn withdraw(
     Ok(plan)
 }
 
-/// `owner`: the project for which the caller withdraws the share. They learn nothing else about the one that loses it.
+/// Adds or removes a share, or opens a request for that.
+///
+/// `owner` is set if the caller withdraws the share for the project that owns the secret. The response then
+/// reveals nothing else about the project that loses the share.
 fn plan(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -57,18 +61,21 @@ fn plan(
     let project = Project::require(ctx, &mut txn, name)?;
     // The mount says whether changes need approval.
     txn.append(actor.mounts.token_mount().guarded_txn(ctx));
+
     let environment = project.environment(environment)?.name.as_str();
     let mut change = ShareChange::new(actor, &project, environment, &asked.path, asked.remove)?;
     // Programs written for release 0.4 know neither `force` nor the shares of keys.
     let (_, key) = change.shared.split();
     let force = asked.grounds.force.unwrap_or(key.is_none());
-    // After a leak, a share must end whatever depends on it.
+    // After a leak, a share must be removed no matter what depends on it.
     change.is_forced = asked.remove && (force || asked.grounds.emergency.get()?);
     let Plan { txn: written, mut reply } = change.plan(ctx, actor, (name, environment), actor.policies())?;
     if owner.is_some() {
         reply = Reply { warnings: reply.warnings, ..Reply::no_content() };
     }
-    // Members of release 0.4 cannot read such a request.
+
+    // Write the change at once if it needs no approval, or while nodes of release 0.4, which cannot read a
+    // request for a share, may still be in the cluster.
     if written.is_empty()
         || !project.approves_changes(actor.mounts, environment)
         || ctx.view.format() < format::GRANTS
@@ -76,6 +83,7 @@ fn plan(
         txn.append(written);
         return Ok(Plan { txn, reply });
     }
+
     let grounds = grounds(actor, &project.folder(environment), &asked.grounds)?;
     let is_emergency = grounds.is_emergency;
     let opened = request::open(
@@ -87,6 +95,7 @@ fn plan(
         grounds,
     )?;
     txn.append(opened.txn);
+
     let id = opened.shown.row.request.id;
     if is_emergency {
         txn.append(written);
@@ -102,12 +111,14 @@ fn plan(
     Ok(Plan { txn, reply })
 }
 
+/// Returns the reason for a request about a share, and whether it is an emergency.
 fn grounds(actor: &Actor<'_>, folder: &str, given: &ShareGrounds) -> Result<Grounds, Error> {
     let reason = given.reason.get()?;
     if !reason.is_empty() {
         return Ok(Grounds { reason, is_emergency: given.emergency.get()? });
     }
-    // They may always declare one, and their scripts for release 0.4 send no reason.
+
+    // An administrator may always declare an emergency, and scripts for release 0.4 send no reason.
     if actor.is_administrator() {
         return Ok(Grounds { reason: "an administrator gave no reason".to_owned(), is_emergency: true });
     }

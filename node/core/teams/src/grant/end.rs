@@ -1,4 +1,4 @@
-//! Takes a grant away, also from a project whose parts were changed from outside.
+//! Lowers or removes a grant, even in a project whose policies or groups were changed from outside.
 
 use conclave_access::identity::{self, timed};
 use conclave_access::review::preview::{Preview, append_step};
@@ -15,14 +15,15 @@ use crate::project::held::{Grant, ServiceLogin};
 use crate::project::team::Team;
 use crate::project::{self, Project, Role};
 
-/// Those of the objects that grants consist of.
+/// The record types of the objects that grants consist of.
 const TYPES: RecordTypes = RecordTypes {
     common: &[project::RECORD_TYPES, identity::RECORD_TYPES, conclave_core::record_types::OWN],
     engines: Engines(&[]),
     of_login_mount: |mount| METHODS.of(mount).map(|method| method.record_types()).unwrap_or_default(),
 };
 
-/// Adds a draft to `txn`. `plan` sees the state after the writes so far.
+/// Runs `plan` with a new draft that ignores deletion protection, and appends the draft to `txn`. `plan` sees
+/// the state after the writes that `txn` already has.
 pub fn with_draft<T>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -37,7 +38,8 @@ pub fn with_draft<T>(
     Ok(result)
 }
 
-/// Leaves a grant the role `left`. The tokens of a service are not ended.
+/// Lowers a grant to the role `left`, or removes it if `left` is `None`. The tokens of a service are not
+/// revoked here.
 pub fn lower(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -48,6 +50,7 @@ pub fn lower(
     if let (Some(team), Grant::Member { entity_id }) = (Team::of_scope(ctx, project)?, grant) {
         return team.remove(ctx, draft, entity_id);
     }
+
     let mut project =
         draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require_fixed(ctx, txn, project))?;
     match grant {
@@ -69,7 +72,7 @@ pub fn lower(
     project::put_narrower(ctx, draft, &project)
 }
 
-/// Returns whether it existed.
+/// Deletes a service's login role. Returns whether the role existed.
 pub fn delete_role(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,

@@ -1,4 +1,5 @@
-//! The projects' rule at the gate: what was withdrawn stays so, and of two safeguards the stricter stays.
+//! The projects' rule at the gate, which every restore, rollback and import passes: a withdrawn grant stays
+//! withdrawn, and the stricter of two safeguards wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,9 +23,11 @@ use crate::project::team::Team;
 use crate::project::{self, Project, Role, emergency_rank, lockout, moved};
 
 pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
-    // A whole restore has no transaction of its own, and decides nothing: its ledger is merged.
+    // The restore of a whole backup has no transaction of its own, and is no new decision about grants: its
+    // ledger is merged instead.
     let is_decision = !txn.is_empty() || replay.backup_mounts.is_some();
     let brings_policies = !is_decision || writes_any(txn, &[Kind::Policy]);
+
     let mut kept = Vec::new();
     if is_decision || !replay.is_exact {
         end::with_draft(ctx, txn, replay.author, |ctx, draft| {
@@ -32,6 +35,7 @@ pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result
                 kept.extend(keep_safeguards(ctx, draft, replay)?);
             }
             kept.extend(restore_approvals(ctx, draft, replay)?);
+
             let mut by_project = BTreeMap::<_, Vec<_>>::new();
             stored::each(ctx.view, ctx.barrier, Kind::Grant, 0, |entry: Entry| {
                 by_project.entry(entry.project.clone()).or_default().push(entry);
@@ -40,6 +44,7 @@ pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result
             for (project, entries) in &by_project {
                 kept.extend(keep_withdrawals(ctx, draft, replay, project, entries)?);
             }
+
             if brings_policies && !replay.is_exact {
                 let mounts = MountTable::load(ctx.view, ctx.barrier)?;
                 for project in draft.read(ctx, |ctx| Project::all(ctx))? {
@@ -53,13 +58,15 @@ pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result
             Ok(())
         })?;
     }
+
     if is_decision {
         ledger::track_replay(ctx, txn, || replay.author.maker())?;
     }
     Ok(kept)
 }
 
-/// About the shares that the present or the earlier state has, and the result lacks.
+/// Warns of services that are locked out by the loss of shares: those that the present or the replayed state
+/// has, and the result lacks.
 fn lockouts(ctx: &mut Context<'_>, draft: &Draft<'_>, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     let mut messages = Vec::new();
     for project in draft.read(ctx, |ctx| Project::all(ctx))? {
@@ -80,6 +87,8 @@ fn lockouts(ctx: &mut Context<'_>, draft: &Draft<'_>, replay: &Replay<'_>) -> Re
     Ok(messages.into_iter().map(|message| Kept { message, withheld: None }).collect())
 }
 
+/// Takes back each grant of one project or team that the replay would raise above both its present role and
+/// the role that the ledger allows.
 fn keep_withdrawals(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -89,6 +98,7 @@ fn keep_withdrawals(
 ) -> Result<Vec<Kept>, Error> {
     let present = unless_damaged(held::of(&on_view(ctx, replay.present), project))?;
     let planned = held::of(ctx, project)?;
+
     let mut kept = Vec::new();
     for entry in entries {
         let grant = &entry.grant;
@@ -102,6 +112,7 @@ fn keep_withdrawals(
                 end::lower(ctx, draft, project, grant, allowed)?;
                 (role, None)
             }
+            // The project does not list the service, but its login role may come back by itself.
             (None, Grant::Service(login)) if allowed.is_none() => {
                 let Some(path) = returning_role(ctx, replay, &planned, login)? else { continue };
                 let is_asked = replay.is_exact || path.eq_ignore_ascii_case(replay.named);
@@ -114,6 +125,7 @@ fn keep_withdrawals(
             }
             _ => continue,
         };
+
         let message = format!(
             "This was withdrawn, and stays so unless you grant it again: {}",
             grant.describe(ctx, project, role)?
@@ -123,7 +135,7 @@ fn keep_withdrawals(
     Ok(kept)
 }
 
-/// The path of a removed service's role, if it would come back.
+/// Returns the API path of a removed service's login role, if the replay would bring the role back.
 fn returning_role(
     ctx: &mut Context<'_>,
     replay: &Replay<'_>,
@@ -140,7 +152,8 @@ fn returning_role(
     login.role_path(ctx)
 }
 
-/// Makes the role of a removed service a service again. `false`: its environment is gone.
+/// Adds a removed service to its project again, because its login role comes back. Returns `false` if the
+/// project or the service's environment is gone.
 fn list_again(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -153,6 +166,7 @@ fn list_again(
         login.role.split('.').nth(2).and_then(|fixed_name| project.fixed_environment(fixed_name));
     let Some(environment) = environment else { return Ok(false) };
     service.environment.clone_from(&environment.name);
+
     // Several removed services may have had this name.
     project
         .services
@@ -162,6 +176,7 @@ fn list_again(
     project::put(ctx, draft, &project).map(|()| true)
 }
 
+/// Whether the request explicitly names the group of this role or team, by name or by ID.
 fn names_group_of(ctx: &Context<'_>, replay: &Replay<'_>, project: &str, role: Role) -> Result<bool, Error> {
     let Some(named) = replay.named.strip_prefix("identity/group/") else { return Ok(false) };
     let name = match Team::of_scope(ctx, project)? {
@@ -172,6 +187,8 @@ fn names_group_of(ctx: &Context<'_>, replay: &Replay<'_>, project: &str, role: R
     Ok(named.eq_ignore_ascii_case(&format!("name/{name}")) || named == format!("id/{id}"))
 }
 
+/// Keeps the present settings of each project where they are stricter than the replayed settings. A project
+/// that the request names comes back as it was, with a warning.
 fn keep_safeguards(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -185,6 +202,7 @@ fn keep_safeguards(
             continue;
         };
         messages.extend(follow_names(ctx, draft, &project, &present.value)?);
+
         let loosened = tighten(&mut project, &present.value).join(", and ");
         if loosened.is_empty() {
             continue;
@@ -201,13 +219,14 @@ fn keep_safeguards(
     Ok(messages.into_iter().map(|message| Kept { message, withheld: None }).collect())
 }
 
-/// Whether the request asks for this very project. A backup may know it only by an earlier name.
+/// Whether the request names this very project. A backup may know the project only by an earlier name.
 fn is_named(replay: &Replay<'_>, project: &Project) -> bool {
     let named = replay.named.strip_prefix("sys/projects/");
     project.names().chain([project.fixed_name()]).any(|name| Some(name) == named)
 }
 
-/// A whole restore takes a rename back, with its secrets. The safeguards that it keeps still have the later paths.
+/// Moves a project's safeguards back to its earlier paths. The restore of a whole backup undoes a rename and
+/// moves the secrets back, but the safeguards that it keeps still have the later paths.
 fn follow_names(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -227,7 +246,8 @@ fn follow_names(
     Ok(messages)
 }
 
-/// Turns on the approvals that the backup has for a project that is named or was missing.
+/// Turns on the approvals that the backup has, for each project that the request names or that the present
+/// state lacks.
 fn restore_approvals(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -241,6 +261,7 @@ fn restore_approvals(
         {
             continue;
         }
+
         for one in
             project.environments.iter().filter(|one| project.approves_changes(backup_mounts, &one.name))
         {
@@ -266,8 +287,9 @@ fn restore_approvals(
     Ok(kept)
 }
 
-/// A generated policy can come back without its project. It loses the rules for shares that have ended, and for environments that
-/// have become production. What an administrator has added stays.
+/// Narrows generated policies, which can come back without their project. They lose the rules for shares that
+/// were removed, and for environments that have become production. Rules that an administrator has added
+/// stay.
 fn narrow_policies(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -281,6 +303,9 @@ fn narrow_policies(
     for (name, generated) in policies::of(project) {
         let planned = draft.read(ctx, |ctx| store::text(ctx.view, ctx.barrier, ctx.now_ms, &name))?;
         let Some(planned) = planned.filter(|planned| *planned != generated) else { continue };
+
+        // A rule counts as withdrawn if the project could once have generated it, but neither generates nor
+        // has it now.
         let present =
             unless_damaged(store::text(replay.present, ctx.barrier, ctx.now_ms, &name))?.unwrap_or_default();
         let (withdrawn, rest): (Vec<_>, Vec<_>) = planned.lines().partition(|rule| {
@@ -289,6 +314,7 @@ fn narrow_policies(
         if withdrawn.is_empty() {
             continue;
         }
+
         draft.step(ctx, &project.path(), |ctx, _, txn| {
             txn.append(store::plan_write(ctx, &name, &(rest.join("\n") + "\n"), &Terms::default())?.1);
             Ok(())
@@ -301,7 +327,8 @@ fn narrow_policies(
     Ok(kept)
 }
 
-/// The project without production, and with all shares that it has ever had.
+/// Returns the project as if no environment were production, and each had all shares that the project has
+/// ever had.
 fn widest_form(mounts: &MountTable, project: &Project, entries: &[Entry]) -> Project {
     let mut widest = project.clone();
     for one in &mut widest.environments {
@@ -315,7 +342,7 @@ fn widest_form(mounts: &MountTable, project: &Project, entries: &[Entry]) -> Pro
     widest
 }
 
-/// Takes over the stricter settings of `present`, and names them.
+/// Copies the stricter settings of `present` into `project`, and returns a description of each.
 fn tighten(project: &mut Project, present: &Project) -> Vec<String> {
     let mut stricter = Vec::new();
     if emergency_rank(project) > emergency_rank(present) {
@@ -326,6 +353,7 @@ fn tighten(project: &mut Project, present: &Project) -> Vec<String> {
             present.emergency_role.map_or("administrator", Role::name)
         ));
     }
+
     for one in project.environments.iter_mut().filter(|one| !one.production) {
         one.production = present.fixed_environment(one.fixed_name()).is_some_and(|now| now.production);
         stricter.extend(one.production.then(|| format!("{} is production", one.name)));
@@ -333,7 +361,7 @@ fn tighten(project: &mut Project, present: &Project) -> Vec<String> {
     stricter
 }
 
-/// Damage of the present state may be the reason for a restore.
+/// Treats a damaged record as absent, because damage to the present state may be the reason for a restore.
 fn unless_damaged<T: Default>(read: Result<T, Error>) -> Result<T, Error> {
     match read {
         Err(Error::Corrupt(_)) => Ok(T::default()),

@@ -1,4 +1,4 @@
-//! Grants as offboarding and the answer to a leak see them: by their makers.
+//! Lets offboarding and the response to a leak find grants by their makers, and revoke them.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub const SHARE: CredentialType = of_kind("project-share", |ctx, _, _, visit| {
     each(ctx, |grant| matches!(grant, Grant::Share { .. }), visit)
 });
 
-/// That one transaction ends. Each rewrites a group or policies.
+/// Maximum number of grants that one transaction revokes. Each revocation rewrites a group or policies.
 const ENDED_MAX: usize = 32;
 
 const fn of_kind(name: &'static str, each: Each) -> CredentialType {
@@ -39,12 +39,14 @@ const fn of_kind(name: &'static str, each: Each) -> CredentialType {
     }
 }
 
+/// Visits each grant of one kind as a credential. Its handle has the project or team, the grant, and the role
+/// that is left after a revocation.
 fn each(ctx: &Context<'_>, is_meant: fn(&Grant) -> bool, visit: Visit<'_>) -> Result<(), Error> {
     let projects = Project::all(ctx)?.into_iter().map(|project| project.fixed_name().to_owned());
     for scope in projects.chain(Team::all(ctx)?.iter().map(Team::scope)) {
         for (grant, role) in held::of(ctx, &scope)?.into_iter().filter(|(grant, _)| is_meant(grant)) {
             let raises = ledger::load(ctx, &scope, &grant)?.map(|entry| entry.raises).unwrap_or_default();
-            // Who has raised a role last has decided on all of it.
+            // The maker of the last raise is responsible for the whole role.
             let last = raises.into_iter().rfind(|raise| raise.from < Some(role));
             let handle = json!((&scope, &grant, last.as_ref().and_then(|raise| raise.from))).to_string();
             visit(Credential {
@@ -60,7 +62,7 @@ fn each(ctx: &Context<'_>, is_meant: fn(&Grant) -> bool, visit: Visit<'_>) -> Re
     Ok(())
 }
 
-/// The services that are locked out if the shares of these makers are revoked.
+/// Returns warnings about the services that are locked out if the selected makers' shares are revoked.
 pub fn lockout_warnings(ctx: &Context<'_>, selection: &Selection) -> Result<Vec<String>, Error> {
     let mut warnings = Vec::new();
     for project in Project::all(ctx)? {
@@ -81,7 +83,7 @@ pub fn lockout_warnings(ctx: &Context<'_>, selection: &Selection) -> Result<Vec<
     Ok(warnings)
 }
 
-/// Grants have no holder, so the callers repeat this until they find none.
+/// Revokes a batch of grants. Grants have no holder, so callers repeat this until they find none.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) -> Result<(), Error> {
     let author = Requester { display_name: "revocation", ..Requester::default() };
     end::with_draft(ctx, txn, author, |ctx, draft| {
@@ -89,6 +91,7 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) ->
             let (project, grant, left): (String, Grant, Option<Role>) =
                 serde_json::from_str(&one.handle).map_err(|_| stored::unknown())?;
             match &grant {
+                // A service stays in its project until its role and tokens are gone.
                 Grant::Service(login) if end_logins(ctx, draft, login)? => {}
                 _ => end::lower(ctx, draft, &project, &grant, left)?,
             }
@@ -98,7 +101,8 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) ->
     ledger::track(ctx, txn, Maker::default)
 }
 
-/// The role goes first and its tokens in later transactions, so that no login slips through. Returns whether there was either.
+/// Plans the next step in ending a service's logins. The role is deleted first, and its tokens in later
+/// transactions, so that no login slips through. Returns whether there was a role or a token left.
 pub fn end_logins(ctx: &mut Context<'_>, draft: &mut Draft<'_>, login: &ServiceLogin) -> Result<bool, Error> {
     let mounts = MountTable::load(ctx.view, ctx.barrier)?;
     let Some(mount) = mounts.iter().find(|mount| mount.accessor() == login.mount_accessor) else {

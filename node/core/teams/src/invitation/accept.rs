@@ -1,4 +1,4 @@
-//! The requests of the invited person, who has no token: the code is their credential.
+//! The requests of the invited person. They have no token yet, so the invitation's code is their credential.
 
 use conclave_access::mfa::enrolment::{Enrolment, fingerprint_in};
 use conclave_api::teams::{AcceptedInvitation, InvitationCode, OpenInvitation};
@@ -24,6 +24,7 @@ pub struct InvitedPassword {
     password: Zeroizing<String>,
 }
 
+/// An open invitation, with a draft that creates or resets its account.
 struct Opened {
     invitation: Invitation,
     mount: Mount,
@@ -40,7 +41,8 @@ pub fn look_up(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Val
     Ok(Reply::of(&shown).into())
 }
 
-/// Asks for the hash of the password only when all else is right.
+/// Accepts an invitation, and sets the account's password and second factor. Hashing a password is expensive,
+/// so it is requested only after all other checks have passed.
 pub fn accept(
     ctx: &mut Context<'_>,
     types: RecordTypes,
@@ -52,6 +54,8 @@ pub fn accept(
     invited::check_length(&password)?;
     draft
         .step(ctx, "identity", |ctx, _, txn| enrolment.plan(ctx, body).map(|planned| txn.append(planned)))?;
+
+    // After a reset, neither the old second factor nor the old password may be used again.
     let revoked = invited::revoked(ctx, &mount, &invitation.name)?;
     if fingerprint_in(ctx, body)?.is_some_and(|given| revoked.totp_fingerprints.contains(&given)) {
         return Err(Error::invalid("this is your old second factor: set up the secret that is offered"));
@@ -66,25 +70,28 @@ pub fn accept(
         Some(PasswordDone::Hashed(hash)) => hash,
         _ => return Ok(PlanOutcome::needs(PasswordWork::hash(password))),
     };
+
     invitation.accepted_ms = Some(ctx.now_ms);
-    // So the answer to a leak of the link, or of its maker's token, finds the password.
+    // This maker lets the response to a leak of the link, or of its maker's token, find the password.
     let name = &invitation.name;
     let maker = invitation.maker.through(&invitation.id);
     draft.step(ctx, &format!("{}users/{name}", mount.path()), |ctx, _, txn| {
         txn.append(invited::set_password(ctx, &mount, name, hash.clone(), maker)?);
         invitation.put(ctx, txn)
     })?;
+
     let shown = AcceptedInvitation {
         invitation: standing::show(&invitation, State::Accepted),
         login_path: format!("{}login/{name}", mount.path()),
     };
-    // They are for those who manage the projects.
+    // The draft's warnings are meant for the projects' maintainers, not for the invited person.
     draft.warnings.clear();
     let mut plan = draft.finish(Reply::of(&shown));
     crate::grant::track(ctx, &mut plan.txn, || invitation.maker.through(&invitation.id))?;
     Ok(plan.into())
 }
 
+/// Loads the invitation for the request's code, checks that it is still open, and plans its account.
 fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Opened, Error> {
     let InvitationCode { code } = InvitationCode::parse(body)?;
     let found = Invitation::load(ctx, &Invitation::id_of(ctx.barrier, code.trim()))?.ok_or_else(|| {
@@ -93,6 +100,7 @@ fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) ->
         )
     })?;
     let invitation = standing::with_present_names(ctx, found.value)?;
+
     let mut draft = Draft::new(types, Requester { display_name: "invitation", ..Requester::default() });
     let mount = draft.step(ctx, "sys/invitations", |ctx, mounts, txn| {
         txn.require(Invitation::key(ctx.barrier, &invitation.id), found.revision);
@@ -100,6 +108,7 @@ fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) ->
         let mount = mounts.iter().find(|mount| mount.uuid() == invitation.mount_uuid).cloned();
         mount.ok_or_else(|| Error::refused("logins with a password were disabled: ask for a new invitation"))
     })?;
+
     let enrolment = account::plan(ctx, &mut draft, &mount, &invitation)?;
     Ok(Opened { invitation, mount, draft, enrolment })
 }

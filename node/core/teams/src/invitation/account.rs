@@ -1,5 +1,5 @@
-//! The entity and the memberships of an invited person. The maker chooses the name and can use the link themselves, so the name
-//! must bring nothing with it.
+//! Plans the entity and the memberships of an invited person. The maker chooses the name and could use the
+//! link themselves, so the name alone must not give any rights.
 
 use conclave_access::identity::{IdentityRequest, ResolvedEntity, former, oidc};
 use conclave_access::mfa::enrolment::Enrolment;
@@ -13,10 +13,12 @@ use super::standing::ADMINISTRATOR;
 use crate::Draft;
 use crate::project::{Project, Role, member, sponsor};
 
-/// A rule of `default`, which leads to nothing but the caller's own entity.
+/// The rule of the `default` policy that uses a person's name. It is harmless, because it leads only to the
+/// caller's own entity.
 const OWN_ENTITY: &str = "identity/entity/name/{{identity.entity.name}}";
 
-/// Adds all but the password and the second factor to `draft`. An account that is reset only loses its old devices.
+/// Adds everything but the password and the second factor to `draft`. An account that is reset only loses its
+/// old second factors.
 pub fn plan(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -27,6 +29,7 @@ pub fn plan(
         draft.step(ctx, "identity", |ctx, _, txn| mfa::forget_entity(ctx, txn, &reset.entity_id))?;
         return draft.read(ctx, |ctx| Enrolment::of(ctx, mount, &reset.entity_id));
     }
+
     let Invitation { name, sponsors, .. } = invitation;
     let id = draft.step(ctx, "identity", |ctx, mounts, txn| {
         require_free(ctx, mounts, name)?;
@@ -35,6 +38,8 @@ pub fn plan(
         sponsor::put_account(ctx, txn, &entity.id, sponsors)?;
         Ok(entity.id)
     })?;
+
+    // An invitation without projects is for an administrator.
     if invitation.projects.is_empty() {
         let settings =
             EntitySettings { policies: Some(vec![ADMINISTRATOR.to_owned()]), ..EntitySettings::default() };
@@ -44,6 +49,8 @@ pub fn plan(
         let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
         member::set(ctx, draft, &project, &id, Some(Role::parse(&invitation.role)?), sponsors)?;
     }
+
+    // Only the invitations of administrators have no sponsors.
     draft.read(ctx, |ctx| {
         if !sponsors.is_empty()
             && let Some(reason) = meaning_of_name(ctx, name, &id)?
@@ -64,11 +71,13 @@ fn require_free(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<()
     )))
 }
 
-/// What the holder of a free name might get by the name alone.
+/// Returns a reason why this unused name alone might give its holder rights, or `None` if there is no such
+/// reason.
 fn meaning_of_name(ctx: &Context<'_>, name: &str, entity_id: &str) -> Result<Option<String>, Error> {
     if !former::named(ctx, name, None)?.is_empty() {
         return Ok(Some("somebody else has had this name".to_owned()));
     }
+
     let who = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)?.ok_or(Error::NotFound)?;
     let uses_name = |rule: &Rule| {
         !rule.capabilities.denies()
@@ -83,6 +92,7 @@ fn meaning_of_name(ctx: &Context<'_>, name: &str, entity_id: &str) -> Result<Opt
             return Ok(Some(format!("the policy {held} can give rights by a person's name")));
         }
     }
+
     let scope = oidc::scope_with_name(ctx, &who.subject)?;
     Ok(scope.map(|scope| format!("other services log people in by their name here (OIDC scope {scope})")))
 }

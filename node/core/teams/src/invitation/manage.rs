@@ -1,4 +1,5 @@
-//! `sys/invitations`: makes, lists and revokes invitations, by the caller's right to add members to their projects.
+//! `sys/invitations`: creates, lists and revokes invitations. The caller needs the right to add members to
+//! the invitation's projects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,11 +24,12 @@ const CODE_CHARS: usize = 32;
 pub(super) const DAY_S: u64 = 86_400;
 const TTL_S_DEFAULT: u64 = 7 * DAY_S;
 const TTL_S_MAX: u64 = 30 * DAY_S;
-/// People, and projects, of one request.
+/// Maximum number of people, and of projects, in one request.
 const LISTED_MAX: usize = 50;
-/// People times projects.
+/// Maximum number of people times projects in one request.
 const MEMBERSHIPS_MAX: usize = 500;
-/// Stored invitations, used and expired ones too: in all, and those that go back to one maintainer.
+/// Maximum number of stored invitations, including used and expired ones: in total, and for one maintainer
+/// who is their sponsor.
 const STORED_MAX: usize = 5_000;
 const STORED_BY_SPONSOR_MAX: usize = 200;
 
@@ -43,6 +45,7 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
     check_count(&request.names, "names")?;
     let names = request.names.iter().map(|name| user_name(name)).collect::<Result<BTreeSet<_>, _>>()?;
     let first = names.first().ok_or_else(|| Error::invalid("name at least one person to invite"))?;
+
     let mut draft = Draft::of(actor);
     let (common, mount) = requested(ctx, actor, &mut draft, first, &request)?;
     if names.len() * common.projects.len() > MEMBERSHIPS_MAX {
@@ -50,6 +53,7 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
             "people times projects can be at most {MEMBERSHIPS_MAX}: invite fewer at a time"
         )));
     }
+
     let earlier = pending_within_limits(ctx, &common, &names)?;
     let mut rows = Vec::new();
     for name in &names {
@@ -59,6 +63,8 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
         for old in earlier.iter().filter(|old| old.name == *name && old.reset.is_none()) {
             replace(ctx, actor, &mut draft, old, &invitation)?;
         }
+        // Rehearse the account in a draft that is thrown away, so that a link that would be refused is not
+        // created.
         draft.step(ctx, "sys/invitations", |ctx, _, txn| {
             let mut rehearsal = Draft::of(actor);
             let enrolment = account::plan(ctx, &mut rehearsal, &mount, &invitation)?;
@@ -66,11 +72,13 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
             invitation.put(ctx, txn)
         })?;
     }
+
     check_maker(ctx, actor, &mut draft, &common)?;
     Ok(draft.finish(Reply::of(&Invitations { invitations: rows })))
 }
 
-/// Gives it the ID of a new code, which only the answer has.
+/// Generates a code, sets the invitation's ID from it, and returns the link. Only the response contains the
+/// code.
 pub(super) fn new_link(ctx: &mut Context<'_>, invitation: &mut Invitation) -> InvitationLink {
     let code = Zeroizing::new(format!("{CODE_PREFIX}{}", base62::random(CODE_CHARS, ctx.rng)));
     invitation.id = Invitation::id_of(ctx.barrier, &code);
@@ -78,6 +86,8 @@ pub(super) fn new_link(ctx: &mut Context<'_>, invitation: &mut Invitation) -> In
     InvitationLink { invitation: standing::show(invitation, State::Open), code, link }
 }
 
+/// Checks that the maker's rights can be verified again when the link is used. Warns if they end with the
+/// maker's token.
 pub(super) fn check_maker(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -113,7 +123,8 @@ fn user_name(typed: &str) -> Result<String, Error> {
     })
 }
 
-/// The invitation of one of the people, without an ID. Adds what all of them need to `draft`.
+/// Builds the invitation for `name`, without an ID, as the template for all invited people. Adds what they
+/// all need to `draft`, and also returns the login mount.
 fn requested(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -133,10 +144,11 @@ fn requested(
         (false, true) => return Err(Error::invalid("name at least one project, or invite an administrator")),
         (false, false) => request.role.as_deref().map_or(Ok(Role::Developer), Role::parse)?.name(),
     };
+
     let mut projects = BTreeMap::new();
     let mut sponsors = BTreeSet::new();
     for project in &named {
-        // First, so that the refusal does not tell which projects exist.
+        // The right is checked first, so that the refusal does not reveal which projects exist.
         let present = present_name(ctx, checked_name("project", project)?)?;
         if !actor.acl().holds(&standing::right_to_add(&present, name)) {
             return Err(Error::refused(format!(
@@ -148,11 +160,13 @@ fn requested(
         draft.warnings.extend(approval_warning(actor, &project));
         projects.insert(project.name, project.id);
     }
+
     let mount = draft.ensure_mount(ctx, actor, "auth/userpass/", "userpass")?;
     let blank = blank(ctx, actor, &mount, name, request.ttl.get()?.unwrap_or(TTL_S_DEFAULT))?;
     Ok((Invitation { projects, role: role.to_owned(), sponsors, ..blank }, mount))
 }
 
+/// Returns the present name of a project that may have been renamed, or `typed` if there is no such project.
 fn present_name(ctx: &Context<'_>, typed: &str) -> Result<String, Error> {
     Ok(Project::find(ctx, typed)?.map_or_else(|| typed.to_owned(), |found| found.value.name))
 }
@@ -169,7 +183,7 @@ fn approval_warning(actor: &Actor<'_>, project: &Project) -> Option<String> {
     })
 }
 
-/// Without an ID, and without what it gives.
+/// Builds an invitation that has no ID, projects or role yet.
 pub(super) fn blank(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -197,7 +211,8 @@ pub(super) fn blank(
     })
 }
 
-/// A policy of this name that exists is left as it is.
+/// Creates the `administrator` policy. An existing policy of this name is left as it is, but must make its
+/// holders administrators.
 fn ensure_administrator_policy(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -218,7 +233,7 @@ fn ensure_administrator_policy(
     })
 }
 
-/// The pending invitations of these people, if there is room for new ones.
+/// Returns the pending invitations for these names. Fails if the new invitations would exceed the limits.
 pub(super) fn pending_within_limits(
     ctx: &Context<'_>,
     new: &Invitation,
@@ -235,6 +250,7 @@ pub(super) fn pending_within_limits(
         }
         Ok(())
     })?;
+
     if all > STORED_MAX || own > STORED_BY_SPONSOR_MAX {
         return Err(Error::invalid(format!(
             "a cluster keeps at most {STORED_MAX} recent invitations, and {STORED_BY_SPONSOR_MAX} of a maintainer: revoke \
@@ -244,7 +260,8 @@ pub(super) fn pending_within_limits(
     Ok(pending)
 }
 
-/// Only one link can make the account, so the new one must give all that the old one would have.
+/// Deletes a person's earlier invitation. Only one link can create the account, so the new invitation must
+/// cover all projects of an earlier one that is still open.
 fn replace(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -261,6 +278,7 @@ fn replace(
              them to all projects at once, or have it revoked ('conclave invitation revoke {name}')"
         )));
     }
+
     draft.warnings.push(format!("The earlier link for {name} no longer works"));
     draft.step(ctx, "sys/invitations", |ctx, _, txn| Invitation::delete(ctx, txn, &old.id))
 }
@@ -283,11 +301,13 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) ->
 
 pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
-    // A restore may have removed it as newer than its backup, and an undo would bring it back.
+    // A restore may have removed the invitation because it is newer than the backup. Undoing that restore
+    // must not bring it back.
     end_rolled_back(ctx.view, &mut txn, &Invitation::key(ctx.barrier, id))?;
     if !txn.is_empty() && Invitation::load(ctx, id)?.is_none() {
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
+
     let found = Invitation::load(ctx, id)?.ok_or(Error::NotFound)?;
     let invitation = standing::with_present_names(ctx, found.value)?;
     if !standing::is_managed_by(actor.acl(), &invitation) {
@@ -305,6 +325,7 @@ pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Er
              offboard {name}'"
         )));
     }
+
     Invitation::delete(ctx, &mut txn, id)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }

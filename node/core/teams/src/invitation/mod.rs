@@ -1,4 +1,4 @@
-//! Invitations: a link with which a person makes their own account, once.
+//! Invitations: links with which a person creates their own account. Each link works once.
 //!
 //! ```text
 //! create    stores a name and a role under the hash of a code; nothing else exists yet
@@ -6,7 +6,7 @@
 //! accept    one transaction: user, entity, memberships, second factor, and the mark that the code is used
 //! ```
 //!
-//! All three plan the account (`account`), so whatever would refuse it shows as early as it can.
+//! All three steps plan the account (`account`), so that any reason to refuse it shows as early as possible.
 //!
 //! A reset link (`reset`) is an invitation to an account that exists.
 

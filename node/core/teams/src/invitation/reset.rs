@@ -1,10 +1,12 @@
-//! `identity/reset`: locks a person out whose password or phone is lost, and makes the link that lets them in again.
+//! `identity/reset`: locks out a person whose password or phone is lost, and creates the link that lets them
+//! in again.
 //!
 //! ```text
 //! end the password, the second factors and the use of all tokens  ->  revoke the tokens, in batches  ->  store the link
 //! ```
 //!
-//! The sender can use the link themselves. So only an administrator makes one, who could get the person's rights anyway.
+//! The sender could use the link themselves. So only an administrator can create one, because an
+//! administrator could obtain the person's rights anyway.
 
 use conclave_access::identity::{self, Entity};
 use conclave_access::mfa::{self, enrolment};
@@ -24,7 +26,7 @@ use super::{account, manage, standing};
 use crate::{Actor, Draft, service};
 
 const TTL_S_DEFAULT: u64 = manage::DAY_S;
-/// People that one finding names.
+/// Maximum number of people that one finding names.
 const NAMED_MAX: usize = 20;
 
 pub fn reset(
@@ -46,7 +48,8 @@ pub fn reset(
     let user_path = format!("{}users/{name}", mount.path());
     actor.acl().require(&Right::new(Operation::Write, format!("{user_path}/password")))?;
 
-    // Each step locks out anew, so the second covers the tokens that were issued while the first was on its way.
+    // Each pass of this request locks the person out again, so the second pass covers the tokens that were
+    // issued while the first was being committed.
     let not_before_ms =
         draft.step(ctx, "identity", |ctx, _, txn| identity::plan_refuse_tokens(ctx, txn, &entity.id))?;
     draft.step(ctx, &user_path, |ctx, _, txn| {
@@ -61,11 +64,13 @@ pub fn reset(
     };
     let enrolment = account::plan(ctx, &mut draft, mount, &link)?;
 
-    // Nobody is locked out for a link that would be refused.
+    // Check the link before anything is committed, so that nobody is locked out for a link that would be
+    // refused.
     draft.read(ctx, |ctx| enrolment.enforce(ctx))?;
     standing::rights(&link).iter().try_for_each(|right| actor.acl().require(right))?;
     manage::check_maker(ctx, actor, &mut draft, &link)?;
     let earlier = manage::pending_within_limits(ctx, &link, &[name.clone()].into())?;
+    // The first pass commits only the lockout.
     if invited::has_password(ctx, mount, &name)? == Some(true) {
         return Ok(unfinished(draft));
     }
@@ -82,6 +87,7 @@ pub fn reset(
     if !extent.ending.is_whole() || service::end_tokens(ctx, &mut draft, mount, &name)? {
         return Ok(unfinished(draft));
     }
+
     for old in earlier.iter().filter(|old| old.mount_uuid == link.mount_uuid) {
         draft.step(ctx, "sys/invitations", |ctx, _, txn| Invitation::delete(ctx, txn, &old.id))?;
         draft.warnings.push(format!("The earlier link for {name} no longer works"));
@@ -95,12 +101,15 @@ pub fn reset(
     Ok(draft.finish(Reply::of(&shown)))
 }
 
-/// The server goes on by itself. This is the answer only if its time runs out.
+/// Commits the draft as one step of a reset. The server continues with the next step by itself, so the client
+/// gets this response only if the request runs out of time.
 fn unfinished(draft: Draft<'_>) -> Plan {
     let warnings = vec!["The person is locked out, and there is no link yet: repeat this request".to_owned()];
     draft.finish(Reply { has_more_steps: true, warnings, ..Reply::empty(202) })
 }
 
+/// Returns the login mount and the username whose password is reset. If the entity has several passwords,
+/// `typed` must select one.
 fn user_of<'m>(
     ctx: &Context<'_>,
     mounts: &'m MountTable,
@@ -119,6 +128,7 @@ fn user_of<'m>(
             users.push((mount, name));
         }
     }
+
     let is_typed =
         |(mount, name): &&(&Mount, String)| typed.ends_with(&format!("{}{name}", mount.own_path()));
     if let Some(user) = users.iter().find(is_typed) {
@@ -140,6 +150,8 @@ fn user_of<'m>(
     })
 }
 
+/// Returns warnings about what a reset leaves as it is: other logins, other credentials, and a disabled
+/// entity.
 fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent) -> Vec<String> {
     let id = &entity.id;
     let mut warnings = Vec::new();
@@ -152,6 +164,7 @@ fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent)
             "The person also logs in at {others}. Those tokens and second factors were revoked too, but the logins were not reset"
         ));
     }
+
     let counts =
         Vec::from_iter(extent.staying.iter().map(|(name, count)| format!("{name}: {count}"))).join(", ");
     if !counts.is_empty() {
@@ -160,6 +173,7 @@ fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent)
              it with 'conclave identity offboard -dry-run {id}', and revoke their credentials with 'conclave leaked -revoke ID'"
         ));
     }
+
     if entity.disabled {
         warnings.push(format!(
             "The entity is disabled, so the link works only after: conclave write identity/entity/id/{id} disabled=false"
@@ -168,7 +182,8 @@ fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent)
     warnings
 }
 
-/// For `doctor`. Users whom the caller may not list are only counted.
+/// Returns `doctor`'s finding about invited people who log in with a password alone. Users whom the caller
+/// may not list are only counted.
 pub fn finding(ctx: &Context<'_>, acl: &Acl, mounts: &MountTable) -> Result<Option<Finding>, Error> {
     let mut count = 0;
     let mut names = Vec::new();
@@ -184,6 +199,7 @@ pub fn finding(ctx: &Context<'_>, acl: &Acl, mounts: &MountTable) -> Result<Opti
             Ok(())
         })?;
     }
+
     let commands = names.iter().map(|name| format!("conclave auth reset {}", quoted(name))).collect();
     names.insert(0, format!("Invited people who now log in with a password alone: {count}"));
     let remedy = "Have them set up a second factor in the console, or send them a reset link";

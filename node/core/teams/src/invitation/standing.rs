@@ -1,4 +1,5 @@
-//! Whether an invitation still works. It acts for its maker, so it does only while they could make it again.
+//! Decides whether an invitation still works. An invitation acts for its maker, so it works only while the
+//! maker could create it again.
 
 use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::{self, Acl, Right};
@@ -14,7 +15,7 @@ use conclave_proto::log::Txn;
 
 use crate::project::Project;
 
-/// The role, and its policy.
+/// The name of the administrators' role in invitations, and of their policy.
 pub const ADMINISTRATOR: &str = "administrator";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +23,8 @@ pub enum State {
     Open,
     Accepted,
     Expired,
-    /// Its maker has lost the right to it, one of its projects is gone, or the account to reset has changed.
+    /// The maker has lost the right to invite, one of the projects is gone, or the account to reset has
+    /// changed.
     Suspended,
 }
 
@@ -37,7 +39,7 @@ impl State {
     }
 }
 
-/// Its projects may have been renamed since it was stored.
+/// Updates the names of an invitation's projects, which may have been renamed since it was stored.
 pub fn with_present_names(ctx: &Context<'_>, mut invitation: Invitation) -> Result<Invitation, Error> {
     for (name, id) in std::mem::take(&mut invitation.projects) {
         let candidates = [Project::find(ctx, &name)?, Project::find_fixed(ctx, &name)?];
@@ -47,7 +49,7 @@ pub fn with_present_names(ctx: &Context<'_>, mut invitation: Invitation) -> Resu
     Ok(invitation)
 }
 
-/// `txn` comes to require the rights of the maker.
+/// Returns an invitation's state. Makes `txn` require that the maker's rights stay unchanged.
 pub fn state(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -57,6 +59,7 @@ pub fn state(
     if !invitation.is_pending(ctx.view.clock_jump().time_for_issued(invitation.created_ms, ctx.now_ms)) {
         return Ok(if invitation.accepted_ms.is_some() { State::Accepted } else { State::Expired });
     }
+
     for (name, id) in &invitation.projects {
         if Project::find(ctx, name)?.is_none_or(|found| found.value.id != *id) {
             return Ok(State::Suspended);
@@ -70,7 +73,8 @@ pub fn state(
     maker_state(ctx, txn, mounts, invitation)
 }
 
-/// Whether the account is as the reset has left it. Accepting requires the user and the entity anyway.
+/// Whether the account is still as the reset has left it. No precondition is added, because accepting the
+/// link requires the user and the entity anyway.
 fn awaits_reset(
     ctx: &Context<'_>,
     mounts: &MountTable,
@@ -87,7 +91,8 @@ fn awaits_reset(
     Ok(is_same && invited::has_password(ctx, mount, &invitation.name)? == Some(false))
 }
 
-/// As far as it depends on the maker.
+/// Returns `Open` if the maker could still create the invitation, after a new login or with the original
+/// token. Otherwise returns `Suspended`.
 pub fn maker_state(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -97,13 +102,15 @@ pub fn maker_state(
     if planted::is(Bug::InviterNotRechecked) || outlasts_token(ctx, txn, mounts, invitation)? {
         return Ok(State::Open);
     }
+
     require(ctx, txn, token::token_key(ctx.barrier, &invitation.token_hash))?;
     let has_token = token::find(ctx.view, ctx.barrier, &invitation.token_hash, ctx.now_ms)?.is_some();
     let is_open = has_token && could_make(ctx, txn, &invitation.token, invitation)?;
     Ok(if is_open { State::Open } else { State::Suspended })
 }
 
-/// Whether the maker would have the right after a new login. A root token is meant to be revoked once it has invited somebody.
+/// Whether the maker would still have the right to invite after a new login. A root token counts as lasting,
+/// because it is meant to be revoked once it has invited somebody.
 pub fn outlasts_token(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -125,10 +132,13 @@ pub fn outlasts_token(
             Err(fault) => return Err(fault),
         }
     }
+
     next.policies.retain(|name| given.contains(name));
     could_make(ctx, txn, &next, invitation)
 }
 
+/// Whether a token with this entry could create the invitation now. An invitation without sponsors needs an
+/// administrator. Makes `txn` require the policies and the entity that this depends on.
 fn could_make(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -146,6 +156,7 @@ fn could_make(
         txn.preconditions.extend(person.preconditions);
         policies.extend(person.policies);
     }
+
     let administers = || lock_out::administers(&acl, policies.iter().map(String::as_str));
     Ok(rights(invitation).iter().all(|right| acl.holds(right))
         && (!invitation.sponsors.is_empty() || administers()))
@@ -157,7 +168,7 @@ fn require(ctx: &Context<'_>, txn: &mut Txn, key: Vec<u8>) -> Result<(), Error> 
     Ok(())
 }
 
-/// Its maker needs all of them.
+/// Returns the rights that the invitation's maker needs.
 pub fn rights(invitation: &Invitation) -> Vec<Right> {
     if invitation.reset.is_some() {
         return vec![
@@ -174,7 +185,8 @@ pub fn right_to_add(project: &str, name: &str) -> Right {
     Right::new(Operation::Write, format!("sys/projects/{project}/members/{name}"))
 }
 
-/// Each of its projects decides who joins it, so the right in one is enough to see and revoke it.
+/// Whether the holder of `acl` may see and revoke an invitation. Each project decides who joins it, so the
+/// right in one of the invitation's projects is enough.
 pub fn is_managed_by(acl: &Acl, invitation: &Invitation) -> bool {
     rights(invitation).iter().any(|right| acl.holds(right))
 }
