@@ -1,4 +1,5 @@
-//! Imports PKI and SSH mounts. Only storage has the keys of their issuers: a running server gives the public parts.
+//! Imports PKI and SSH mounts. Only storage has the private keys of their issuers. A running server returns
+//! only the public parts.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ const ISSUER_SETTINGS: [&str; 8] = [
     "ocsp_servers",
     "enable_aia_url_templating",
 ];
-/// Vault's limit on its CRLs, and the size of SSH keys of a kind that it no longer makes.
+/// Fields that are not imported: Vault's limit on the size of its CRLs, and the size of SSH keys of a kind
+/// that Vault no longer generates.
 const OBSOLETE: [&str; 2] = ["max_crl_entries", "key_bits"];
 
 pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
@@ -36,9 +38,11 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     for name in ["cluster", "urls", "crl"] {
         config(importer, mount, name).await?;
     }
+
     if let Some(folder) = importer.folder(base) {
         return pki_from_storage(importer, mount, &folder).await;
     }
+
     let (mut ids, mut is_keyless) = (BTreeMap::new(), false);
     for id in importer.names(&format!("{base}issuers")).await? {
         let Some(source) = importer.read_source(&format!("{base}issuer/{id}")).await? else { continue };
@@ -48,6 +52,7 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     }
     default_issuer(importer, mount, &ids).await?;
     roles(importer, base, &ids).await?;
+
     if importer.selection.selects(base) {
         revocations(importer, base).await?;
         if importer
@@ -60,6 +65,7 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             ));
         }
     }
+
     if is_keyless {
         importer.skip(format!(
             "{base}keys: the keys of issuers cannot be read, so the imported issuers sign nothing here. If you have a key, \
@@ -70,6 +76,7 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
              certificates have ended"
         ));
     }
+
     let cel = NotImported::list("cel/roles", "this server has no CEL roles: write ordinary roles instead");
     remainder::name(importer, base, &[cel]).await
 }
@@ -77,14 +84,16 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
 async fn config(importer: &mut Importer, mount: &Mount, name: &str) -> Result<(), Failure> {
     let path = format!("{}config/{name}", mount.path);
     let Some(source) = importer.selected(&path).await? else { return Ok(()) };
-    // An empty text clears an address, but stands for the default of a CRL's durations.
+    // Empty strings from storage are sent, because they clear a URL. Not so in the CRL settings, where an
+    // empty duration stands for the default.
     let body = if importer.is_stored() && name != "crl" { source } else { settings(&source).into() };
-    // Storage has no settings before they are written, so an earlier import may have left the defaults.
+    // Storage has no record for settings that were never written, so an earlier import may have left the
+    // target's defaults in place. Those may be overwritten.
     let is_default = |here: &Value| mount.is_new || stored::pki::is_default(name, here);
     importer.put_over(is_default, "settings of mounts", &path, body).await.map(drop)
 }
 
-/// `ids`: see [`default_issuer`].
+/// Imports the roles of a PKI mount. `ids` maps issuer IDs as in [`default_issuer`].
 async fn roles(importer: &mut Importer, base: &str, ids: &BTreeMap<String, String>) -> Result<(), Failure> {
     for name in importer.names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
@@ -103,7 +112,8 @@ async fn roles(importer: &mut Importer, base: &str, ids: &BTreeMap<String, Strin
 
 async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folder) -> Result<(), Failure> {
     config(importer, mount, "auto-tidy").await?;
-    // A catalog that cannot be read stops the import: its issuers would seem to be gone.
+
+    // An unreadable catalog stops the import, because its issuers would otherwise seem to be deleted.
     let Catalog { keys, issuers, names, revocations, mut crl_numbers } = Catalog::of(folder)?;
     make_room(
         importer,
@@ -113,25 +123,32 @@ async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folde
     )
     .await?;
     make_room(importer, folder, "key", &Vec::from_iter(&keys)).await?;
+
     let mut failed = send(importer, folder, "keys of issuers", all_of(keys)).await?;
     failed.extend(send(importer, folder, "issuers", all_of(issuers)).await?);
     send(importer, folder, "revoked issuers", all_of(revocations)).await?;
     send_names(importer, folder, names, failed).await?;
-    // These first, so that no revoked certificate is known as a good one for a while.
+
+    // Revocations go first, so that the target never treats a revoked certificate as valid, even briefly.
     send_credentials(importer, folder, "revoked certificates", certificates::revoked(folder)).await?;
-    // The other server may not have published the last revocations. With their count, the item changes all the same.
+
+    // The source may not have published its last revocations in a CRL. Adding their count makes the item
+    // change even then, so that it is imported again.
     let revoked = folder.store.keys(&folder.key("revoked/")).count();
     crl_numbers.iter_mut().for_each(|item| item.fields["revocations"] = revoked.into());
     send(importer, folder, "CRLs", all_of(crl_numbers)).await?;
+
     send_credentials(importer, folder, "certificates", certificates::issued(folder)).await?;
     roles(importer, &folder.path, &BTreeMap::new()).await?;
+
     config(importer, mount, "acme").await?;
     send_credentials(importer, folder, "ACME accounts", acme::accounts(folder)).await?;
     send_credentials(importer, folder, "certificates of ACME accounts", acme::holders(folder)).await?;
     send_credentials(importer, folder, "keys for ACME accounts", acme::bindings(folder)).await
 }
 
-/// Else the issuer whose key is imported first would become the default. `ids` leads from the IDs there to those here.
+/// Imports the choice of default issuer. Otherwise the issuer whose key is imported first would become the
+/// default. `ids` maps the source's issuer IDs to the target's.
 async fn default_issuer(
     importer: &mut Importer,
     mount: &Mount,
@@ -143,6 +160,7 @@ async fn default_issuer(
     {
         return Ok(());
     }
+
     let Some(mut source) = importer.read_source(&path).await? else { return Ok(()) };
     if let Some(id) = ids.get(text(&source["default"])) {
         source["default"] = id.as_str().into();
@@ -157,7 +175,8 @@ fn settings(source: &Value) -> Map<String, Value> {
     members
 }
 
-/// Returns the issuer as this server has it; null: it has not.
+/// Imports an issuer's certificate, settings and revocation. Returns the issuer as the target has it, or null
+/// if the target does not have it.
 async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<Value, Failure> {
     let (_, to) = importer.clients();
     let item = format!("{base}issuer/{}", text(&source["issuer_id"]));
@@ -170,6 +189,7 @@ async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<V
         }
         Ok::<_, ImportError>(Value::Null)
     };
+
     let (mut here, mut changes) = (importer.or_skip(&item, find().await)?, Vec::new());
     let is_new = here.is_null();
     if is_new {
@@ -179,11 +199,12 @@ async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<V
         );
         let is_written = importer.send("certificates of issuers", &item, import).await?;
         here = importer.or_skip(&item, find().await)?;
-        // It keeps its ID, so its settings can follow although it was not written.
+        // A dry run has not written the issuer. But the issuer would keep its ID, so its settings can follow.
         if is_written && importer.is_dry_run {
             here = json!({ "issuer_id": source["issuer_id"] });
         }
     }
+
     let Some(path) = here["issuer_id"].as_str().map(|id| format!("{base}issuer/{id}")) else {
         return Ok(here);
     };
@@ -202,7 +223,8 @@ async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<V
     Ok(here)
 }
 
-/// Without them, a CRL that is signed here with an imported key would make revoked certificates valid again.
+/// Imports the revocations of certificates. Without them, a CRL that the target signs with an imported key
+/// would make revoked certificates valid again.
 async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure> {
     let (from, to) = importer.clients();
     let listed = names(&from, &format!("{base}certs/revoked")).await;
@@ -215,11 +237,13 @@ async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure>
         if importer.or_skip(&path, is_revoked().await)? {
             continue;
         }
+
         let Some(source) = importer.read_source(&path).await? else { continue };
         let revoke = Request::post(format!("{base}revoke"), json!({ "certificate": source["certificate"] }));
         let sent = importer.attempt_for(&path, revoke).await;
         importer.or_skip(&path, sent)?;
-        // One that has expired is not taken.
+
+        // The target ignores the revocation of an expired certificate.
         let is_ignored = !importer.or_skip(&path, is_revoked().await)?;
         if !importer.observe(Refused::Ignored(path.clone()), is_ignored) {
             importer.count_written("revoked certificates", &path);
@@ -236,19 +260,22 @@ pub async fn ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             importer.put("SSH roles", &path, settings(&source).into()).await?;
         }
     }
+
     let path = format!("{base}config/zeroaddress");
     if let Some(source) = importer.selected(&path).await?.filter(|source| source["roles"][0].is_string()) {
         importer.put("settings of mounts", &path, source).await?;
     }
+
     if let Some(folder) = importer.folder(base) {
         let (issuers, names) = stored::ssh::issuers(&folder)?;
         make_room(importer, &folder, "issuer", &Vec::from_iter(&issuers)).await?;
         let failed = send(importer, &folder, "SSH authorities", all_of(issuers)).await?;
         return send_names(importer, &folder, names, failed).await;
     }
+
     let (from, to) = importer.clients();
     let path = format!("{base}config/ca");
-    // A mount without a key refuses this.
+    // A mount without a key refuses this read.
     let has_key = async |client| matches!(read_item(client, Request::get(&path)).await, Ok(Some(_)));
     if importer.selection.selects(&path) && has_key(&from).await && !has_key(&to).await {
         importer.skip(format!(

@@ -1,4 +1,5 @@
-//! Streams what is numerous from a stored source to the cluster, in bounded batches of which several are in flight.
+//! Streams numerous items, such as secrets and tokens, from a stored source to the cluster. Batches are
+//! bounded, and several are in flight at once.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,13 +18,14 @@ use crate::removal::Removal;
 use crate::server::Writer;
 use crate::stored::Fate;
 
-/// A batch ends with so many items, or with the one that brings it to so many bytes.
+/// A batch is sent when it has `ITEMS_MAX` items, or has reached `BYTES_MAX` bytes.
 const ITEMS_MAX: usize = 256;
 const BYTES_MAX: usize = 512 * 1024;
 const IN_FLIGHT_MAX: usize = 4;
-/// The requests share this thread with the reading of the store, which gives way after so many items.
+/// Reading the store yields after this many items, because the requests run on the same thread.
 const YIELD_ITEMS: usize = 16;
-/// The words of refusals that are due to what the cluster has, and not to what it still lacks.
+/// Parts of the error messages for an item that clashes with something in the cluster. Other refusals in a
+/// dry run may only mean that the cluster still lacks something.
 const CLASHES: [&str; 5] = [
     "has this name here",
     "has this ID here",
@@ -33,17 +35,17 @@ const CLASHES: [&str; 5] = [
 ];
 
 pub struct Item {
-    /// In the API. The report shows it.
+    /// The item's path in the API, which the report shows.
     pub path: String,
-    /// Unique in its mount, and the same in every snapshot.
+    /// An ID that is unique within the mount, and the same in every snapshot.
     pub id: String,
     pub body: Value,
-    /// The stored keys that share its fate.
+    /// The storage keys that the ledger accounts for with this item's result.
     pub keys: Vec<String>,
     pub removal: Removal,
 }
 
-/// What is kept of an item until its result is known.
+/// The parts of an item that are kept until its result is known.
 struct Sent {
     path: String,
     id: String,
@@ -77,22 +79,25 @@ impl Batches {
         }
     }
 
-    /// Each batch waits for the one before it.
+    /// Makes each batch wait for the one before it.
     pub fn serial(self) -> Self {
         Self { in_flight_max: 1, ..self }
     }
 
-    /// `-overwrite` applies, and an item that was gone can come again. Neither must hold for credentials.
+    /// Lets `-overwrite` replace the items, and lets an item that was removed be imported again. Credentials
+    /// must allow neither.
     pub fn overwritable(self) -> Self {
         Self { is_overwritable: true, ..self }
     }
 
+    /// Adds an item to the next batch if it is selected, and sends the batch when it is full.
     pub async fn push(&mut self, importer: &mut Importer, item: Item) -> Result<(), Failure> {
         let Item { path, id, body, keys, removal } = item;
         importer.offer(&path, &id);
         if !importer.selection.selects(&path) {
             return keys.iter().try_for_each(|key| importer.account(key, Fate::Left(NOT_SELECTED)));
         }
+
         let journal = journal(importer);
         let note = Note { is_final: !self.is_overwritable, ..journal.note(&path, removal) };
         let (mut entry, json) =
@@ -100,6 +105,7 @@ impl Batches {
         (entry["fingerprint"], entry["data"]) = (journal.fingerprint(&json).into(), body);
         self.bytes += json.len();
         self.next.push((Sent { path, id, keys }, entry));
+
         if self.next.len() >= ITEMS_MAX || self.bytes >= BYTES_MAX {
             self.flush(importer).await?;
         }
@@ -122,20 +128,23 @@ impl Batches {
         if sent.is_empty() {
             return Ok(());
         }
+
         let body = journal(importer)
             .batch(self.is_overwritable && importer.overwrites, self.is_overwritable && importer.revives());
         if importer.is_dry_run {
             let results = self.dry_run(importer, &sent, body, entries).await?;
             return self.report(importer, sent, &results);
         }
+
         self.wait(importer, if is_large { 0 } else { self.in_flight_max - 1 }).await?;
         let task = tokio::spawn(deliver(importer.writer.clone(), self.route.clone(), body, entries));
         self.in_flight.push_back((sent, task));
         Ok(())
     }
 
-    /// The cluster says how each item relates to what it has. But it lacks what earlier steps would have written, such as a mount or a
-    /// token's parent. So the throwaway node's results count for the items that are new to it.
+    /// Predicts the results of a batch. The cluster says how each item compares with its data. But it lacks
+    /// what earlier steps would have written, such as a mount or a token's parent. So for items that are new
+    /// to the cluster, the throwaway node's results are used.
     async fn dry_run(
         &self,
         importer: &mut Importer,
@@ -150,6 +159,7 @@ impl Batches {
             Err(error) if matches!(error.status(), Some(400..500)) => Value::Null,
             Err(error) => return Err(error.into()),
         };
+
         let mut results = Vec::new();
         for (index, (item, entry)) in sent.iter().zip(&entries).enumerate() {
             let before = known.get(text(&entry["id"]));
@@ -163,7 +173,7 @@ impl Batches {
         Ok(results)
     }
 
-    /// Until no more than so many batches are in flight.
+    /// Collects results until at most `count_max` batches are in flight.
     async fn wait(&mut self, importer: &mut Importer, count_max: usize) -> Result<(), Failure> {
         while self.in_flight.len() > count_max
             && let Some((sent, task)) = self.in_flight.pop_front()
@@ -181,6 +191,7 @@ impl Batches {
                 self.route
             )));
         }
+
         for (Sent { path, id, keys }, result) in sent.into_iter().zip(results) {
             let fate = match text(&result["status"]) {
                 "written" => {
@@ -224,7 +235,7 @@ fn journal(importer: &Importer) -> &Journal {
 
 pub fn as_dry_run(mut batch: Value) -> Value {
     batch["dry_run"] = true.into();
-    // Without a run, an earlier release refuses the batch instead of writing it.
+    // Without a run number, an earlier release refuses the batch instead of writing it.
     batch["run"] = Value::Null;
     batch
 }
@@ -241,7 +252,7 @@ fn throwaway_result(importer: &mut Importer, item: &Sent) -> Value {
     json!({ "status": if has_ended { "ended" } else { "written" } })
 }
 
-/// By ID, for those of the entries that the journal has.
+/// Returns the journal's fingerprint for each of `entries` that the journal has, by ID.
 async fn known_fingerprints(
     journal: &Journal,
     entries: &[Value],
@@ -254,7 +265,8 @@ async fn known_fingerprints(
     Ok(found.map(|entry| (text(&entry["id"]).to_owned(), entry["fingerprint"].clone())).collect())
 }
 
-/// Sends a batch. One item can spoil the whole request, by its size or depth, or because it is protected: then halves are sent.
+/// Sends a batch, and returns the result of each item. One item can make the whole request fail, by its size
+/// or depth, or because it is protected. The batch is then split in halves until that item is alone.
 pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Value>) -> Results {
     let (mut parts, mut results) = (vec![&entries[..]], Vec::new());
     while let Some(part) = parts.pop() {

@@ -1,4 +1,4 @@
-//! Imports the roles and settings of the mounts of `aws` and `kubernetes`, and from storage their connections.
+//! Imports the roles and settings of `aws` and `kubernetes` mounts, and from storage also their connections.
 
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
@@ -15,12 +15,14 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     if is_aws && let Some(source) = importer.selected(&path).await?.filter(Value::is_object) {
         importer.put("settings of mounts", &path, source).await?;
     }
+
     for name in importer.names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
         if let Some(source) = importer.read_source(&path).await? {
             importer.put(if is_aws { "AWS roles" } else { "Kubernetes roles" }, &path, source).await?;
         }
     }
+
     let config = if is_aws { "config/root" } else { "config" };
     if let Some(folder) = importer.folder(base) {
         let (kind, items, credential) = match is_aws {
@@ -36,6 +38,8 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         }
         return Ok(());
     }
+
+    // The source is a running server, so report what it does not return.
     if importer.selection.selects(base) {
         importer.skip(format!(
             "{base}{config}: its credential cannot be read: write it here, with one of its own"

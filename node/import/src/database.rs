@@ -1,6 +1,6 @@
 //! Imports the connections, roles and static roles of a database mount.
 //!
-//! The other server goes on rotating passwords in these databases. So the mount is held before it gets anything
+//! The source goes on rotating passwords in these databases. So the mount is held before it gets anything
 //! that falls due, and no database is contacted.
 
 use conclave_client::Request;
@@ -17,11 +17,11 @@ use crate::stored::engines::database as stored;
 use crate::{engine_items, remainder};
 
 const HOLD: &str = "sys/hold";
-/// Replaces a password that is part of a connection's URL in responses.
+/// The placeholder that responses show in place of a password inside a connection's URL.
 const REDACTED: &str = ":xxxxx@";
 const CONNECTION_FIELDS: [&str; 4] =
     ["plugin_name", "allowed_roles", "password_policy", "root_credentials_rotate_statements"];
-/// Details of a connection that no response has.
+/// Details of a connection that responses never include.
 const HIDDEN: [&str; 3] = ["password", "private_key", "tls_certificate_key"];
 /// Members of a static role that are its state, not its settings.
 const STATE_FIELDS: [&str; 9] = [
@@ -43,7 +43,8 @@ struct Hold<'m> {
 }
 
 impl Hold<'_> {
-    /// Holds the mount if it is not held yet. Returns whether it is now; if not, `item` is reported.
+    /// Holds the mount unless it is held already, and returns whether it is held now. If not, reports `item`
+    /// as skipped.
     async fn set(&mut self, importer: &mut Importer, item: &str) -> Result<bool, Failure> {
         if !self.is_set {
             let body = json!({ "mounts": [self.mount], "reason": "imported from a server that may still rotate its passwords" });
@@ -60,11 +61,13 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     if let Some(folder) = importer.folder(base) {
         return from_storage(importer, &folder).await;
     }
+
     let held = importer.read_target(HOLD).await?.unwrap_or_default();
     let mut hold = Hold {
         mount: base,
         is_set: held["scope"] == "cluster" || texts(&held["mounts"]).any(|held| held == base),
     };
+
     for name in importer.names(&format!("{base}config")).await? {
         connection(importer, &mut hold, &format!("{base}config/{name}")).await?;
     }
@@ -72,6 +75,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     for name in importer.names(&format!("{base}static-roles")).await? {
         static_role(importer, &mut hold, &name).await?;
     }
+
     if hold.is_set {
         importer.note(format!(
             "{base} is held: it rotates no password on schedule. Stop the other server or \
@@ -95,6 +99,8 @@ async fn roles(importer: &mut Importer, base: &str) -> Result<(), Failure> {
 async fn from_storage(importer: &mut Importer, folder: &Folder) -> Result<(), Failure> {
     let failed =
         engine_items::send(importer, folder, "database connections", stored::connections(folder)).await?;
+
+    // Report the connection details that the target has not kept.
     for item in stored::connections(folder).flatten() {
         let path = format!("{}{}", folder.path, item.path);
         if failed.contains(&item.path) || !importer.selection.covers(&path) {
@@ -109,6 +115,7 @@ async fn from_storage(importer: &mut Importer, folder: &Folder) -> Result<(), Fa
         });
         engine_items::note_dropped(importer, &path, &Vec::from_iter(dropped.map(|(name, _)| name.clone())));
     }
+
     roles(importer, &folder.path).await?;
     engine_items::send(importer, folder, "static database roles", stored::static_roles(folder))
         .await
@@ -119,6 +126,7 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
     let Some(source) = importer.read_source(path).await? else { return Ok(()) };
     let mut details = set_members(&source["connection_details"]);
     let mut advice = format!("conclave write {path} password=-");
+
     // Vault shows `key=value` pairs as if they were the path of a URL.
     if let Some(Value::String(url)) = details.get_mut("connection_url")
         && url.split_once('=').is_some_and(|(key, _)| !key.contains(['/', ':', '@']))
@@ -132,6 +140,7 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
         *url = url.replace(REDACTED, ":{{password}}@");
         advice = format!("conclave write {path} username=NAME password=-");
     }
+
     let mut body: Value = CONNECTION_FIELDS.iter().map(|name| (*name, source[name].clone())).collect();
     if let Some(target) = importer.read_target(path).await? {
         if has_members(&target, &body) && has_members(&target["connection_details"], &details.clone().into())
@@ -143,10 +152,12 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
             return Ok(());
         }
     }
+
     (body["connection_details"], body["verify_connection"]) = (details.into(), false.into());
     if !hold.set(importer, path).await? || !importer.write("database connections", path, body).await? {
         return Ok(());
     }
+
     importer.skip(format!(
         "{path}: its password or private key cannot be read: give it with {advice}. If only the other server knows it \
          (after rotate-root), create another user in the database, and give its username too"
@@ -159,7 +170,8 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
     Ok(())
 }
 
-/// Imports a static role with its current password. While the mount is held, the password follows the other server's.
+/// Imports a static role with its current password. While the mount is held, each import updates the password
+/// to the source's.
 async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -> Result<(), Failure> {
     let path = format!("{}static-roles/{name}", hold.mount);
     let credentials = format!("{}static-creds/{name}", hold.mount);
@@ -167,6 +179,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
     let mut settings = set_members(&source);
     settings.retain(|name, value| !STATE_FIELDS.contains(&name.as_str()) && !is_empty(value));
     let mut body = Value::from(settings);
+
     let (from, to) = importer.clients();
     let current = read_item(&from, Request::get(&credentials)).await;
     let current = importer.or_skip(&credentials, current)?.unwrap_or_default();
@@ -175,6 +188,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
         let target = read_item(&to, Request::get(&credentials)).await;
         target.is_ok_and(|target| target.is_some_and(|target| target["password"] == password))
     };
+
     let target = importer.read_target(&path).await?;
     if password.is_empty() {
         if target.is_none() {
@@ -185,6 +199,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
         }
         return Ok(());
     }
+
     let rotated =
         format!("{path}: the two servers have different passwords for it: delete the role on one of them");
     match target {
@@ -199,6 +214,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
         }
         _ => {}
     }
+
     (body["password"], body["skip_import_rotation"]) = (password.into(), true.into());
     let is_written =
         hold.set(importer, &path).await? && importer.write("static database roles", &path, body).await?;

@@ -1,4 +1,5 @@
-//! Sends what only a stored source has of an engine, such as keys and passwords, to `sys/import/engines/MOUNT`.
+//! Sends the engine data that only a stored source has, such as keys and passwords, to
+//! `sys/import/engines/MOUNT`.
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -17,7 +18,8 @@ fn batches(folder: &Folder, kind: &'static str) -> Batches {
     Batches::new(kind, format!("sys/import/engines/{}", folder.path.trim_end_matches('/')))
 }
 
-/// Keys and connections, which may share a record. Returns the paths below the mount of those that were refused or differ.
+/// Sends keys or connections, one batch at a time because they may share a record. Returns the paths,
+/// relative to the mount, of the items that were refused or differ.
 pub async fn send(
     importer: &mut Importer,
     folder: &Folder,
@@ -27,7 +29,7 @@ pub async fn send(
     push_all(importer, folder, batches(folder, kind).serial().overwritable(), items).await
 }
 
-/// Certificates and accounts: one that has ended never comes again.
+/// Sends certificates or accounts. Once such an item has ended at the target, no import brings it back.
 pub async fn send_credentials(
     importer: &mut Importer,
     folder: &Folder,
@@ -65,8 +67,8 @@ pub fn note_dropped(importer: &mut Importer, path: &str, dropped: &[String]) {
     }
 }
 
-/// Deletes the issuers or keys that are gone there before the others come, which may have their names or their content.
-/// `kept`: all items whose paths begin with `noun`.
+/// Deletes the issuers or keys that the source no longer has. This must precede importing the others, which
+/// may reuse their names or content. `kept` lists all of the source's items whose paths begin with `noun`.
 pub async fn make_room(
     importer: &mut Importer,
     folder: &Folder,
@@ -76,15 +78,18 @@ pub async fn make_room(
     let list = format!("{}{noun}s", folder.path);
     let here = names(&importer.clients().1, &list).await;
     let is_kept = |id: &String| kept.iter().any(|item| item.path == format!("{noun}/{id}"));
-    // A sweep reads the whole journal.
+
+    // Skip the sweep if nothing is gone, because it reads the whole journal.
     if importer.or_skip(&list, here)?.iter().all(is_kept) {
         return Ok(());
     }
+
     kept.iter().for_each(|item| importer.offer(&folder.path, &item.id));
     importer.sweep(&format!("{}{noun}/", folder.path)).await
 }
 
-/// The names and defaults of issuers. With the `failed` ones in it, the item changes when they come after all.
+/// Sends the names and defaults of issuers. The item includes the `failed` ones, so that it changes, and is
+/// imported again, once they arrive after all.
 pub async fn send_names(
     importer: &mut Importer,
     folder: &Folder,
@@ -102,11 +107,13 @@ pub async fn totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Fai
     }
 }
 
-/// The server holds a mount in the transaction that gives it due work.
+/// Reports the mounts that are held after an import from storage. The target holds a mount itself, in the
+/// transaction that gives the mount due work.
 pub async fn note_hold(importer: &mut Importer) -> Result<(), Failure> {
     if !importer.is_stored() {
         return Ok(());
     }
+
     let hold = read(&importer.clients().1, Request::get("sys/hold")).await;
     let hold = importer.or_skip("sys/hold", hold)?.unwrap_or_default();
     let mounts = Vec::from_iter(texts(&hold["mounts"])).join(", ");

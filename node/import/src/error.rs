@@ -1,4 +1,4 @@
-//! Tells a failure of one item from that of the whole import.
+//! Distinguishes the failure of one item from a failure of the whole import.
 
 use conclave_client::{Error, Refusal};
 use conclave_toolkit::failure::Failure;
@@ -6,9 +6,10 @@ use conclave_toolkit::failure::Failure;
 /// Why something cannot be read or written.
 #[derive(Debug)]
 pub enum ImportError {
-    /// Only this item: an error message.
+    /// Only one item has failed, with this error message.
     Item(String),
-    /// The whole import: a server does not respond, or reports an internal error.
+    /// The whole import must stop, for example because a server does not respond or reports an internal
+    /// error.
     Fatal(Failure),
 }
 
@@ -40,12 +41,13 @@ impl From<ImportError> for Failure {
     }
 }
 
-/// Whether a throwaway node has refused to call another system. That may come with the status of an outage.
+/// Whether the error says that a throwaway node has refused to call another system. Such an error may have
+/// the status of an outage.
 pub fn is_untried(cause: &str) -> bool {
     cause.contains("a rehearsal calls no other system") || cause.contains("a rehearsal does not call")
 }
 
-/// The errors of a refusal in one line.
+/// Joins the error messages of a refusal into one line.
 pub fn reason(refusal: &Refusal) -> String {
     let words = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
     if words.is_empty() { format!("refused with status {}", refusal.status()) } else { words }

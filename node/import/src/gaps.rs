@@ -1,4 +1,4 @@
-//! Which restrictions have not come, and whom that concerns.
+//! Tracks which restrictions were not imported, and who is affected.
 
 use std::collections::BTreeSet;
 
@@ -11,28 +11,30 @@ use crate::stored::fields::to_list;
 /// Restrictions of the source that are missing at the target, so that a login could get more rights than before.
 #[derive(Default)]
 pub struct Gaps {
-    /// A policy or a group is missing, which any login may lead to.
+    /// Whether a policy or group is missing that any login might lead to.
     pub is_everywhere: bool,
-    /// The other server's accessors of the mounts at which a login would not lead to its entity.
+    /// The source's accessors of the mounts at which a login would not lead to its entity.
     pub accessors: BTreeSet<String>,
     /// The source's accessors of mounts that are not imported, if their aliases could not be created.
     pub without_aliases: BTreeSet<String>,
-    /// Of a stored source: the names of the policies that do not mean here what they mean there.
+    /// The names of the policies that mean something else at the target than at the source.
     pub policies: BTreeSet<String>,
-    /// Those of them that were selected, and that no import has brought. The people who have one are held back.
+    /// The subset of `policies` that was selected, but that no import has brought. People who have one of
+    /// these are held back.
     pub missing_policies: BTreeSet<String>,
     /// The IDs of the entities that lack a restriction.
     pub entities: BTreeSet<String>,
-    /// Their aliases: the source's accessor, and the name in lower case.
+    /// The aliases of `entities`, each as the source's accessor and the name in lower case.
     pub aliases: BTreeSet<(String, String)>,
-    /// Those of them, and those of external groups, whose logins the cluster would not refuse.
+    /// The aliases whose logins lack a restriction but would not be refused by the cluster. They come from
+    /// `aliases` and from external groups.
     pub open_aliases: BTreeSet<(String, String)>,
-    /// The paths of the roles and users that were kept out.
+    /// The paths of the roles and users that were not imported.
     pub roles: BTreeSet<String>,
 }
 
 impl Gaps {
-    /// Why the holders of these policies must be held back.
+    /// Returns why the holders of these policies must be held back, or `None` if they need not be.
     pub fn cause_to_hold_back(&self, policies: &Value) -> Option<String> {
         let missing = texts(&to_list(policies))
             .find_map(|name| self.missing_policies.get(&name.trim().to_lowercase()))?;
@@ -59,7 +61,7 @@ pub fn hold_back(policies: &mut Value) {
     *policies = if policies.is_string() { names.join(",").into() } else { names.into() };
 }
 
-/// For the report.
+/// Returns the report's line for an item whose people are held back.
 pub fn held_back_line(path: &str, cause: &str) -> String {
     format!(
         "{path}: its people are held back, and cannot log in, because {cause}: correct that there, and import again"

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 
-/// Keeps eight bytes of each ID.
+/// A set of IDs that saves memory by keeping only a 64-bit hash of each.
 #[derive(Default)]
 pub struct IdSet(RandomState, HashSet<u64>);
 

@@ -15,16 +15,16 @@ use crate::mounts::login_obstacle;
 const ENTITY_FIELDS: [&str; 4] = ["name", "metadata", "policies", "disabled"];
 const GROUP_FIELDS: [&str; 4] = ["name", "metadata", "policies", "type"];
 
-/// An entity or a group of the other server.
+/// An entity or a group of the source.
 struct Item {
     /// `entity` or `group`.
     class: &'static str,
-    /// Its path by name.
+    /// The item's API path by name.
     path: String,
     source: Value,
-    /// `None`: the target does not have it.
+    /// The item at the target, or `None` if the target does not have it.
     target: Option<Value>,
-    /// Its ID at the target.
+    /// The item's ID at the target.
     id: String,
 }
 
@@ -32,7 +32,7 @@ struct Item {
 #[derive(Default)]
 struct Present {
     all: BTreeSet<String>,
-    /// Those that this import has created.
+    /// The IDs of the entities and groups that this import has created.
     created: BTreeSet<String>,
 }
 
@@ -45,11 +45,13 @@ impl Present {
     }
 }
 
-/// Adds the entities and groups that get new IDs to `ids`.
+/// Imports the entities, then the groups, then the groups' members and aliases. Records in `ids` the entities
+/// and groups that get new IDs.
 pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> {
     if importer.is_stored() {
         return Ok(());
     }
+
     let mut present = Present::default();
     if importer.selection.overlaps("identity/group/name") {
         for list in ["identity/entity/id", "identity/group/id"] {
@@ -57,6 +59,7 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
             present.all.extend(importer.or_skip(list, listed)?);
         }
     }
+
     for (id, path, info) in selected(importer, "entity").await? {
         if keep_out(importer, ids, &id, &path, &info).await? {
             continue;
@@ -71,24 +74,28 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
             importer.gaps.accessors.extend(aliases.map(|alias| text(&alias["mount_accessor"]).to_owned()));
         }
     }
-    // All groups first, since a group may be a member of another.
+
+    // Create all groups before their memberships, since a group may be a member of another.
     let mut groups = Vec::new();
     for (id, path, _) in selected(importer, "group").await? {
         let Some(mut item) = load(importer, ids, "group", &id, path).await? else {
             importer.gaps.is_everywhere = true;
             continue;
         };
+
         if let Some(members) = item.source["member_entity_ids"].as_array_mut() {
             members.retain(|id| !importer.offboarded.entity_ids.contains(text(id)));
         }
         let mut new = body(GROUP_FIELDS.map(|name| (name, &item.source[name])));
         let fields = new.clone();
         new["member_entity_ids"] = members(&item, "member_entity_ids", ids, &present).into();
-        // That new people get the rights of their groups is no news.
+
+        // Mute the cluster's warnings: it is no news that new people get the rights of their groups.
         let has_only_new = texts(&new["member_entity_ids"]).all(|id| present.created.contains(id));
         let writer = importer.mute(item.target.is_none() && has_only_new);
         let outcome = write(importer, ids, &mut item, "groups", fields, new).await?;
         importer.writer = writer;
+
         importer.gaps.is_everywhere |=
             is_gap(outcome, &item) || importer.gaps.names_policy(&item.source["policies"]);
         if outcome != Outcome::Refused {
@@ -96,6 +103,7 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
             groups.push(item);
         }
     }
+
     for item in &groups {
         let is_complete = if item.source["type"] == "external" {
             !item.source["alias"]["name"].is_string()
@@ -108,7 +116,8 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Returns whether an entity was offboarded here. Its aliases are still sent, so that the cluster blocks those that it did not know.
+/// Reports an entity that was offboarded at the target, and returns whether it was. Its aliases are still
+/// sent, so that the cluster also blocks the ones that it did not know.
 async fn keep_out(
     importer: &mut Importer,
     ids: &Ids,
@@ -120,9 +129,10 @@ async fn keep_out(
     let mut logins = Vec::from_iter(
         aliases.map(|alias| (ids.translate(text(&alias["mount_accessor"])), text(&alias["name"]))),
     );
-    // First those by which the cluster knows the person.
+    // The aliases by which the cluster already knows the person go first.
     logins.sort_by_key(|(accessor, name)| !importer.offboarded.has_login(accessor, name));
     let Some(line) = importer.offboarded.recognise(path, id, &logins) else { return Ok(false) };
+
     importer.skip(line);
     for (accessor, name) in logins {
         let alias = json!({ "id": id, "canonical_id": id, "mount_accessor": accessor, "name": name });
@@ -132,19 +142,21 @@ async fn keep_out(
     Ok(true)
 }
 
-/// The ID, the path by name and the summary of each selected entity or group of the other server.
+/// Returns the ID, the path by name and the summary of each selected entity or group of the source.
 async fn selected(importer: &mut Importer, class: &str) -> Result<Vec<(String, String, Value)>, Failure> {
     let folder = format!("identity/{class}/name");
     if !importer.selection.overlaps(&folder) {
         return Ok(Vec::new());
     }
     importer.selection.selects(&folder);
+
     let listed = match read(&importer.clients().0, Request::list(format!("identity/{class}/id"))).await {
         Ok(listed) => listed.unwrap_or_default(),
-        // It was reported when the IDs were compared.
+        // `Ids::load` has already reported this failure.
         Err(ImportError::Item(_)) => Value::Null,
         Err(ImportError::Fatal(failure)) => return Err(failure),
     };
+
     let all = object(&listed["key_info"]).iter();
     let all = all.map(|(id, info)| (id.clone(), format!("{folder}/{}", text(&info["name"])), info.clone()));
     Ok(all.filter(|(_, path, _)| importer.selection.selects(path)).collect())
@@ -165,7 +177,7 @@ async fn load(
     Ok(Some(Item { class, path, source, target, id }))
 }
 
-/// Creates an entity or a group from `new`, or updates its `fields`.
+/// Creates an entity or a group from `new` if the target lacks it, and otherwise updates its `fields`.
 async fn write(
     importer: &mut Importer,
     ids: &mut Ids,
@@ -176,7 +188,7 @@ async fn write(
 ) -> Result<Outcome, Failure> {
     if item.target.is_none() {
         let class = item.class;
-        // The ordinary route would update an item that has the name.
+        // Check the name first, because the ordinary route would update an item that has it.
         if matches!(read(&importer.clients().1, Request::get(&item.path)).await, Ok(Some(_))) {
             importer.skip(format!(
                 "{}: another {class} has this name here: rename one of them, and import again",
@@ -184,6 +196,7 @@ async fn write(
             ));
             return Ok(Outcome::Refused);
         }
+
         let plain = if new["type"] == "external" { fields } else { new.clone() };
         let plain = Request::post(format!("identity/{class}"), plain);
         new["id"] = item.id.as_str().into();
@@ -198,6 +211,7 @@ async fn write(
         }
         return Ok(Outcome::Same);
     }
+
     let Item { class, path, id, .. } = &*item;
     if item.source["id"] != *id {
         importer.note(format!(
@@ -219,7 +233,8 @@ fn is_gap(outcome: Outcome, item: &Item) -> bool {
     outcome == Outcome::Refused || (outcome == Outcome::Differs && lacks_some)
 }
 
-/// Returns whether its logins lead to an entity with the same restrictions.
+/// Imports an entity with its aliases. Returns whether its logins lead to an entity with the same
+/// restrictions at the target.
 async fn entity(
     importer: &mut Importer,
     ids: &mut Ids,
@@ -231,6 +246,7 @@ async fn entity(
     if outcome == Outcome::Refused {
         return Ok(false);
     }
+
     present.add(item);
     let mut is_complete = !is_gap(outcome, item) && !importer.gaps.names_policy(&item.source["policies"]);
     for one in item.source["aliases"].as_array().into_iter().flatten() {
@@ -239,14 +255,16 @@ async fn entity(
     Ok(is_complete)
 }
 
-/// Imports an alias, even if its mount is not imported: templates in policies read it. Returns whether it belongs to
-/// its owner now.
+/// Imports an alias, and returns whether it now belongs to its owner. An alias is imported even if its mount
+/// is not, because templates in policies read it.
 async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Value) -> Result<bool, Failure> {
     let accessor = json!(ids.translate(text(&source["mount_accessor"])));
     let class = owner.class;
     let target = owner.target.as_ref().unwrap_or(&Value::Null);
     let mut present = target["aliases"].as_array().into_iter().flatten().chain([&target["alias"]]);
-    // An entity of an old release can have several at one mount.
+
+    // If the owner has an alias at this mount, update it. An entity from an old release can have several at
+    // one mount, so the owner's other aliases do not count.
     let siblings =
         owner.source["aliases"].as_array().into_iter().flatten().filter(|other| other["id"] != source["id"]);
     let is_sibling = |alias: &Value| siblings.clone().any(|other| other["id"] == alias["id"]);
@@ -259,6 +277,8 @@ async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Value)
         return Ok(importer.put("aliases", &path, fields).await? == Outcome::Same
             || present["name"] == source["name"]);
     }
+
+    // The alias may exist at the target with another owner.
     let id = ids.translate(text(&source["id"]));
     let path = format!("identity/{class}-alias/id/{id}");
     if let Some(taken) = importer.read_target(&path).await? {
@@ -276,6 +296,7 @@ async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Value)
         ));
         return Ok(false);
     }
+
     let mut new = body(["name", "metadata", "custom_metadata"].map(|name| (name, &source[name])));
     (new["canonical_id"], new["mount_accessor"]) = (owner.id.as_str().into(), accessor);
     let plain = Request::post(format!("identity/{class}-alias"), new.clone());
@@ -284,6 +305,7 @@ async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Value)
     if importer.create("aliases", &owner.path, &path, import, plain).await?.is_some() {
         return Ok(true);
     }
+
     // No login uses an alias at a mount that is not imported. Only policies that name it are affected.
     let stays_behind = login_obstacle(text(&source["mount_type"])).is_some();
     if stays_behind {
@@ -292,7 +314,7 @@ async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Value)
     Ok(stays_behind)
 }
 
-/// The members of a group that exist at the target, by their IDs there.
+/// Returns the target's IDs of a group's members, leaving out the members that the target lacks.
 fn members(group: &Item, field: &str, ids: &Ids, present: &Present) -> Vec<String> {
     texts(&group.source[field])
         .map(|id| ids.translate(id).to_owned())
@@ -300,7 +322,8 @@ fn members(group: &Item, field: &str, ids: &Ids, present: &Present) -> Vec<Strin
         .collect()
 }
 
-/// Sets the members of an internal group. Returns whether it now has all those that exist at the target.
+/// Sets the members of an internal group. Returns whether the group now has all of its members that exist at
+/// the target.
 async fn memberships(
     importer: &mut Importer,
     ids: &Ids,
@@ -317,21 +340,25 @@ async fn memberships(
             group.path
         ));
     }
+
     let (kind, path) = ("memberships of groups", format!("identity/group/id/{}", group.id));
     let Some(target) = &group.target else {
         let request = Request::post(path, json!({ "member_group_ids": groups }));
         return Ok(groups.is_empty() || importer.send(kind, &group.path, request).await?);
     };
+
     let wanted = json!({ "member_entity_ids": entities, "member_group_ids": groups });
     if has_members(target, &wanted) {
         return Ok(true);
     }
-    // An import that was interrupted has created the group, and nobody has written it since.
+
+    // If an interrupted import has created the group and nobody has written it since, it may be overwritten.
     let is_untouched =
         target["id"] == group.source["id"] && target["creation_time"] == target["last_update_time"];
     if importer.overwrites || is_untouched {
         return importer.send(kind, &group.path, Request::post(path, wanted)).await;
     }
+
     // Members that this import has created are always added: no operator can have removed them on purpose.
     let mut extended = json!({});
     let mut is_complete = true;
@@ -341,6 +368,7 @@ async fn memberships(
         is_complete &= texts(&wanted[field]).all(|id| all.contains(id));
         extended[field] = json!(all);
     }
+
     if !has_members(&extended, &wanted) {
         importer.skip(format!("the members of {}: {DIFFERS}", group.path));
     }

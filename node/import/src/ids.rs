@@ -1,5 +1,5 @@
-//! The IDs and accessors that an import cannot keep, because the target has the same mount, entity, group or alias
-//! under another one. All others are the same on both servers.
+//! Maps the IDs and accessors that an import cannot keep, because the target has the same mount, entity,
+//! group or alias under another ID. All others are the same on both servers.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -19,7 +19,7 @@ const NEEDED_BY: [&str; 2] = ["sys/policies/acl", "identity"];
 static WORD: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("[A-Za-z0-9_-]+").expect("it is a valid expression"));
 
-/// IDs on this server by those on the other server.
+/// Maps IDs at the source to IDs at the target.
 pub type IdMap = BTreeMap<String, String>;
 
 #[derive(Default)]
@@ -36,12 +36,14 @@ impl Ids {
         if !importer.is_stored() && !NEEDED_BY.iter().any(|path| importer.selection.overlaps(path)) {
             return Ok(ids);
         }
+
         let (source, target) = both(importer, AUTH.path, Request::get).await?;
         let place = |(path, mount): (&String, &Value)| {
             (text(&mount["accessor"]).to_owned(), format!("{path} {}", text(&mount["type"])))
         };
         ids.accessors = changed(object(&source).iter().map(place), object(&target).iter().map(place));
-        // From storage, entities and groups come with their IDs or not at all.
+
+        // From storage, entities and groups are imported with their IDs or not at all.
         if importer.is_stored() {
             return Ok(ids);
         }
@@ -53,13 +55,13 @@ impl Ids {
         Ok(ids)
     }
 
-    /// Translates an ID of the source to that of the target.
+    /// Returns the target's ID for an ID of the source.
     pub fn translate<'i>(&'i self, id: &'i str) -> &'i str {
         let all = [&self.accessors, &self.entities, &self.groups, &self.aliases];
         all.into_iter().find_map(|changed| changed.get(id)).map_or(id, String::as_str)
     }
 
-    /// A text with the IDs of this server.
+    /// Replaces each of the source's IDs in `text` with the target's.
     pub fn replace(&self, text: &str) -> String {
         WORD.replace_all(text, |word: &Captures<'_>| self.translate(&word[0]).to_owned()).into_owned()
     }
@@ -97,8 +99,8 @@ fn aliases<'v>(entities: &'v Value, ids: &'v Ids) -> impl Iterator<Item = (Strin
     })
 }
 
-/// Pairs the items, given as ID and name, that have the same name. An ID that both servers have is the same item,
-/// whatever its names are.
+/// Maps the source's IDs to the target's, for items that have the same name but different IDs. Items are
+/// given as ID and name. An ID that both servers have is the same item, whatever its names are.
 fn changed(
     source: impl Iterator<Item = (String, String)>,
     target: impl Iterator<Item = (String, String)>,

@@ -1,6 +1,7 @@
 //! The steps of an import from Vault or OpenBao.
 //!
-//! Roles and users come after policies and identities: nobody can log in before all that restricts them is there.
+//! Roles and users come after policies and identities, so that nobody can log in before everything that
+//! restricts them is in place.
 
 use std::sync::Arc;
 
@@ -25,19 +26,21 @@ use crate::{
     tokens, transit, verify,
 };
 
-/// A snapshot's time is that of its packing, which comes after its last change, and is rounded.
+/// How much earlier than its timestamp a snapshot may have been taken. The timestamp is the time of packing,
+/// which comes after the last change, and is rounded.
 const SNAPSHOT_LAG_MS: i64 = 5_000;
 
 pub struct Job {
     pub to: Client,
     pub selection: Selection,
     pub overwrites: bool,
-    /// Nothing is written, and these writes count as refused.
+    /// For a dry run, the writes that the throwaway node has refused. A dry run writes nothing, and reports
+    /// these writes as refused.
     pub dry_run: Option<Refusals>,
 }
 
 impl Job {
-    /// `shown` names the source in the report.
+    /// Imports from a running server. `shown` names the source in the report.
     pub async fn import_server(self, from: Client, shown: &str) -> Result<Report, Failure> {
         let mut importer = Importer::new(from.clone(), self.to, self.selection);
         importer.overwrites = self.overwrites;
@@ -54,7 +57,8 @@ impl Job {
         importer.finish(shown, work)
     }
 
-    /// With the time of a snapshot, what has changed at the source since then is no difference.
+    /// Compares the two servers. Given the time of a snapshot, changes at the source since then do not count
+    /// as differences.
     pub async fn verify(self, from: Client, snapshot: Option<Timestamp>) -> Result<Report, Failure> {
         let snapshot_ms = snapshot.map(|taken| taken.as_millisecond() - SNAPSHOT_LAG_MS);
         Box::pin(verify::run(from, self.to, self.selection, snapshot_ms)).await
@@ -70,7 +74,8 @@ impl Job {
     }
 }
 
-/// Imports into an empty node, and returns what that refuses. All is imported, since a part may need the rest.
+/// Imports a stored source into an empty node, and returns the writes that the node refuses. Everything is
+/// imported, since a selected part may need the rest.
 pub async fn refusals_of_storage(store: Store, node: Client) -> Result<Refusals, Failure> {
     let job = Job { to: node, selection: Selection::new(&[])?, overwrites: false, dry_run: None };
     let mut importer = job.importer_of(store).await?;
@@ -80,7 +85,8 @@ pub async fn refusals_of_storage(store: Store, node: Client) -> Result<Refusals,
     Ok(importer.refusals.unwrap_or_default())
 }
 
-/// The same from a running server, of which only what is selected is read, with what that may need.
+/// Imports a running server into an empty node, and returns the writes that the node refuses. Only the
+/// selected items are read, along with what they may need.
 pub async fn refusals_of_server(
     from: Client,
     selection: Selection,
@@ -88,14 +94,17 @@ pub async fn refusals_of_server(
 ) -> Result<Refusals, Failure> {
     let mut importer = Importer::new(from, node, selection);
     importer.refusals = Some(Refusals::new());
+
     importer.selection.add(policies::PASSWORD_POLICIES);
     let engines = importer.read_source(mounts::ENGINES.path).await?.unwrap_or_default();
     for (path, mount) in object(&engines) {
-        // A role may need a key or a connection of its mount. Secrets and policies need no others.
+        // A role may need a key or a connection of its mount, so the whole mount is selected. Secrets and
+        // policies need no other items.
         if importer.selection.overlaps(path) && !matches!(text(&mount["type"]), "kv" | "generic" | "system") {
             importer.selection.add(path);
         }
     }
+
     Box::pin(import_all(&mut importer)).await?;
     Ok(importer.refusals.unwrap_or_default())
 }
@@ -104,14 +113,18 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
     if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
         journal.begin().await?;
     }
+
     mount_paths::remove(importer, gone).await?;
     import_all(importer).await?;
-    // Last, because quotas would slow the import down.
+
+    // The server's settings come last, because quotas would slow the import down.
     settings::all(importer).await?;
+
     if let Some(journal) = &mut importer.journal {
         journal.drop_intents().await?;
     }
     importer.sweep("").await?;
+
     if let Some(journal) = &mut importer.journal {
         if !importer.is_dry_run {
             journal.finish().await?;
@@ -128,7 +141,7 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
 async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failure> {
     check_servers(from, &importer.to).await?;
     let imported = import_all(importer).await;
-    // Also after a failure: those who have come until then can log in.
+    // Report the holders even after a failure, because the people imported so far can log in.
     let reported = report_holders(importer).await;
     imported.and(reported)?;
     remainder::all(importer).await
@@ -160,24 +173,29 @@ pub async fn check_token(from: &Client) -> Result<(), Failure> {
 async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
     importer.offboarded = Offboarded::load(&importer.to).await?;
     namespaces::load_claims(importer).await?;
+
     let auth_mounts = mounts::all(importer, mounts::AUTH).await?;
     let engines = mounts::all(importer, mounts::ENGINES).await?;
+
     let mut ids = Ids::load(importer).await?;
     identities::all(importer, &mut ids).await?;
     // Policies must be rewritten for the IDs that were just generated.
     if importer.has_new_ids {
         ids = Ids::load(importer).await?;
     }
+
     let only_paths = namespaces::own_paths(importer, [&engines, &auth_mounts]);
     policies::all(importer, &ids, only_paths.as_deref()).await?;
     namespaces::claim(importer).await?;
     namespaces::report_reach(importer, [&engines, &auth_mounts]).await?;
+
     identity_batches::all(importer, &ids).await?;
     mfa::all(importer, &ids).await?;
     for mount in &auth_mounts {
         logins::all(importer, mount).await?;
     }
     oidc::all(importer, &ids).await?;
+
     for mount in &engines {
         match mount.kind.as_str() {
             "database" => database::all(importer, mount).await?,
@@ -190,6 +208,7 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
             _ => secrets::all(importer, mount).await?,
         }
     }
+
     tokens::all(importer).await?;
     engine_items::note_hold(importer).await
 }

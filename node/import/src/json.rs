@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 pub use conclave_toolkit::json::object;
 use serde_json::{Map, Value, json};
 
-/// A request body of some members. Missing policies become an empty list, which removes the old ones.
+/// Builds a request body from the members that are not null. Missing policies become an empty list, which
+/// removes the old ones.
 pub fn body<const COUNT: usize>(members: [(&str, &Value); COUNT]) -> Value {
     let mut body = Map::new();
     for (name, value) in members {
@@ -18,7 +19,7 @@ pub fn body<const COUNT: usize>(members: [(&str, &Value); COUNT]) -> Value {
     Value::Object(body)
 }
 
-/// The members that are set. An empty list counts as set.
+/// Returns the members that are set. An empty list counts as set.
 pub fn set_members(data: &Value) -> Map<String, Value> {
     let is_set = |value: &Value| match value {
         Value::Null => false,
@@ -30,12 +31,12 @@ pub fn set_members(data: &Value) -> Map<String, Value> {
     members.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// The texts in a list.
+/// Returns the strings in a list.
 pub fn texts(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// A text; empty if it is none.
+/// Returns the value as a string, or an empty string if it has another type.
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -54,7 +55,8 @@ pub fn has_members(target: &Value, body: &Value) -> bool {
     differing(target, body).next().is_none()
 }
 
-/// The members of `body` that the target's item lacks. Empty values may be missing; lists may be in another order.
+/// Returns the names of the members of `body` that have another value in `target`. An empty value equals a
+/// missing one, and the order of lists does not matter.
 pub fn differing<'v>(target: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v str> {
     let sorted = |value: &Value| match value.as_array() {
         Some(list) => {
@@ -71,6 +73,7 @@ pub fn differing<'v>(target: &'v Value, body: &'v Value) -> impl Iterator<Item =
         }
         (is_empty(value) && is_empty(&target[name])) || sorted(value) == sorted(&target[name])
     };
+
     object(body).iter().filter(move |(name, value)| !is_same(name, value)).map(|(name, _)| name.as_str())
 }
 

@@ -1,4 +1,4 @@
-//! Imports the leases of a store's secrets, under their IDs.
+//! Imports the leases of secrets from a stored source, keeping their IDs.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,13 @@ use crate::removal::Removal;
 use crate::stored::Fate;
 use crate::stored::tokens::{LEASES, Token, TokenStore, duration_ms, is_lease_of_token, time_ms};
 
-/// Below it, the name of a token, and then one record with the ID of each of its leases.
+/// Vault's index of leases by token. Below it is each token's name, and below that one record with the ID of
+/// each of the token's leases.
 const BY_TOKEN: &str = "sys/expire/token/";
-/// What `leaked` finds a lease by. The rest of an answer, such as a private key, is not sent.
+/// The fields by which `leaked` finds a lease. The rest of a lease's response, such as a private key, is not
+/// sent.
 const SECRETS: [&str; 3] = ["password", "secret_key", "service_account_token"];
-/// Leases of batch tokens whose parents are looked for at a time.
+/// Maximum number of batch tokens' leases whose parents are looked up in one scan of the index.
 const WAITING_MAX: usize = 10_000;
 
 pub async fn all(importer: &mut Importer, source: &TokenStore) -> Result<(), Failure> {
@@ -27,30 +29,36 @@ pub async fn all(importer: &mut Importer, source: &TokenStore) -> Result<(), Fai
         if is_lease_of_token(id) || !importer.selection.selects(id) {
             continue;
         }
+
         let lease = source.json(&key)?.unwrap_or_default();
         if let Some(fate) = fate(source, id, &lease) {
             importer.account(&key, fate)?;
             continue;
         }
+
         let (mut item, token) = (item(id, &lease), text(&lease["client_token"]));
         if token.starts_with("b.") || token.starts_with("hvb.") {
-            // Vault lets no renewal outlast the batch token, whose end is only in its text.
+            // Vault lets no renewal outlast the batch token. That token's expiry is only in its text, so the
+            // lease becomes non-renewable.
             item.body["renewable"] = false.into();
             waiting.insert(id.to_owned(), item);
         } else {
             set_owner(&mut item, source.find(token)?);
             batches.push(importer, item).await?;
         }
+
         if waiting.len() == WAITING_MAX {
             push_of_batch_tokens(importer, &mut batches, source, std::mem::take(&mut waiting)).await?;
         }
     }
+
     push_of_batch_tokens(importer, &mut batches, source, waiting).await?;
     batches.finish(importer).await?;
     Ok(())
 }
 
-/// They end with the batch token's parent, which only the index names.
+/// Sends the leases of batch tokens. Such a lease ends with the batch token's parent, which only the index
+/// names.
 async fn push_of_batch_tokens(
     importer: &mut Importer,
     batches: &mut Batches,
@@ -60,19 +68,21 @@ async fn push_of_batch_tokens(
     if items.is_empty() {
         return Ok(());
     }
+
     for entry in source.store.scan(BY_TOKEN) {
         let entry = entry?;
         if let Some(item) = items.get_mut(&*String::from_utf8_lossy(&entry.value)) {
             set_owner(item, source.named(entry.key[BY_TOKEN.len()..].split('/').next().unwrap_or_default())?);
         }
     }
+
     for item in items.into_values() {
         batches.push(importer, item).await?;
     }
     Ok(())
 }
 
-/// `None`: it is sent.
+/// Returns why a lease is not imported, or `None` if it is to be sent.
 fn fate(source: &TokenStore, id: &str, lease: &Value) -> Option<Fate> {
     let mount = source.store.mounts().iter().find(|mount| !mount.is_auth && id.starts_with(&mount.path));
     Some(match mount.map(|mount| mount.kind.as_str()) {
@@ -110,12 +120,13 @@ fn item(id: &str, lease: &Value) -> Item {
 
 fn set_owner(item: &mut Item, owner: Option<Token>) {
     let Some(owner) = owner else { return };
-    // A root token never leaves this machine. No token has its name, so only its end counts.
+    // A root token never leaves this machine, so its hashed name is sent instead. That matches no token at
+    // the target, so only the expiry time has an effect.
     item.body["token"] = if owner.is_root() { owner.name.as_str() } else { text(&owner.entry["id"]) }.into();
     item.body["token_expires_ms"] = owner.expires_ms().into();
 }
 
-/// The routes take an absent field as empty, and refuse null.
+/// Removes the empty members. The import routes treat an absent field as empty, and refuse null.
 pub fn without_empty(mut body: Value) -> Value {
     if let Some(members) = body.as_object_mut() {
         members.retain(|_, value| !is_empty(value));

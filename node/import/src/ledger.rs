@@ -1,4 +1,4 @@
-//! Accounts for every key of a stored source: brought, needless, or left behind with the remedy.
+//! Accounts for every key of a stored source: as imported, as needless, or as left behind with a remedy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -19,19 +19,21 @@ pub const NAMESPACE: &str = "this server has no namespaces: import each by -name
 
 #[derive(Default)]
 pub struct Ledger {
-    /// A byte for each key, in the store's order. 0: nothing is noted; else 1 + an index into `fates`.
+    /// One byte for each key, in the store's order. It is 0 if no fate is noted, and otherwise 1 + an index
+    /// into `fates`.
     noted: Vec<u8>,
     fates: Vec<Fate>,
-    /// The bytes that are not 0.
+    /// The number of keys whose fate is noted.
     pub noted_count: u64,
-    /// The paths of the mounts and single items that are here.
+    /// The paths of the mounts and single items that are present at the target.
     pub settled: BTreeSet<String>,
 }
 
-/// The number of keys and the first of them, by fate and mount.
+/// For each fate and mount: the number of keys, and the first key as an example.
 pub struct Balance(BTreeMap<(Fate, String), (u64, String)>);
 
 impl Ledger {
+    /// Records the fate of a storage key, unless a greater one is recorded already.
     pub fn note(&mut self, store: &Store, key: &str, fate: Fate) -> Result<(), Failure> {
         let Some(position) = store.position(key)?.map(|position| position as usize) else { return Ok(()) };
         self.noted.resize(store.count() as usize, 0);
@@ -51,7 +53,8 @@ impl Ledger {
         self.fates.get(usize::from(self.noted.get(position)?.checked_sub(1)?)).copied()
     }
 
-    /// Goes through all keys once, so that the sums are the store's count whatever the areas have noted.
+    /// Sums up the fates. It goes through all keys once, so that the sums equal the store's count even if the
+    /// import has not noted every key.
     pub fn balance(&self, source: &Source, selection: &Selection) -> Result<Balance, Failure> {
         let (mut rows, mut progress) = (BTreeMap::<(Fate, String), (u64, String)>::new(), Progress::new());
         for (position, key) in source.store.keys("").enumerate() {
@@ -63,6 +66,7 @@ impl Ledger {
                 (false, true) => Fate::Left(NAMED),
                 (false, false) => Fate::Left(NOT_SELECTED),
             };
+
             let fate = match self.fate_at(position) {
                 Some(fate) => fate,
                 None if !mount.is_empty() && !self.settled.contains(mount) => of_item(mount),
@@ -76,10 +80,12 @@ impl Ledger {
                     Class::Unknown => Fate::Left(UNKNOWN),
                 },
             };
+
             rows.entry((fate, mount.to_owned())).or_insert_with(|| (0, below.to_owned())).0 += 1;
             progress
                 .show(|| format!("Accounting for the stored keys: {position} of {}", source.store.count()));
         }
+
         for other in source.store.other_namespaces() {
             let name = if other.path.is_empty() { "root" } else { &other.path };
             rows.entry((Fate::Left(NAMESPACE), format!("the namespace {name}"))).or_default().0 += other.keys;
@@ -101,7 +107,8 @@ impl Balance {
         self.0.iter().filter(|((fate, _), _)| words(*fate).0 == word).map(|(_, (count, _))| count).sum()
     }
 
-    /// Lines for what is left behind, unless the report has named it already.
+    /// Returns the report's lines for the keys that are left behind, unless the report has named them
+    /// already.
     pub fn left(&self) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(|((fate, mount), (count, first))| match *fate {
             Fate::Left(remedy) if remedy != NAMED && remedy != NOT_SELECTED => {
@@ -116,6 +123,7 @@ impl Balance {
         let total = brought + needless + left;
         let mut text =
             format!("\nStored keys ({total}): {brought} brought, {needless} needless, {left} left behind\n");
+
         let mut by_fate = BTreeMap::<Fate, u64>::new();
         for ((fate, _), (count, _)) in self.0.iter().filter(|((fate, _), _)| *fate != Fate::Brought) {
             *by_fate.entry(*fate).or_default() += count;

@@ -1,7 +1,12 @@
-//! Imports from Vault and OpenBao, running or from their storage, and from the clouds' stores; and compares two servers.
+//! Imports from Vault and OpenBao, either from a running server or from its storage, and from the clouds'
+//! secret stores. Also compares two servers.
 //!
-//! `job.rs` has the order of the steps. `stored/` makes storage answer as a running server does, so both sources share them.
-//! This crate reaches the cluster by the client library only. It knows no flags, asks nothing, and reports no secret.
+//! The *source* is the server that is imported from, which messages call "there". The *target* is this
+//! cluster, or "here". A *stored source* is a snapshot or file storage.
+//!
+//! `job.rs` has the order of the steps. `stored/` makes storage respond as a running server does, so both
+//! kinds of source share the steps. This crate reaches the cluster only through the client library. It parses
+//! no flags, never prompts the user, and reports no secret.
 
 mod authorities;
 mod batches;

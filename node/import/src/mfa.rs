@@ -1,5 +1,5 @@
-//! Imports login MFA from storage: TOTP methods, the secrets of devices, and enforcements. A login that needs a second factor there
-//! never goes without one here.
+//! Imports login MFA from storage: TOTP methods, the secrets of devices, and enforcements. A login that needs
+//! a second factor at the source never goes without one at the target.
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -17,6 +17,7 @@ use crate::stored::{Folder, identity};
 pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let Some(folder) = importer.folder("identity/") else { return Ok(()) };
     let (methods, rules) = (methods(&folder.store)?, enforcements(&folder.store)?);
+
     for one in &methods {
         if one.totp.is_some() || rules.iter().any(|rule| usable(rule, &methods).contains(&&one.id)) {
             method(importer, one).await?;
@@ -25,6 +26,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     if !methods.is_empty() {
         seeds(importer, &folder, &methods).await?;
     }
+
     for rule in &rules {
         let path = rule.path();
         let has_come =
@@ -34,6 +36,8 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
             importer.gaps.is_everywhere |= !rule.entity_ids.is_empty() || !rule.group_ids.is_empty();
         }
     }
+
+    // The enforcements of parent namespaces may apply to this namespace's mounts too.
     for above in folder.store.ancestors() {
         for rule in enforcements(&above)? {
             if !selected_mounts(&folder, &rule).is_empty()
@@ -51,14 +55,17 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Any one method satisfies an enforcement, so leaving some out narrows it. If none is TOTP, they become TOTP methods without devices.
+/// Returns the IDs of the methods that an enforcement gets at the target: its TOTP methods. Any one method
+/// satisfies an enforcement, so leaving some out only makes it stricter. If none is TOTP, all are returned,
+/// and are imported as TOTP methods without devices.
 fn usable<'e>(rule: &'e Enforcement, methods: &[Method]) -> Vec<&'e String> {
     let is_totp = |id: &&String| methods.iter().any(|method| method.id == **id && method.totp.is_some());
     let totp = Vec::from_iter(rule.method_ids.iter().filter(is_totp));
     if totp.is_empty() { rule.method_ids.iter().collect() } else { totp }
 }
 
-/// Whether the enforcement of this name here selects all that `rule` does, or an operator has deleted it.
+/// Whether the target's enforcement of this name selects everything that `rule` does, or an operator has
+/// deleted it at the target.
 async fn is_covered(importer: &mut Importer, ids: &Ids, rule: &Enforcement) -> Result<bool, Failure> {
     let Some(target) = importer.read_target(&rule.path()).await? else {
         return Ok(was_brought(importer, &rule.path()));
@@ -78,7 +85,7 @@ fn selectors<'a>(ids: &'a Ids, rule: &'a Enforcement) -> [(&'static str, Vec<&'a
     all.map(|(name, list)| (name, list.iter().map(|id| ids.translate(id)).collect()))
 }
 
-/// Their accessors.
+/// Returns the accessors of the auth mounts that an enforcement applies to.
 fn selected_mounts(folder: &Folder, rule: &Enforcement) -> Vec<String> {
     let mounts = folder.store.mounts().iter().filter(|mount| mount.is_auth);
     let selected =
@@ -105,7 +112,7 @@ async fn method(importer: &mut Importer, method: &Method) -> Result<(), Failure>
     Routed::new("MFA methods", &path, &source, request).put(importer).await.map(drop)
 }
 
-/// Returns whether its logins need a second factor here.
+/// Imports an enforcement. Returns whether its logins now need a second factor at the target.
 async fn enforcement(
     importer: &mut Importer,
     ids: &Ids,
@@ -122,13 +129,15 @@ async fn enforcement(
             other.kind, method_ids[0]
         ));
     }
+
     let mut source = Value::from_iter(selectors(ids, rule));
     source["mfa_method_ids"] = json!(method_ids);
     let request = Request::post(format!("identity/import/mfa-enforcement/{}", rule.name), source.clone());
     Ok(Routed::new("login enforcements", &path, &source, request).put(importer).await? == Outcome::Same)
 }
 
-/// By the entities: the key of a destroyed secret may still be stored.
+/// Imports the secrets of TOTP devices. It goes by the entities' enrolments, because the key of a destroyed
+/// secret may still be stored.
 async fn seeds(importer: &mut Importer, folder: &Folder, methods: &[Method]) -> Result<(), Failure> {
     let mut batches = Batches::new("second factors", "identity/import/mfa-secrets").overwritable();
     for bucket in identity::entities(folder) {

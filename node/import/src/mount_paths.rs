@@ -1,4 +1,5 @@
-//! Before anything comes from a stored source: the paths of its mounts must be free here, and the mounts that it no longer has go.
+//! Prepares an import from a stored source: checks that the paths of its mounts are free at the target, and
+//! removes the mounts that the source no longer has.
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -15,13 +16,14 @@ use crate::server::Server;
 pub struct Gone {
     id: u128,
     note: Note,
-    /// Its path here, if the import has created it.
+    /// The mount's path at the target, if an import has created the mount.
     created: Option<String>,
-    /// It was here before the import, and still is. So only what the import has put into it goes.
+    /// Whether the mount existed before the import, and still does. Then only the imported items are removed
+    /// from it.
     is_shared: bool,
 }
 
-/// All mounts of a server by their whole paths.
+/// Returns all mounts of a server by their full paths.
 async fn all_of(server: &Server) -> Result<Map<String, Value>, Failure> {
     let mut all = Map::new();
     for table in [AUTH, ENGINES] {
@@ -33,12 +35,13 @@ async fn all_of(server: &Server) -> Result<Map<String, Value>, Failure> {
     Ok(all)
 }
 
-/// Changes nothing.
+/// Fails if a mount at the target is in the way, and otherwise returns the mounts to remove. Changes nothing.
 pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
     let (from, to) = importer.clients();
     let (sources, mut targets) = (all_of(&from).await?, all_of(&to).await?);
     let gone = gone(importer, &targets).await?;
     targets.retain(|path, _| gone.iter().all(|mount| mount.created.as_ref() != Some(path)));
+
     let (targets, mut lines) = (Value::from(targets), Vec::new());
     for (path, source) in &sources {
         let (kind, target) = (text(&source["type"]), &targets[path]);
@@ -49,6 +52,7 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
         if !importer.selection.overlaps(path) || (Table::of(path).obstacle)(kind).is_some() {
             continue;
         }
+
         let nested = object(&targets)
             .keys()
             .find(|other| *other != path && (other.starts_with(path) || path.starts_with(*other)));
@@ -66,6 +70,7 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
             lines.push(format!("{path}: another mount is at this path here: move it away"));
         }
     }
+
     if lines.is_empty() {
         return Ok(gone);
     }
@@ -77,7 +82,7 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
     )))
 }
 
-/// Whether it is a key-value mount without secrets, as new clusters often have one.
+/// Whether `mount` is a key-value mount without secrets. New clusters often have one.
 async fn is_unused(to: &Server, path: &str, mount: &Value) -> Result<bool, Failure> {
     let folder = format!("{path}{}", if mounts::is_versioned(mount) { "metadata/" } else { "" });
     Ok(matches!(text(&mount["type"]), "kv" | "generic") && names(to, &folder).await?.is_empty())
@@ -99,6 +104,8 @@ async fn gone(importer: &mut Importer, targets: &Map<String, Value>) -> Result<V
             gone.push(Gone { id: *id, note: note.clone(), created, is_shared });
         }
     }
+
+    // Without a trash, disabling a secrets engine cannot be undone, so that needs `-overwrite`.
     if gone.is_empty() || importer.overwrites {
         return Ok(gone);
     }
@@ -137,14 +144,17 @@ pub async fn remove(importer: &mut Importer, gone: Vec<Gone>) -> Result<(), Fail
             importer.count_removed(&path);
             importer.disabled.insert(path);
         }
+
         let choose = |_: &Importer, mut item: Note| {
-            // Credentials are revoked in any case: a token may be listed under a mount without ending with it.
+            // Credentials are revoked in any case, because a token may be listed under a mount without ending
+            // with it.
             if !is_shared && !item.is_final {
                 item.removal = Removal::None;
             }
             (item.mount.0 == note.mount.0).then_some(item)
         };
         importer.sweep_by(true, &choose).await?;
+
         if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
             journal.write(SINGLE, vec![(id, None)]).await?;
         }

@@ -10,7 +10,7 @@ use crate::json::{has_members, is_empty, object, set_members, text, texts};
 use crate::removal::Removal;
 use crate::stored;
 
-/// Mounts that each server has by itself, and whose data is imported or named elsewhere.
+/// Types of mounts that every server has built in. Their data is imported or reported elsewhere.
 pub const BUILT_IN: [&str; 4] = ["agent_registry", "cubbyhole", "identity", "system"];
 const LOCKOUT: &str = "user_lockout_config";
 
@@ -18,11 +18,11 @@ const LOCKOUT: &str = "user_lockout_config";
 #[derive(Clone, Copy)]
 pub struct Table {
     pub path: &'static str,
-    /// Precedes the paths in the list.
+    /// The prefix that turns a name in the list into a full path.
     pub prefix: &'static str,
-    /// How its mounts are counted.
+    /// The label under which the report counts these mounts.
     kind: &'static str,
-    /// Why a mount of a type cannot be imported; `None`: it can.
+    /// Returns why a mount of a type cannot be imported, or `None` if it can.
     pub obstacle: fn(&str) -> Option<&'static str>,
 }
 
@@ -39,14 +39,14 @@ pub const AUTH: Table =
 
 /// A mount that both servers have.
 pub struct Mount {
-    /// Ends in a slash.
+    /// The mount's path, which ends in a slash.
     pub path: String,
     pub kind: String,
-    /// On the other server.
+    /// The mount's accessor at the source.
     pub accessor: String,
     pub accessor_here: String,
     pub is_versioned: bool,
-    /// This import has created it, or an interrupted one from the same storage.
+    /// Whether this import has created the mount, or an interrupted import from the same storage has.
     pub is_new: bool,
 }
 
@@ -55,12 +55,14 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
     if !table.prefix.is_empty() && !importer.selection.overlaps(table.prefix) {
         return Ok(Vec::new());
     }
+
     let source_mounts = importer.read_source(table.path).await?.unwrap_or_default();
     let mut target_mounts = importer.read_target(table.path).await?.unwrap_or_default();
     if let Some(mounts) = target_mounts.as_object_mut() {
         mounts.retain(|name, _| !importer.disabled.contains(&format!("{}{name}", table.prefix)));
     }
     importer.settle(table.path);
+
     let mut mounts = Vec::new();
     for (name, source) in object(&source_mounts) {
         let target = &target_mounts[name];
@@ -75,6 +77,7 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
         if BUILT_IN.contains(&mount.kind.as_str()) || !importer.selection.overlaps(&mount.path) {
             continue;
         }
+
         let is_complete = importer.selection.selects(&mount.path);
         let obstacle = (table.obstacle)(&mount.kind)
             .map(str::to_owned)
@@ -87,6 +90,7 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
             importer.skip(format!("the mount {} ({}): {cause}", mount.path, mount.kind));
             continue;
         }
+
         let path = format!("{}/{}", table.path, name.trim_end_matches('/'));
         if !establish(importer, table, &path, &mount, source, target).await? {
             continue;
@@ -104,7 +108,7 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
     Ok(mounts)
 }
 
-/// Creates a mount, or takes the one that is here. Returns whether there is one now.
+/// Creates a mount, or adopts the one that the target has. Returns whether the target has the mount now.
 async fn establish(
     importer: &mut Importer,
     table: Table,
@@ -122,6 +126,7 @@ async fn establish(
         }
         importer.done(&mount.path, &identity, if mount.is_new { &identity } else { target }).await?;
     }
+
     for name in texts(&source["unknown_config"]) {
         importer.note(format!("{}: this server does not have the setting {name} of mounts", mount.path));
     }
@@ -132,7 +137,7 @@ pub fn is_versioned(mount: &Value) -> bool {
     mount["options"]["version"] == "2"
 }
 
-/// Why a mount of this server is in the way.
+/// Returns why a mount at the target is in the way of this one, or `None` if none is.
 pub fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<String> {
     let moved = object(target_mounts)
         .iter()
@@ -142,6 +147,7 @@ pub fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<Str
             "it is at {other} here: move it to the same path on both servers, and import again"
         ));
     }
+
     let target = target_mounts.get(name)?;
     let kind = |mount: &Value| match text(&mount["type"]) {
         "kv" | "generic" => format!("key-value version {}", if is_versioned(mount) { 2 } else { 1 }),
@@ -170,19 +176,21 @@ async fn create(
 ) -> Result<bool, Failure> {
     let mut config = set_members(&source["config"]);
     config.remove(LOCKOUT);
-    // Vault keeps the type that a mount had before version 0.8.3, also when it gets versions.
+    // Vault keeps the type `generic` of a mount from before version 0.8.3, even when versioning is enabled on
+    // it.
     let kind = if mount.kind == "generic" && mount.is_versioned { "kv" } else { &mount.kind };
     let mut body = json!({
         "type": kind, "description": source["description"], "options": source["options"], "config": config,
         "local": source["local"], "seal_wrap": source["seal_wrap"],
     });
+
     let plain = Request::post(path, body.clone());
     body["accessor"] = mount.accessor.as_str().into();
     let import = Request::post(format!("sys/import/mounts/{}", mount.path.trim_end_matches('/')), body);
     Ok(importer.create(table.kind, &mount.path, path, import, plain).await?.is_some())
 }
 
-/// Gives a mount that the target had already the source's description, unless it has its own.
+/// Copies the source's description to a mount that the target had already, unless that mount has its own.
 async fn describe(
     importer: &mut Importer,
     path: &str,
@@ -217,6 +225,7 @@ async fn tune(
     if !matches!(mount.kind.as_str(), "userpass" | "ldap") {
         config.remove(LOCKOUT);
     }
+
     let (item, wanted) = (format!("{}(settings)", mount.path), Value::from(config.clone()));
     let change = match mount.is_new {
         true => Change::New,
@@ -230,21 +239,24 @@ async fn tune(
         }
         _ => return Ok(()),
     }
+
     let is_same = has_members(&target["config"], &config.clone().into());
-    // Every server has the mount of tokens, so its existence does not show that somebody has set it up.
+    // Every server has the token mount, so its existence does not show that somebody has configured it.
     let is_default = (mount.kind == "token" || importer.is_stored())
         && object(&target["config"]).iter().all(|(name, value)| name == "token_type" || is_empty(value));
     if !(is_same || mount.is_new || is_default || importer.overwrites || change == Change::Changed) {
         importer.skip(format!("{path}/tune: {DIFFERS}"));
         return Ok(());
     }
+
     if let Some(lockout) = config.get_mut(LOCKOUT) {
-        // Responses have `user_` before the names that requests have.
+        // Responses prefix these names with `user_`, and requests do not.
         let renamed = object(lockout)
             .iter()
             .map(|(name, value)| (name.trim_start_matches("user_").to_owned(), value.clone()));
         *lockout = renamed.collect::<Map<_, _>>().into();
     }
+
     importer.intend(&item, Removal::None).await?;
     let request = Request::post(format!("{path}/tune"), config.into());
     let is_tuned = is_same || importer.send("settings of mounts", &mount.path, request).await?;
@@ -255,7 +267,7 @@ async fn tune(
     Ok(())
 }
 
-/// Why a secrets engine of this type cannot be imported; `None`: it can.
+/// Returns why a secrets engine of this type cannot be imported, or `None` if it can.
 fn engine_obstacle(kind: &str) -> Option<&'static str> {
     (!matches!(
         kind,
@@ -272,7 +284,7 @@ fn engine_obstacle(kind: &str) -> Option<&'static str> {
     .then_some("this server has no such secrets engine: keep using the other server for it")
 }
 
-/// Why an auth mount of this type cannot be imported; `None`: it can.
+/// Returns why an auth mount of this type cannot be imported, or `None` if it can.
 pub fn login_obstacle(method: &str) -> Option<&'static str> {
     (method != "token" && !stored::logins::AREA.types.contains(&method)).then_some(
         "this server has no such login method: give its users another one. Their entities and external groups are \

@@ -15,7 +15,7 @@ use crate::policy_text;
 
 pub const POLICIES: &str = "sys/policies/acl/";
 
-/// Notes the policies and mounts that other namespaces have brought.
+/// Loads the policies and mounts that imports of other namespaces have claimed.
 pub async fn load_claims(importer: &mut Importer) -> Result<(), Failure> {
     let (from, to) = importer.clients();
     let sources = match names(&to, JOURNALS).await {
@@ -27,13 +27,16 @@ pub async fn load_claims(importer: &mut Importer) -> Result<(), Failure> {
         }
         sources => sources?,
     };
+
     let mut claims = BTreeMap::new();
     for name in sources.iter().filter(|name| importer.journal.as_ref().is_none_or(|own| own.name != **name)) {
         let head = read(&to, Request::get(format!("{JOURNALS}/{name}"))).await?.unwrap_or_default();
         let namespace = text(&head["state"]["namespace"]);
         claims.extend(texts(&head["state"]["claims"]).map(|path| (path.to_owned(), namespace.to_owned())));
     }
-    // An import from storage compares all policies anyway.
+
+    // A claimed policy that differs from the source's is a gap. An import from storage skips this check,
+    // because it compares all policies anyway.
     let is_live = !importer.is_stored();
     for path in claims.keys().filter(|_| is_live) {
         let Some(name) = path.strip_prefix(POLICIES).filter(|name| *name != "default") else { continue };
@@ -42,11 +45,13 @@ pub async fn load_claims(importer: &mut Importer) -> Result<(), Failure> {
             importer.gaps.policies.insert(name.to_owned());
         }
     }
+
     importer.claims = claims;
     Ok(())
 }
 
-/// Records what a namespace has here, before anybody can log in with it.
+/// Records in the journal which policies and mounts belong to this namespace. This must happen before anybody
+/// can log in with them.
 pub async fn claim(importer: &mut Importer) -> Result<(), Failure> {
     let is_due = importer.namespace().is_some() && !importer.is_dry_run;
     let Some(journal) = importer.journal.as_mut().filter(|_| is_due) else { return Ok(()) };
@@ -59,16 +64,19 @@ pub async fn claim(importer: &mut Importer) -> Result<(), Failure> {
     journal.claim(claims).await
 }
 
-/// The paths at which a namespace's policies may grant. Writing a user, role, entity or policy could give any right in the cluster.
+/// Returns the paths at which a namespace's policies may grant access, or `None` for the root namespace. Most
+/// auth and system paths are left out, because writing a user, role, entity or policy could give any right in
+/// the cluster.
 pub fn own_paths(importer: &Importer, mounts: [&[Mount]; 2]) -> Option<Vec<String>> {
     let journal = importer.journal.as_ref().filter(|_| importer.namespace().is_some())?;
     let mut paths = Vec::new();
     for folder in journal.source.folders().filter(|folder| !BUILT_IN.contains(&folder.kind.as_str())) {
         let path = &folder.path;
-        // As a pattern, it would match other mounts.
+        // As a pattern, a path with `+` would match other mounts too.
         if path.split('/').any(|segment| segment == "+") {
             continue;
         }
+
         let is_here = mounts.iter().copied().flatten().any(|mount| mount.path == *path)
             || (journal.knows(path) && !importer.selection.overlaps(path));
         if is_here && !path.starts_with("auth/") {
@@ -77,11 +85,13 @@ pub fn own_paths(importer: &Importer, mounts: [&[Mount]; 2]) -> Option<Vec<Strin
             paths.extend(["role-id", "secret-id*"].map(|below| format!("{path}role/+/{below}")));
         }
     }
+
     paths.extend(policy_text::self_service_paths().map(str::to_owned));
     Some(paths)
 }
 
-/// Reports it if writing a policy would share it between a namespace and others. `exists`: it has another text here.
+/// Returns whether writing this policy would share it between a namespace and others, and reports it if so.
+/// `exists` says that the target has the policy with another text.
 pub async fn is_taken(importer: &mut Importer, path: &str, exists: bool) -> Result<bool, Failure> {
     let is_own = importer.journal.as_ref().is_some_and(|journal| journal.knows(path));
     let owner = match importer.claims.get(path) {
@@ -91,6 +101,7 @@ pub async fn is_taken(importer: &mut Importer, path: &str, exists: bool) -> Resu
         None if exists || has_holders(importer, path).await? => "others than this namespace".to_owned(),
         None => return Ok(false),
     };
+
     importer.skip(format!(
         "{path}: this name is used here by {owner}, and one side would gain the other's rights: move its rules to a policy of another \
          name there, or import into another cluster. -overwrite -only={path} writes it for both"
@@ -98,7 +109,8 @@ pub async fn is_taken(importer: &mut Importer, path: &str, exists: bool) -> Resu
     Ok(true)
 }
 
-/// Tokens and roles can name a policy that does not exist. Without the right to ask, some may.
+/// Whether anything at the target holds this policy. Tokens and roles can name a policy that does not exist.
+/// If the check is refused, holders are assumed.
 async fn has_holders(importer: &Importer, path: &str) -> Result<bool, Failure> {
     let body = json!({ "policy": r#"path "*" { capabilities = ["deny"] }"#, "limit": 1 });
     match read(&importer.clients().1, Request::post(path.replacen("/acl/", "/dry-run/", 1), body)).await {
@@ -107,7 +119,8 @@ async fn has_holders(importer: &Importer, path: &str) -> Result<bool, Failure> {
     }
 }
 
-/// Names the policies that reach into a namespace's mounts from outside. There, these had the namespace's name before their paths.
+/// Reports the policies that reach into a namespace's mounts from outside. At the source, the paths of these
+/// mounts began with the namespace's name.
 pub async fn report_reach(importer: &mut Importer, mounts: [&[Mount]; 2]) -> Result<(), Failure> {
     let mut owners = importer.claims.clone();
     if let Some(namespace) = importer.namespace() {
@@ -118,6 +131,7 @@ pub async fn report_reach(importer: &mut Importer, mounts: [&[Mount]; 2]) -> Res
     if owners.is_empty() {
         return Ok(());
     }
+
     let listed = names(&importer.clients().1, POLICIES).await;
     for name in importer.or_skip(POLICIES, listed)? {
         let path = format!("{POLICIES}{name}");
@@ -126,6 +140,7 @@ pub async fn report_reach(importer: &mut Importer, mounts: [&[Mount]; 2]) -> Res
         if is_own || importer.claims.contains_key(&path) {
             continue;
         }
+
         let policy = importer.read_target(&path).await?.unwrap_or_default();
         let reached =
             owners.iter().filter(|(mount, _)| policy_text::grants_below(text(&policy["policy"]), mount));

@@ -1,4 +1,5 @@
-//! Those whom the cluster keeps out of imports. The report names them, and their absence holds nobody else back.
+//! The people who were offboarded at the target, and whom it therefore keeps out of imports. The report names
+//! them, and their absence holds nobody else back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use crate::server::send;
 #[derive(Default, Deserialize)]
 pub struct Offboarded {
     pub entity_ids: BTreeSet<String>,
-    /// Names in lower case, by the accessors of their mounts here.
+    /// Login names in lower case, by the target's accessors of their mounts.
     logins: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -19,7 +20,7 @@ impl Offboarded {
     pub async fn load(client: &Client) -> Result<Self, Failure> {
         match send(client, Request::get("identity/import/offboarded")).await {
             Ok(answer) => Ok(Self::deserialize(answer.data()).unwrap_or_default()),
-            // Then the cluster's refusals name them.
+            // Without the list, the cluster's refusals still name these people.
             Err(error) if matches!(error.status(), Some(400..500)) => Ok(Self::default()),
             Err(error) => Err(error.into()),
         }
@@ -29,13 +30,15 @@ impl Offboarded {
         self.logins.get(accessor).is_some_and(|names| names.contains(&name.to_lowercase()))
     }
 
-    /// If an entity of the source was offboarded by its ID or by a login: adds the rest of it, and returns its line in the report.
+    /// Checks whether an entity of the source was offboarded, by its ID or by one of its logins. If so, adds
+    /// its ID and all its logins to this set, and returns its line for the report.
     pub fn recognise(&mut self, path: &str, id: &str, logins: &[(&str, &str)]) -> Option<String> {
         if !self.entity_ids.contains(id)
             && !logins.iter().any(|(accessor, name)| self.has_login(accessor, name))
         {
             return None;
         }
+
         self.entity_ids.insert(id.to_owned());
         for (accessor, name) in logins {
             self.logins.entry((*accessor).to_owned()).or_default().insert(name.to_lowercase());

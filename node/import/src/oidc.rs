@@ -1,5 +1,5 @@
-//! Imports the OIDC provider and identity tokens: the issuer, keys (their pairs only from storage), roles, scopes, assignments,
-//! providers, and clients with their IDs and secrets.
+//! Imports the OIDC provider and identity tokens: the issuer, keys (their key pairs only from storage),
+//! roles, scopes, assignments, providers, and clients with their IDs and secrets.
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -11,7 +11,7 @@ use crate::json::{body, has_members, text, texts};
 use crate::routed::{Routed, spare_replaced, was_brought};
 
 const BASE: &str = "identity/oidc";
-/// Follows the address in an issuer.
+/// The path that follows the server's address in an issuer URL.
 const ISSUER_PATH: &str = "/v1/identity/oidc";
 /// The name of the key and of the provider that every server has.
 const DEFAULT: &str = "default";
@@ -29,10 +29,12 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
             note_issuer(importer, &path, text(&source["issuer"]));
         }
     }
-    // Each kind comes after those that it names.
+
+    // Each kind of item comes after the kinds that it refers to.
     for (name, path, source) in items(importer, "key").await? {
         key(importer, &name, &path, source).await?;
     }
+
     let roles = items(importer, "role").await?;
     let has_roles = !roles.is_empty();
     for (kind, list) in [("OIDC roles", roles), ("OIDC scopes", items(importer, "scope").await?)] {
@@ -41,12 +43,14 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
             importer.put(kind, &path, source).await?;
         }
     }
+
     for (_, path, source) in items(importer, "assignment").await? {
         let target =
             |field: &str| texts(&source[field]).map(|id| ids.translate(id).to_owned()).collect::<Vec<_>>();
         let body = json!({ "entity_ids": target("entity_ids"), "group_ids": target("group_ids") });
         importer.put("OIDC assignments", &path, body).await?;
     }
+
     let clients = items(importer, "client").await?;
     for (name, path, source) in items(importer, "provider").await? {
         if importer.is_stored() {
@@ -55,6 +59,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
             provider(importer, &name, &path, source, !clients.is_empty()).await?;
         }
     }
+
     if has_roles
         && importer.is_stored()
         && importer.read_source(&path).await?.is_none_or(|config| config["issuer"] == "")
@@ -67,13 +72,14 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
              of the other server. Services find the new keys by the discovery document: update those with a fixed key"
         ));
     }
+
     for (name, path, source) in clients {
         client(importer, &name, &path, source).await?;
     }
     Ok(())
 }
 
-/// The name, the path and the data of the selected items of one kind.
+/// Returns the name, the path and the data of each selected item of one kind.
 async fn items(importer: &mut Importer, kind: &str) -> Result<Vec<(String, String, Value)>, Failure> {
     let mut items = Vec::new();
     for name in importer.names(&format!("{BASE}/{kind}")).await? {
@@ -94,11 +100,14 @@ async fn key(importer: &mut Importer, name: &str, path: &str, source: Value) -> 
         ["algorithm", "allowed_client_ids", "rotation_period", "verification_ttl"]
             .map(|name| (name, &source[name])),
     );
-    // The default key gets its pairs when it is first used.
+
+    // Without a key pair, only the settings are imported. The default key gets its pairs when it is first
+    // used.
     if source["signing_key"].is_null() {
         return importer.put_over(is_built_in, "OIDC keys", path, settings).await.map(drop);
     }
-    // The pairs that a key has here go on verifying.
+
+    // Such a key may be replaced without `-overwrite`, because its key pairs at the target go on verifying.
     let is_default = importer
         .read_target(path)
         .await?
@@ -107,7 +116,8 @@ async fn key(importer: &mut Importer, name: &str, path: &str, source: Value) -> 
     Routed { is_default, ..Routed::new("OIDC keys", path, &source, request) }.put(importer).await.map(drop)
 }
 
-/// Storage has the issuer as it was written. A response has a path after it, and a node's address if none is set.
+/// Imports a provider from storage. Storage has the issuer as it was written, while a response appends a path
+/// to it, or shows a node's address if none is set.
 async fn stored_provider(
     importer: &mut Importer,
     name: &str,
@@ -120,15 +130,17 @@ async fn stored_provider(
     if !address.is_empty() {
         shown["issuer"] = format!("{address}{ISSUER_PATH}/provider/{name}").into();
     }
+
     let built_in = json!({ "allowed_client_ids": ["*"], "scopes_supported": [] });
     let is_default = name == DEFAULT
         && importer.read_target(path).await?.is_some_and(|target| has_members(&target, &built_in))
         && is_unused(importer).await?;
-    // Without an issuer there, one that was set here stays.
+    // If the source has no issuer, one that was set at the target stays.
     let request = Request::post(path, if address.is_empty() { settings } else { written.clone() });
     let is_first = !was_brought(importer, path);
     let outcome =
         Routed { is_default, ..Routed::new("OIDC providers", path, &shown, request) }.put(importer).await?;
+
     match address {
         _ if outcome != Outcome::Same || !is_used || !is_first => {}
         "" => note_no_issuer(importer, path),
@@ -160,17 +172,20 @@ async fn provider(
 ) -> Result<(), Failure> {
     let issuer = source["issuer"].take();
     let address = text(&issuer).split_once(ISSUER_PATH).map_or("", |(address, _)| address);
+
     // A response does not say whether the issuer was set. If it was not, it is the server's own address.
     let Some(from) = importer.clients().0.client().cloned() else { return Ok(()) };
     let leader = from.send(Request::get("sys/leader")).await;
     let is_own = from.addresses().iter().any(|own| own.trim_end_matches('/') == address)
         || leader.is_ok_and(|leader| leader.body()["leader_address"] == address);
+
     let mut shown = json!({ "allowed_client_ids": source["allowed_client_ids"], "scopes_supported": source["scopes_supported"] });
     let mut body = shown.clone();
     let built_in = json!({ "allowed_client_ids": ["*"], "scopes_supported": [] });
     if name == DEFAULT && !is_used && has_members(&shown, &built_in) {
         return Ok(());
     }
+
     if is_own {
         importer.note(format!(
             "{path}: its issuer was the other server's address, and is not kept. If that address will lead here, keep it \
@@ -179,6 +194,7 @@ async fn provider(
     } else {
         (shown["issuer"], body["issuer"]) = (issuer.clone(), address.into());
     }
+
     match importer.read_target(path).await? {
         Some(target) if has_members(&target, &shown) => {}
         Some(target)
@@ -196,7 +212,7 @@ async fn provider(
     Ok(())
 }
 
-/// Whether this server has no clients yet, so that no service depends on its default provider.
+/// Whether the target has no OIDC clients yet, so that no service depends on its default provider.
 async fn is_unused(importer: &mut Importer) -> Result<bool, Failure> {
     let path = format!("{BASE}/client");
     let listed = read(&importer.clients().1, Request::list(&path)).await;
@@ -209,9 +225,10 @@ async fn client(importer: &mut Importer, name: &str, path: &str, source: Value) 
     if importer.read_target(path).await?.is_some_and(|target| has_members(&target, &credentials)) {
         return importer.put(kind, path, source).await.map(drop);
     }
+
     let request = Request::post(format!("identity/import/oidc-client/{name}"), source.clone());
     let overwrites = spare_replaced(importer, path);
-    // The ID and the secret of a client never change.
+    // A client's ID and secret cannot be updated, so the client is created anew.
     let outcome =
         Routed { only_creates: true, ..Routed::new(kind, path, &source, request) }.put(importer).await;
     importer.overwrites = overwrites;
