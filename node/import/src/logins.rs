@@ -1,5 +1,5 @@
-//! Imports the settings, roles and users of auth mounts. Passwords and other values that a server never returns come only from its
-//! storage.
+//! Imports the settings, roles and users of auth mounts. Passwords and other values that a server never
+//! returns can be imported only from its storage.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ struct MethodPaths {
     methods: &'static [&'static str],
     /// Paths of the settings.
     settings: &'static [&'static str],
-    /// The folders of its roles, users or groups.
+    /// The folders of the method's roles, users or groups.
     entries: &'static [&'static str],
     not_imported: &'static [NotImported],
 }
@@ -72,7 +72,8 @@ const ALL: [MethodPaths; 9] = [
 ];
 const ENFORCEMENTS: &str = "identity/mfa/login-enforcement";
 
-/// Settings that responses omit because they are secret, each after the field that shows that it is set.
+/// Secret settings that responses omit. Each pair is a field which shows that the secret is set, and the
+/// secret's field.
 const SECRET_SETTINGS: [(&str, &str); 4] = [
     ("binddn", "bindpass"),
     ("oidc_client_id", "oidc_client_secret"),
@@ -80,11 +81,12 @@ const SECRET_SETTINGS: [(&str, &str); 4] = [
     ("access_key", "secret_key"),
 ];
 
-/// Members that are not written with their item: a role's ID, a mapping's name, and settings that decide about no login.
+/// Members that are not written with their item: a role's ID, a mapping's name, and settings that affect no
+/// login.
 const NOT_WRITTEN: [&str; 6] =
     ["role_id", "key", "ocsp_max_retries", "schema", "password_policy", "rotation_url"];
 
-/// Records that one line of the report names at most.
+/// Maximum number of records that one line of the report names.
 const CAUSES_MAX: usize = 10;
 
 fn paths_of(method: &str) -> Option<&'static MethodPaths> {
@@ -97,22 +99,27 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     if stored.as_ref().map_or(Ok(false), has_own_mfa)? {
         importer.gaps.accessors.insert(mount.accessor.clone());
     }
+
     if matches!(mount.kind.as_str(), "ldap" | "github") {
         return without_roles(importer, mount, paths).await;
     }
+
     let mut has_gap = has_gap(&importer.gaps, mount);
     for path in paths.settings {
-        // The other methods have no logins without their settings.
+        // Missing settings are a gap only for these methods. The others allow no logins without their
+        // settings.
         has_gap |=
             !settings(importer, mount, path).await? && matches!(mount.kind.as_str(), "aws" | "cert" | "gcp");
     }
     if mount.kind == "cert" {
         has_gap |= !crls(importer, mount).await? && importer.is_stored();
     }
+
     let (count, sound) = entries(importer, mount, paths.entries[0], has_gap).await?;
     if mount.kind == "userpass" && count > 0 {
         note_self_service(importer, mount).await?;
     }
+
     match stored {
         _ if mount.kind != "approle" => {}
         Some(folder) => secret_ids::all(importer, &folder, &sound).await?,
@@ -123,6 +130,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             mount.path
         )),
     }
+
     remainder::name(importer, &mount.path, paths.not_imported).await
 }
 
@@ -138,12 +146,14 @@ async fn note_self_service(importer: &mut Importer, mount: &Mount) -> Result<(),
     Ok(())
 }
 
-/// Whether each user or role has one alias, so that it can stay out alone.
+/// Whether each user or role of the mount has exactly one alias, so that it can be left out without affecting
+/// the others.
 fn is_judged_by_name(mount: &Mount) -> bool {
     matches!(mount.kind.as_str(), "approle" | "userpass")
 }
 
-/// Of a user or group of a directory. It cannot stay out, since its people would log in without it. Returns whether they are held back.
+/// Holds back a directory's user or group mapping if one of its policies is missing, and returns whether it
+/// did. The mapping cannot be left out, since its people would log in without it.
 fn hold_back_mapping(importer: &mut Importer, mount: &Mount, path: &str, source: &mut Value) -> bool {
     let field = match mount.kind.as_str() {
         "ldap" => "policies",
@@ -156,12 +166,13 @@ fn hold_back_mapping(importer: &mut Importer, mount: &Mount, path: &str, source:
     true
 }
 
-/// The maximum TTL of a role or user, if the TTL in this member exceeds it. Vault stores that, and caps it at each login.
+/// Returns the maximum TTL of a role or user, if the TTL in `member` exceeds it. Vault stores such a TTL, and
+/// caps it at each login.
 pub fn capped_ttl<'v>(item: &'v Value, member: &str) -> Option<&'v Value> {
     item.get("token_max_ttl").filter(|max| max.as_u64() > Some(0) && item[member].as_u64() > max.as_u64())
 }
 
-/// Whether any login at the mount could get more rights than it has there.
+/// Whether any login at the mount could get more rights than it has at the source.
 fn has_gap(gaps: &Gaps, mount: &Mount) -> bool {
     gaps.is_everywhere
         || gaps.accessors.contains(&mount.accessor)
@@ -169,7 +180,7 @@ fn has_gap(gaps: &Gaps, mount: &Mount) -> bool {
             && gaps.open_aliases.iter().any(|(accessor, _)| *accessor == mount.accessor))
 }
 
-/// Whether a role, a user, a mapping or settings give a policy that does not mean here what it means there.
+/// Whether a role, a user, a mapping or settings grant a policy that means something else at the target.
 fn lacks_policy(gaps: &Gaps, source: &Value) -> bool {
     lacking_policy(gaps, source).is_some()
 }
@@ -191,6 +202,7 @@ fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
     } else {
         format!(", or import them all the same with -only={}", mount.path.trim_end_matches('/'))
     };
+
     let aliases = if is_judged_by_name(mount) { &importer.gaps.aliases } else { &importer.gaps.open_aliases };
     let own = aliases.iter().filter(|(accessor, _)| *accessor == mount.accessor);
     let owners = own.map(|(_, name)| format!("the entity or group of {name:?}"));
@@ -199,13 +211,15 @@ fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
         [] => "a policy, an entity, a group or a setting in this report is missing or differs".to_owned(),
         records => format!("{} did not come with all restrictions", records.join(", ")),
     };
+
     importer.skip(format!(
         "{what}: {cause}, so their logins could get more \
          rights than they have there: correct that and import again{otherwise}"
     ));
 }
 
-/// Imports the roles, users or groups of a folder. Returns their number, and the paths of those that are here with all restrictions.
+/// Imports the roles, users or groups of a folder. Returns their number, and the paths of the ones that the
+/// target now has with all restrictions.
 async fn entries(
     importer: &mut Importer,
     mount: &Mount,
@@ -219,11 +233,13 @@ async fn entries(
             names.extract_if(.., |name| importer.offboarded.has_login(&mount.accessor_here, name)),
         );
         for path in gone.iter().map(|name| format!("{folder}/{name}")) {
-            // A namesake who was created here is not the import's to delete.
+            // A user of the same name may have been created at the target, and the sweep must not delete
+            // them.
             importer.offer(&path, &path);
             importer.skip_one_of_many("offboarded people", offboarded::line(&path));
         }
     }
+
     let (mut withheld, mut sound, mut with_batch_tokens) = (0, BTreeSet::new(), Vec::new());
     for name in &names {
         let path = format!("{folder}/{name}");
@@ -234,11 +250,13 @@ async fn entries(
         let alias = (mount.accessor.clone(), source["role_id"].as_str().unwrap_or(name).to_lowercase());
         let target = importer.read_target(&path).await?;
         let is_held_back = hold_back_mapping(importer, mount, &path, &mut source);
+
         let (gaps, is_new) = (&importer.gaps, target.is_none());
         let is_restricted = has_gap
             || (!is_held_back && lacks_policy(gaps, &source))
             || (is_judged_by_name(mount) && gaps.aliases.contains(&alias));
-        // One that is here is still updated, since the source may have taken rights away. But it must not get such a policy.
+        // An entry that the target has is still updated, since the source may have taken rights away. But it
+        // must not newly get a policy that means something else.
         let may_stay =
             target.is_some_and(|target| !lacks_policy(gaps, &source) || lacks_policy(gaps, &target));
         let outcome = if !is_restricted || may_stay {
@@ -258,6 +276,7 @@ async fn entries(
             }
             Outcome::Refused
         };
+
         with_batch_tokens
             .extend((importer.is_stored() && source["token_type"] == "batch").then_some(name.as_str()));
         if outcome == Outcome::Refused {
@@ -266,6 +285,7 @@ async fn entries(
             sound.insert(path);
         }
     }
+
     if withheld > 0 && (has_gap || !importer.is_stored()) {
         report_withheld(importer, mount, &format!("{folder} ({withheld} new)"));
     }
@@ -278,7 +298,8 @@ async fn entries(
     Ok((names.len(), sound))
 }
 
-/// With LDAP and GitHub, the settings alone let people in, and a group may bring a policy that denies. So the settings come last.
+/// Imports an LDAP or GitHub mount. Its settings alone let people in, and a group may bring a policy that
+/// denies. So the settings come last.
 async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPaths) -> Result<(), Failure> {
     let path = format!("{}config", mount.path);
     let source = importer.read_source(&path).await?;
@@ -288,11 +309,13 @@ async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPat
         let sent = importer.attempt_for("case_sensitive_names", request).await;
         importer.or_skip(&path, sent)?;
     }
+
     let mut has_gap = has_gap(&importer.gaps, mount) || !importer.selection.covers(&mount.path);
     for folder in paths.entries {
         let (count, sound) = entries(importer, mount, folder, false).await?;
         has_gap |= sound.len() < count;
     }
+
     match source {
         Some(_) if is_open => return settings(importer, mount, "config").await.map(drop),
         None if is_open => return Ok(()),
@@ -308,7 +331,8 @@ async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPat
     Ok(())
 }
 
-/// A running server does not give out the secrets of devices, so its MFA is not imported.
+/// Whether the source may have MFA enforcements that the target lacks. MFA is not imported from a running
+/// server, which does not return the secrets of devices.
 async fn lacks_enforcements(importer: &mut Importer) -> Result<bool, Failure> {
     let (from, to) = importer.clients();
     let (source, target) = (names(&from, ENFORCEMENTS).await, names(&to, ENFORCEMENTS).await);
@@ -323,7 +347,7 @@ fn is_unset(settings: &Value) -> bool {
         || object(settings).values().all(is_empty)
 }
 
-/// Returns whether roles can rely on the settings here.
+/// Imports the settings at `below`. Returns whether roles can rely on the target's settings.
 async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result<bool, Failure> {
     let path = format!("{}{below}", mount.path);
     let Some(fields) = importer.selected(&path).await? else {
@@ -331,6 +355,7 @@ async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result
         return Ok(folder.get(below)?.is_none()
             || (was_brought(importer, &path) && !importer.selection.covers(&path)));
     };
+
     let mut fields = set_members(&fields);
     // 0 means the server's default, which cannot be written.
     fields.retain(|name, value| value != &json!(0) && !NOT_WRITTEN.contains(&name.as_str()));
@@ -341,6 +366,7 @@ async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result
         ));
         return Ok(false);
     }
+
     let secret = SECRET_SETTINGS.iter().find(|(sign, name)| {
         fields.get(*sign).is_some_and(|value| value != &json!(false)) && !fields.contains_key(*name)
     });
@@ -350,6 +376,7 @@ async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result
         ));
         return Ok(true);
     }
+
     let (body, has_roles) = (Value::Object(fields), !matches!(mount.kind.as_str(), "ldap" | "github"));
     let fills_in = importer.is_stored() || !has_roles;
     let is_default = |target: &Value| {
@@ -364,13 +391,14 @@ async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result
     })
 }
 
-/// Returns whether all revocation lists of a `cert` mount are here.
+/// Imports the revocation lists of a `cert` mount. Returns whether the target has all of them.
 async fn crls(importer: &mut Importer, mount: &Mount) -> Result<bool, Failure> {
     let (folder, mut is_complete) = (format!("{}crls", mount.path), true);
     let listed = names(&importer.clients().0, &folder).await;
     for name in importer.or_skip(&folder, listed)? {
         let path = format!("{folder}/{name}");
-        // It must not be deleted here if it can no longer be imported.
+        // Offer the list, so that the sweep does not delete it from the target if it can no longer be
+        // imported.
         importer.offer(&path, &path);
         is_complete &= match importer.selected(&path).await? {
             Some(crl) if is_empty(&crl["cdp"]["url"]) => {
@@ -417,6 +445,7 @@ async fn entry(
         importer
             .note(format!("{path}: its TTL is lowered to its maximum TTL, which its tokens get there too"));
     }
+
     if method == "aws" && importer.is_stored() {
         let body = Value::Object(body);
         let request = Request::post(format!("sys/import/aws-role/{path}"), body.clone());
@@ -426,11 +455,13 @@ async fn entry(
         }
         return Ok(outcome);
     }
+
     body.retain(|name, _| !NOT_WRITTEN.contains(&name.as_str()));
-    // An update of a role may not name it, even with its present value.
+    // An update of a role must not include this field, even with its current value.
     if source["local_secret_ids"] == false {
         body.remove("local_secret_ids");
     }
+
     if method == "userpass" && is_new && !importer.is_stored() {
         // The user gets the same policies, and a random password that nobody knows.
         let password = BASE64.encode(rand::random::<[u8; 32]>());
@@ -439,11 +470,13 @@ async fn entry(
             "{path}: its password cannot be read: set a new one with conclave write {path} password=-"
         ));
     }
+
     let outcome = importer.put(kind, path, Value::Object(body)).await?;
     if outcome == Outcome::Refused || role_id(importer, method, path, source, is_new).await? {
         return Ok(outcome);
     }
-    // Under another ID, its logins would not get their entity.
+
+    // With another role ID, the role's logins would not find their entity.
     if method == "gcp" && is_new && importer.is_stored() {
         importer.attempt(Request::delete(path)).await?;
         importer.withdraw(path);
@@ -452,8 +485,8 @@ async fn entry(
     Ok(Outcome::Differs)
 }
 
-/// A role's ID is the name of its alias. The server has generated one for a new role, which is overwritten. Returns whether the role
-/// has the source's ID, or has had it.
+/// Imports a role's ID, which is the name of its alias. This overwrites the ID that the target has generated
+/// for a new role. Returns whether the role has the source's ID, or has had it.
 async fn role_id(
     importer: &mut Importer,
     method: &str,
@@ -471,6 +504,7 @@ async fn role_id(
         importer.overwrites = overwrites;
         return Ok(outcome? == Outcome::Same);
     }
+
     if text(&source["role_id"]).is_empty()
         || importer.read_target(path).await?.is_some_and(|target| target["role_id"] == source["role_id"])
     {

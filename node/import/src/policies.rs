@@ -26,7 +26,8 @@ const FIXED: [&str; 2] = ["response-wrapping", "root"];
 /// Read-only fields of a policy.
 const READ_ONLY_FIELDS: [&str; 3] = ["modified", "name", "version"];
 
-/// `only_paths`: to which the policies of a namespace are confined.
+/// Imports all selected policies. If the source is a namespace, `only_paths` lists the paths that its
+/// policies are confined to.
 pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]>) -> Result<(), Failure> {
     if importer.is_stored() {
         stored(importer, ids, only_paths).await?;
@@ -35,7 +36,8 @@ pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String
         importer.gaps.is_everywhere |= listed.is_err();
         for name in importer.or_skip(ACL_POLICIES, listed)? {
             let path = format!("{ACL_POLICIES}/{name}");
-            // The holders of an invalid name are refused or held back one by one.
+            // A policy with an invalid name is no general gap: its holders are refused or held back one by
+            // one.
             if importer.selection.selects(&path)
                 && !FIXED.contains(&name.as_str())
                 && !acl(importer, &path, ids, None).await?
@@ -45,6 +47,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String
             }
         }
     }
+
     for name in importer.names(PASSWORD_POLICIES).await? {
         let path = format!("{PASSWORD_POLICIES}/{name}");
         if let Some(source) = importer.read_source(&path).await? {
@@ -54,14 +57,18 @@ pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String
     Ok(())
 }
 
-/// Imports the selected ACL policies, and finds all names that would give a token other rights here than it has there.
+/// Imports the selected ACL policies from storage, and records as gaps all policy names that would give a
+/// token other rights at the target than at the source.
 async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]>) -> Result<(), Failure> {
     let (from, to) = importer.clients();
     let there = BTreeSet::from_iter(names(&from, ACL_POLICIES).await?);
-    // One that is gone there must grant nothing to the tokens that come now.
+
+    // First delete the policies that are gone at the source. They must grant nothing to the tokens that are
+    // imported now.
     importer.selection.selects(ACL_POLICIES);
     there.iter().for_each(|name| importer.offer(ACL_POLICIES, &format!("{ACL_POLICIES}/{name}")));
     importer.sweep_singles(ACL_POLICIES).await?;
+
     let here = BTreeSet::from_iter(names(&to, ACL_POLICIES).await?);
     for name in there.union(&here).filter(|name| !FIXED.contains(&name.as_str())) {
         let path = format!("{ACL_POLICIES}/{name}");
@@ -76,9 +83,11 @@ async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]
                         .is_some_and(|own| target["policy"] == confined(&own.text, only_paths))
                 })
         } else {
-            // In a namespace, such a name is qualified.
+            // Only the target has this policy. In a namespace that is harmless, because such a name is
+            // qualified with the namespace's path.
             only_paths.is_some() || path == DEFAULT || importer.deleted_policies.contains(name)
         };
+
         if !is_sound {
             importer.gaps.policies.insert(name.clone());
             if there.contains(name) && importer.selection.covers(&path) && !was_brought(importer, &path) {
@@ -95,8 +104,8 @@ fn writable(policy: &Value) -> Value {
     body.into()
 }
 
-/// Imports an ACL policy. Returns whether the target denies all that it denies; for a stored source also, that the
-/// policy here stems from it.
+/// Imports an ACL policy. Returns whether the target denies everything that the policy denies. For a stored
+/// source, the target's policy must also stem from this one.
 async fn acl(
     importer: &mut Importer,
     path: &str,
@@ -105,6 +114,7 @@ async fn acl(
 ) -> Result<bool, Failure> {
     let Some(source) = importer.read_source(path).await? else { return Ok(false) };
     let original = text(&source["policy"]);
+
     let is_known = importer.journal.as_ref().is_some_and(|journal| journal.knows(path));
     if !is_known && keeps_default(importer, path, original).await? {
         if policy_text::is_old_default(original) {
@@ -113,6 +123,7 @@ async fn acl(
         importer.settle(path);
         return Ok(true);
     }
+
     let names_lost_alias =
         importer.gaps.without_aliases.iter().any(|accessor| original.contains(accessor.as_str()));
     if names_lost_alias && !policy_text::has_denies_of("", original) {
@@ -121,6 +132,7 @@ async fn acl(
         ));
         importer.gaps.is_everywhere = true;
     }
+
     let Some(rewritten) = policy_text::rewrite(original, ids) else {
         importer.skip(format!(
             "{path}: it denies paths by IDs that are different here: delete the entities and groups that exist here \
@@ -130,13 +142,17 @@ async fn acl(
     };
     let mut body = writable(&source);
     body["policy"] = confined(&rewritten.text, only_paths).into();
+
+    // Compare with the target's policy, to decide whether it may be written.
     let target = importer.read_target(path).await?.unwrap_or_default();
     let present = text(&target["policy"]);
     let has_denies = policy_text::has_denies_of(present, &rewritten.text);
-    // These may be overwritten: the server or an earlier import has written them, and no operator.
+    // A policy in one of these three states may be overwritten, because the server or an earlier import has
+    // written it, and no operator.
     let is_missing = present.is_empty() || present.starts_with(PLACEHOLDER);
     let is_outdated = present == original && present != rewritten.text;
     let is_default = path == DEFAULT && policy_text::is_unchanged_default(present);
+
     if body["policy"] != present && namespaces::is_taken(importer, path, !is_missing && !is_default).await? {
         importer.gaps.policies.insert(path.trim_start_matches(namespaces::POLICIES).to_owned());
         return Ok(!importer.is_stored());
@@ -156,19 +172,22 @@ async fn acl(
         }
         Change::New | Change::Changed => {}
     }
+
     importer
         .intend(path, if path == DEFAULT { Removal::None } else { Removal::Delete(path.to_owned()) })
         .await?;
     if is_same {
         return importer.done(path, &body, &target).await.map(|()| true);
     }
+
     let mut request = body.clone();
     if body["cas_required"] == true || target["cas_required"] == true {
         request["cas"] = target.get("version").cloned().unwrap_or(json!(-1));
     }
     match importer.attempt(Request::post(path, request)).await {
         Ok(()) => importer.count_written(KIND, path),
-        // The version of an earlier import may allow what the source no longer does.
+        // A placeholder also replaces the version of an earlier import, which may allow what the source no
+        // longer does.
         Err(ImportError::Item(cause)) if is_missing || (change == Change::Changed && path != DEFAULT) => {
             return Ok(placeholder(importer, path, &rewritten.text, &cause).await? && !importer.is_stored());
         }
@@ -176,6 +195,7 @@ async fn acl(
             return importer.or_skip(path, Err(error)).map(|()| has_denies && !importer.is_stored());
         }
     }
+
     if importer.is_stored() {
         let written = importer.read_target(path).await?.unwrap_or_default();
         importer.done(path, &body, &written).await?;
@@ -187,7 +207,8 @@ async fn acl(
     Ok(true)
 }
 
-/// Rules may have been removed on purpose, so none is added.
+/// Reports the rules of the target's default policy that the imported one lacks. They are not added, because
+/// they may have been removed on purpose.
 fn note_missing_defaults(importer: &mut Importer, own: &str, imported: &str) {
     let missing = policy_text::missing_paths(own, imported).join(", ");
     if !missing.is_empty() {
@@ -211,12 +232,14 @@ fn note_changes(
             "{path}: imported without the capability recover, which this server does not have"
         ));
     }
+
     let merged = policy_text::without_repeated_keys(&plain);
     if merged != plain {
         importer.note(format!(
             "{path}: a rule has a key twice, so the two were merged, as Vault 1 and OpenBao do"
         ));
     }
+
     if rewritten.text != merged {
         importer.note(format!("{path}: rewritten for the accessors and IDs that are different here"));
     }
@@ -226,6 +249,7 @@ fn note_changes(
              Paths that it denied by the former IDs are denied to all its holders"
         ));
     }
+
     let beyond = only_paths.map(|only| policy_text::beyond(&rewritten.text, only)).unwrap_or_default();
     if !beyond.is_empty() {
         importer.note(format!(
@@ -240,17 +264,21 @@ fn confined(text: &str, only_paths: Option<&[String]>) -> String {
     only_paths.map_or_else(|| text.to_owned(), |only| policy_text::confine(text, only))
 }
 
-/// Whether it is a default policy that nobody has changed, so that the one here serves. With a namespace, that must be unchanged too.
+/// Whether `source` is an unchanged default policy, so that the target's own can stay. If a namespace is
+/// involved, the target's must be unchanged too.
 async fn keeps_default(importer: &mut Importer, path: &str, source: &str) -> Result<bool, Failure> {
     if path != DEFAULT {
         return Ok(false);
     }
-    // The rule for the OIDC provider may have been removed on purpose, if that has clients.
+
+    // If the OIDC provider has clients, its rule may have been removed on purpose, so the policy does not
+    // count as merely old.
     let is_old = policy_text::is_old_default(source)
         && names(&importer.clients().0, "identity/oidc/client").await.is_ok_and(|clients| clients.is_empty());
     if !is_old && !policy_text::is_unchanged_default(source) {
         return Ok(false);
     }
+
     if importer.namespace().is_none() && !importer.claims.contains_key(path) {
         return Ok(true);
     }
@@ -258,7 +286,8 @@ async fn keeps_default(importer: &mut Importer, path: &str, source: &str) -> Res
     Ok(policy_text::is_unchanged_default(text(&target["policy"])))
 }
 
-/// Writes a stand-in for a policy that this server has refused. Returns whether that has worked.
+/// Writes a stand-in for a policy that the target has refused, and reports the refusal. Returns whether the
+/// stand-in was written.
 async fn placeholder(
     importer: &mut Importer,
     path: &str,
@@ -270,6 +299,7 @@ async fn placeholder(
             .skip(format!("{path}: {cause}: replace it there by one with another name, and import again"));
         return Ok(false);
     }
+
     let is_written = match policy_text::placeholder(refused) {
         Some(policy) => match importer.attempt(Request::post(path, json!({ "policy": policy }))).await {
             Err(ImportError::Fatal(failure)) => return Err(failure),
@@ -277,9 +307,11 @@ async fn placeholder(
         },
         None => false,
     };
+
     let meanwhile =
         if is_written { " Until then, a policy of this name denies all of its paths" } else { "" };
-    // From storage, its tokens and roles come only with the policy itself.
+    // Writing it by hand does not help with a stored source: its tokens and roles are imported only with the
+    // policy itself.
     let otherwise = if importer.is_stored() { "" } else { ", or write it here by hand" };
     importer.skip(format!("{path}: {cause}: correct it there and import again{otherwise}.{meanwhile}"));
     Ok(is_written)

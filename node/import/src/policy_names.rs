@@ -1,15 +1,16 @@
-//! Stand-ins for the policy names that no policy has at the source, and that none can have here.
+//! Stand-ins for policy names that are invalid at the target, and that no policy has at the source.
 //!
 //! Such a name grants nothing, but it cannot be dropped: a token is renewed only while it has the same names as its user.
 
 use aws_lc_rs::digest;
 use conclave_proto::policy_name;
 
-/// Of the original, so that people can recognise it.
+/// Maximum number of letters and digits kept from the original name, so that people can recognise it.
 const LETTERS_MAX: usize = 32;
 const HASH_BYTES: usize = 8;
 
-/// The name itself if a policy can have it here, or else its stand-in. `None`: it is blank, which the source ignores too.
+/// Returns the name itself if it is valid at the target, or else its stand-in. Returns `None` for a blank
+/// name, which the source ignores too.
 pub fn usable(name: &str) -> Option<String> {
     if policy_name::is_valid(name.trim()) {
         return Some(name.to_owned());
@@ -20,7 +21,7 @@ pub fn usable(name: &str) -> Option<String> {
     (!name.is_empty()).then(|| format!("undefined-{letters}-{}", hex::encode(&hash.as_ref()[..HASH_BYTES])))
 }
 
-/// For the report.
+/// Returns the report's line for a name that was replaced by its stand-in.
 pub fn replaced_line(name: &str) -> Option<String> {
     let stand_in = usable(name)?;
     Some(format!(

@@ -1,6 +1,7 @@
 //! Rewrites the text of an ACL policy, in HCL or JSON, so that it means at the target what it meant at the source.
 //!
-//! The text is only split into tokens, without the HCL parser: the policy may be one that this server refuses.
+//! The text is only split into tokens. The HCL parser is not used, because the policy may be one that this
+//! server refuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,10 +12,10 @@ use serde_json::{Value, json};
 
 use crate::ids::{IdMap, Ids};
 
-/// Begins the policy that stands in for one that cannot be imported.
+/// The first line of a policy that stands in for one that cannot be imported.
 pub const PLACEHOLDER: &str =
     "# Stands in for a policy that could not be imported, and denies all of its paths.\n";
-/// Most paths that are denied for one rule with changed IDs.
+/// Maximum number of paths that are denied for one rule with changed IDs.
 const PATHS_MAX: usize = 10_000;
 
 /// The rules of the default policy of every Vault, OpenBao and Conclave.
@@ -33,7 +34,7 @@ const DEFAULT_RULES: [(&str, &str); 13] = [
     ("sys/wrapping/unwrap", "update"),
     ("sys/wrapping/wrap", "update"),
 ];
-/// Those that only some of them have.
+/// The rules that the default policy has only in some products and releases.
 const OPTIONAL_DEFAULT_RULES: [(&str, &str); 14] = [
     ("auth/+/change-password", "update"),
     ("auth/+/second-factor", "read update"),
@@ -51,10 +52,10 @@ const OPTIONAL_DEFAULT_RULES: [(&str, &str); 14] = [
     ("sys/tools/hash/*", "update"),
 ];
 
-/// A rule has one of these.
+/// Every rule has one of these keys.
 const RULE_KEYS: [&str; 2] = ["capabilities", "policy"];
 
-/// A comment, a string, a word or a brace.
+/// Matches a comment, a string, a word or a brace.
 static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?s)#[^\n]*|//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|[A-Za-z0-9_.-]+|[{}]"#)
         .expect("it is a valid expression")
@@ -62,18 +63,18 @@ static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
 static TEMPLATE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\{\{(.*?)\}\}").expect("it is a valid expression"));
 
-/// What stands before the capability `recover` in its list, and then that word.
+/// Matches the capability `recover` in a list, and captures the text before it.
 static RECOVER: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(\bcapabilities"?\s*[=:]\s*\[[^\]]*?)(?:,\s*"recover"|"recover"(?:\s*,)?)"#)
         .expect("it is a valid expression")
 });
 
-/// After a key: a plain string, or a list of such.
+/// Matches the assignment after a key, if its value is a plain string or a list of plain strings.
 static ASSIGNMENT: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"^\s*=\s*(?:"[\w-]*"|\[((?:\s*"[\w-]*"\s*,?)*)\s*\]),?"#).expect("it is a valid expression")
 });
 
-/// A block in braces, with the label before it: the path, if it is a rule.
+/// A block in braces, with the label before it. The label of a rule is its path.
 #[derive(Default)]
 struct Block {
     label: String,
@@ -108,24 +109,25 @@ fn rules(text: &str) -> Vec<Block> {
     rules
 }
 
-/// The paths that one default policy grants, and another has no rule for.
+/// Returns the paths that have a rule in the policy `before`, but none in `after`.
 pub fn missing_paths(before: &str, after: &str) -> Vec<String> {
     let kept = paths(after);
     paths(before).into_iter().filter(|path| !kept.contains(path)).collect()
 }
 
-/// The paths of a policy's rules.
+/// Returns the paths of a policy's rules.
 pub fn paths(text: &str) -> Vec<String> {
     rules(text).into_iter().map(|rule| rule.label).collect()
 }
 
-/// The paths at which a token acts only on itself. Its children have no other policies.
+/// Returns the paths at which a token acts only on itself. They include creating tokens, since a token's
+/// children have no policies beyond its own.
 pub fn self_service_paths() -> impl Iterator<Item = &'static str> {
     let default = DEFAULT_RULES.iter().chain(&OPTIONAL_DEFAULT_RULES).map(|(path, _)| *path);
     default.filter(|path| !path.contains("{{")).chain(["auth/token/create"])
 }
 
-/// The rules that grant more than every default policy does.
+/// Returns the rules that grant more than a default policy does.
 fn grants(text: &str) -> impl Iterator<Item = Block> {
     let is_default = |rule: &Block| {
         DEFAULT_RULES.iter().chain(&OPTIONAL_DEFAULT_RULES).any(|(path, words)| {
@@ -133,12 +135,12 @@ fn grants(text: &str) -> impl Iterator<Item = Block> {
                 && rule.words.iter().all(|word| word == "capabilities" || words.contains(word.as_str()))
         })
     };
-    // `deny` may also be the value of a parameter.
+    // `deny` may also be the value of a parameter, so the rule must have no other words.
     let only_denies = |rule: &Block| rule.denies() && rule.words.len() == 2;
     rules(text).into_iter().filter(move |rule| !only_denies(rule) && !is_default(rule))
 }
 
-/// Whether a rule may grant something in a mount.
+/// Whether any rule of the policy may grant something in `mount`.
 pub fn grants_below(text: &str, mount: &str) -> bool {
     grants(text).any(|rule| {
         let mut parts = rule.label.split('/');
@@ -156,9 +158,9 @@ pub fn grants_below(text: &str, mount: &str) -> bool {
     })
 }
 
-/// Adds `only_paths`, unless the policy plainly grants nothing beyond them.
+/// Adds `only_paths` to a policy, unless the policy plainly grants nothing beyond them.
 pub fn confine(text: &str, only_paths: &[String]) -> String {
-    // Heredocs, interpolations and escapes could hide a rule from the tokens.
+    // Heredocs, interpolations and escapes could hide a rule from the tokenizer.
     let is_plain = !["<<", "${", "\\"].iter().any(|sign| text.contains(sign))
         && rules(text).len()
             == TOKEN
@@ -168,6 +170,7 @@ pub fn confine(text: &str, only_paths: &[String]) -> String {
     if is_plain && beyond(text, only_paths).is_empty() {
         return text.to_owned();
     }
+
     let list = json!(only_paths);
     match text.trim_start().strip_prefix('{') {
         Some(members) => format!("{{\"only_paths\": {list},{members}"),
@@ -175,7 +178,7 @@ pub fn confine(text: &str, only_paths: &[String]) -> String {
     }
 }
 
-/// The paths of the rules that lose something by [`confine`].
+/// Returns the paths of the rules that [`confine`] restricts.
 pub fn beyond(text: &str, only_paths: &[String]) -> Vec<String> {
     let is_within = |path: &str| {
         only_paths
@@ -188,14 +191,14 @@ pub fn beyond(text: &str, only_paths: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// A policy for this server.
+/// A policy that was rewritten for the target.
 pub struct Rewritten {
     pub text: String,
-    /// A path of secrets has a template for an ID, and some of these IDs have changed.
+    /// Whether a path of secrets has a template for an ID, and some of these IDs have changed.
     pub has_moved_paths: bool,
 }
 
-/// Replaces the IDs and accessors that have changed. `None`: a deny cannot be kept.
+/// Replaces the IDs and accessors that have changed. Returns `None` if a deny rule cannot be preserved.
 ///
 /// Secrets keep their paths, so an ID in such a path stays. Where a rule denies such a path by a template for an ID,
 /// the paths with the former IDs are denied too, for all holders of the policy.
@@ -223,15 +226,17 @@ pub fn rewrite(text: &str, ids: &Ids) -> Option<Rewritten> {
     Some(Rewritten { text: with_denied(text, &denied)?, has_moved_paths })
 }
 
-/// Vault's capability `recover` allows an operation that does not exist here, so a policy means the same without it.
+/// Removes Vault's capability `recover`. It allows an operation that this server does not have, so the policy
+/// means the same without it.
 pub fn without_recover(text: &str) -> String {
     RECOVER.replace_all(text, "$1").into_owned()
 }
 
-/// Where a rule in HCL has a key twice, lists are joined, and of two strings the later counts. Other values stay, and are refused.
+/// Merges the keys that occur twice in an HCL rule: lists are joined, and of two strings the later one
+/// counts. Other repeated values stay, and the target refuses them.
 pub fn without_repeated_keys(text: &str) -> String {
     let mut pieces: Vec<String> = Vec::new();
-    // Of the rule that is open: each key's piece, and its list so far.
+    // For each key of the current rule: the index of its piece, and its list so far.
     let mut assigned = BTreeMap::<&str, (usize, Vec<&str>)>::new();
     let mut depth = 0;
     let mut copied = 0;
@@ -251,6 +256,7 @@ pub fn without_repeated_keys(text: &str) -> String {
                         .flat_map(|list| TOKEN.find_iter(list.as_str()))
                         .map(|item| item.as_str()),
                 );
+
                 if let Some((place, earlier)) = assigned.remove(key) {
                     pieces[place].clear();
                     if !earlier.is_empty() {
@@ -286,7 +292,7 @@ fn names_identities(path: &str) -> bool {
     ["identity/", "sys/locked-users/"].iter().any(|prefix| path.trim_start_matches('/').starts_with(prefix))
 }
 
-/// The changed IDs that a template's variable may stand for; `None`: there are none.
+/// Returns the changed IDs that a template's variable may stand for, or `None` if there are none.
 fn changed_values<'i>(variable: &str, ids: &'i Ids) -> Option<&'i IdMap> {
     let changed = match variable.split('.').collect::<Vec<_>>()[..] {
         ["identity", "entity", "id"] => &ids.entities,
@@ -309,6 +315,8 @@ fn with_denied(mut text: String, paths: &BTreeSet<String>) -> Option<String> {
         }
         return Some(text);
     }
+
+    // The policy is JSON.
     let mut document: Value = serde_json::from_str(&text).ok()?;
     let denied = paths.iter().map(|path| (path.clone(), json!({ "capabilities": ["deny"] })));
     match document.get_mut("path")? {
@@ -319,8 +327,8 @@ fn with_denied(mut text: String, paths: &BTreeSet<String>) -> Option<String> {
     Some(document.to_string())
 }
 
-/// A policy that denies all paths of this one. No policy at all would not be safe: the rules that this one overrides,
-/// by a deny or by a longer path, would apply.
+/// Returns a policy that denies all paths of `text`. Leaving the policy out would not be safe: the rules that
+/// it overrides, by a deny or by a longer path, would then apply.
 pub fn placeholder(text: &str) -> Option<String> {
     let paths = BTreeSet::from_iter(paths(text));
     with_denied(PLACEHOLDER.to_owned(), &paths).filter(|_| !paths.is_empty())
@@ -333,12 +341,13 @@ pub fn has_denies_of(text: &str, other: &str) -> bool {
     denied(text).is_superset(&denied(other))
 }
 
-/// Whether it is the default policy as a server creates it.
+/// Whether `text` is the default policy as a server creates it.
 pub fn is_unchanged_default(text: &str) -> bool {
     is_default_without(text, None)
 }
 
-/// The same, for Vault before it had the OIDC provider, or templates. Upgrades do not add their rules.
+/// Whether `text` is the unchanged default policy of a Vault from before the OIDC provider, or before
+/// templates. Upgrades do not add the rules for these.
 pub fn is_old_default(text: &str) -> bool {
     is_default_without(text, Some("identity/oidc/")) || is_default_without(text, Some("identity/"))
 }
@@ -356,6 +365,7 @@ fn is_default_without(text: &str, folder: Option<&str>) -> bool {
         rules(text).iter().map(|rule| (rule.label.clone(), capabilities(rule))).collect();
     let found: BTreeSet<(&str, &str)> =
         found.iter().map(|(path, words)| (path.as_str(), words.as_str())).collect();
+
     let expected =
         DEFAULT_RULES.into_iter().filter(|(path, _)| folder.is_none_or(|folder| !path.starts_with(folder)));
     &found - &BTreeSet::from(OPTIONAL_DEFAULT_RULES) == BTreeSet::from_iter(expected)

@@ -1,4 +1,4 @@
-//! Shows on standard error that long work goes on.
+//! Shows the progress of long work on standard error.
 
 use std::time::{Duration, Instant};
 

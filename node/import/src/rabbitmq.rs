@@ -1,4 +1,4 @@
-//! Imports the roles and the lease settings of a RabbitMQ mount, and from storage its connection.
+//! Imports the roles and the lease settings of a RabbitMQ mount, and from storage also its connection.
 
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
@@ -17,14 +17,17 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     if let Some(source) = importer.selected(&path).await?.filter(Value::is_object) {
         importer.put("settings of mounts", &path, source).await?;
     }
+
     for name in importer.names(&format!("{base}roles")).await? {
         role(importer, &format!("{base}roles/{name}")).await?;
     }
+
     if let Some(folder) = importer.folder(base) {
         return engine_items::send(importer, &folder, "RabbitMQ connections", stored::connection(&folder))
             .await
             .map(drop);
     }
+
     if importer.selection.selects(base) {
         importer.skip(format!(
             "{base}config/connection: it cannot be read: write it here as it was written there"
@@ -45,11 +48,13 @@ async fn role(importer: &mut Importer, path: &str) -> Result<(), Failure> {
         Change::New | Change::Changed => importer.intend(path, Removal::Delete(path.to_owned())).await?,
         Change::Unchanged | Change::Conflict | Change::DeletedHere => return Ok(()),
     }
-    // Requests have the permissions as JSON in a string.
+
+    // A request has the permissions as JSON inside a string.
     let mut body = set_members(&source);
     for value in body.values_mut().filter(|value| value.is_object()) {
         *value = value.to_string().into();
     }
+
     if is_same || importer.write("RabbitMQ roles", path, body.into()).await? {
         let here = importer.read_target(path).await?.unwrap_or_default();
         importer.done(path, &source, &here).await?;

@@ -1,20 +1,22 @@
-//! What a real import did not get written. A dry run takes that over from an import into a throwaway node.
+//! The writes that did not succeed in an import into a throwaway node. A dry run reports them as its own
+//! results.
 
 use std::collections::BTreeMap;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refused {
-    /// By its path and its item, since one route may take many.
+    /// A refused request, by its path and its item, since one route may take many items.
     Request(String, String),
-    /// By its path and ID.
+    /// A refused item of a batch, by its path and ID.
     BatchItem(String, String),
-    /// Some of those of the item at this path.
+    /// The item at this path was written, but some of its members were not kept.
     Members(String),
     /// The write of this item had no effect, as when it has expired.
     Ignored(String),
-    /// A new mount has these settings already.
+    /// The write at this path was unnecessary, because a new mount has these settings already.
     Needless(String),
 }
 
-/// Each with its cause. A dry run meets each once, since a stand-in for what was refused may follow.
+/// The refusals, each with its cause. A dry run uses each only once, since a stand-in may then be written to
+/// the same path.
 pub type Refusals = BTreeMap<Refused, String>;

@@ -1,4 +1,4 @@
-//! Names the data of the other server that its API does not give out, each kind with the way to bring it.
+//! Reports the source's data that its API does not return, with advice on how to migrate each kind.
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -8,7 +8,7 @@ use crate::importer::Importer;
 use crate::json::{is_empty, object, text, texts};
 use crate::mounts::Mount;
 
-/// Names that one line shows at most.
+/// Maximum number of names in one line of the report.
 const NAMES_MAX: usize = 10;
 /// Headers that Vault writes to audit logs without being told to.
 pub const DEFAULT_AUDIT_HEADERS: [&str; 3] = ["correlation-id", "user-agent", "x-correlation-id"];
@@ -26,7 +26,7 @@ const NO_UI: &str = "the console has no such settings: set headers and messages 
 pub struct NotImported {
     request: fn(String) -> Request,
     path: &'static str,
-    /// The names of the items in a response. If there are none, nothing is reported.
+    /// Extracts the names of the items from a response. If there are none, nothing is reported.
     found: fn(&Value) -> Vec<String>,
     advice: &'static str,
 }
@@ -112,7 +112,7 @@ const ALL: &[NotImported] = &[
     ),
 ];
 
-/// Those of these fields that are set.
+/// Returns the names in `fields` that are set in `data`.
 fn set(data: &Value, fields: &[&str]) -> Vec<String> {
     fields.iter().filter(|field| !is_empty(&data[field])).map(|field| (*field).to_owned()).collect()
 }
@@ -153,7 +153,7 @@ pub async fn leases(importer: &mut Importer, mount: &Mount) -> Result<(), Failur
     Ok(())
 }
 
-/// Reports the selected kinds that the other server has below `base`.
+/// Reports each selected kind of data that the source has below `base`.
 pub async fn name(importer: &mut Importer, base: &str, kinds: &[NotImported]) -> Result<(), Failure> {
     for kind in kinds {
         let path = format!("{base}{}", kind.path);
@@ -164,13 +164,14 @@ pub async fn name(importer: &mut Importer, base: &str, kinds: &[NotImported]) ->
     Ok(())
 }
 
-/// Reports a kind if the other server has any of it at `path`, or if that cannot be known.
+/// Reports a kind of data if the source has any at `path`, or if that cannot be determined.
 async fn probe(importer: &mut Importer, path: &str, kind: &NotImported) -> Result<(), Failure> {
-    // Of a stored source, the ledger names all that stays behind.
+    // For a stored source, the ledger reports everything that is left behind.
     let Some(from) = importer.clients().0.client().cloned() else { return Ok(()) };
+
     let found = match from.send((kind.request)(path.to_owned())).await {
         Ok(answer) => (kind.found)(answer.data()),
-        // Servers say in all these ways that they have no such feature.
+        // Servers use any of these statuses to say that they lack the feature.
         Err(error) if matches!(error.status(), Some(400 | 404 | 405 | 501)) => Vec::new(),
         Err(error) => {
             let Some(status) = error.status() else { return Err(error.into()) };
@@ -181,6 +182,7 @@ async fn probe(importer: &mut Importer, path: &str, kind: &NotImported) -> Resul
             return Ok(());
         }
     };
+
     if !found.is_empty() {
         let more = if found.len() > NAMES_MAX {
             format!(" and {} more", found.len() - NAMES_MAX)

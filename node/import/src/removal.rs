@@ -1,4 +1,4 @@
-//! What is done here when an item is gone there.
+//! What to do at the target when an imported item is gone at the source.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -9,11 +9,11 @@ pub enum Removal {
     None,
     Delete(String),
     Post(String, Value),
-    /// It stays, and is reported with this advice.
+    /// The item stays, and is reported with this advice.
     Keep(String),
-    /// It stays, and is reported if it can still be read.
+    /// The item stays, and is reported if it can still be read.
     Setting,
-    /// It goes to the trash, unless it was changed here.
+    /// The secret goes to the trash, unless it was changed at the target.
     Secret,
     /// The mount with this accessor is disabled.
     Mount(String),

@@ -4,9 +4,9 @@ use serde_json::Value;
 
 pub struct Report {
     pub text: String,
-    /// The same for programs.
+    /// The same report as JSON, for programs.
     pub data: Value,
-    /// A check has failed.
+    /// Whether a check has failed.
     pub has_failed: bool,
 }
 

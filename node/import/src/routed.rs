@@ -1,4 +1,4 @@
-//! Single items that are read at their own path, and written by a route for imports.
+//! Single items that are read at their own path, but written through a special route for imports.
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -13,12 +13,12 @@ use crate::removal::Removal;
 pub struct Routed<'a> {
     pub kind: &'static str,
     pub path: &'a str,
-    /// In the shape of a read.
+    /// The source's item, in the shape of a read's response.
     pub source: &'a Value,
     pub request: Request,
-    /// The item that is here may be replaced without `-overwrite`.
+    /// Whether the target's item may be replaced without `-overwrite`.
     pub is_default: bool,
-    /// The route only creates, so the item that is here is deleted first.
+    /// Whether the route can only create, so that the target's item must be deleted first.
     pub only_creates: bool,
 }
 
@@ -27,7 +27,7 @@ impl<'a> Routed<'a> {
         Self { kind, path, source, request, is_default: false, only_creates: false }
     }
 
-    /// As [`Importer::put`].
+    /// Writes the item under the same conditions as [`Importer::put`].
     pub async fn put(self, importer: &mut Importer) -> Result<Outcome, Failure> {
         let Self { kind, path, source, request, is_default, only_creates } = self;
         let before = read_target(importer, path).await?;
@@ -43,6 +43,7 @@ impl<'a> Routed<'a> {
             }
             Change::New | Change::Changed => importer.intend(path, Removal::Delete(path.to_owned())).await?,
         }
+
         if change == Change::Changed || !is_same {
             if only_creates && before.is_some() {
                 let deleted = importer.attempt(Request::delete(path)).await;
@@ -52,6 +53,7 @@ impl<'a> Routed<'a> {
                 return Ok(Outcome::Refused);
             }
         }
+
         let after = read_target(importer, path).await?.unwrap_or_default();
         importer.done(path, source, &after).await?;
         Ok(Outcome::Same)
@@ -60,18 +62,19 @@ impl<'a> Routed<'a> {
 
 pub async fn read_target(importer: &mut Importer, path: &str) -> Result<Option<Value>, Failure> {
     match read(&importer.clients().1, Request::get(path)).await {
-        // It comes with the status 400, as in Vault.
+        // A missing CRL is reported with the status 400, as in Vault.
         Err(ImportError::Item(cause)) if cause.contains("no such CRL") => Ok(None),
         found => importer.or_skip(path, found),
     }
 }
 
-/// Whether this import from storage has brought the item, or an earlier one.
+/// Whether this or an earlier import from storage has brought the item.
 pub fn was_brought(importer: &Importer, path: &str) -> bool {
     importer.journal.as_ref().is_some_and(|journal| journal.knows(path))
 }
 
-/// Turns `-overwrite` off for a credential that may have been replaced here after a leak. Returns the setting so far.
+/// Turns `-overwrite` off for a credential that may have been replaced at the target after a leak. Returns
+/// the previous setting, which the caller must restore.
 pub fn spare_replaced(importer: &mut Importer, path: &str) -> bool {
     let overwrites = importer.overwrites;
     importer.overwrites &= importer.revives() || !was_brought(importer, path);

@@ -1,4 +1,5 @@
-//! Imports AppRole's secret IDs from storage. Each is stored at `secret_id/HMAC(role's name)/HMAC(secret ID)`, under its role's key.
+//! Imports AppRole's secret IDs from storage. Each is stored at `secret_id/HMAC(role's name)/HMAC(secret
+//! ID)`, where both HMACs use the role's key.
 
 use std::collections::BTreeSet;
 
@@ -19,25 +20,29 @@ use crate::stored::{Fate, Folder};
 const WITHOUT_ROLE: &str =
     "secret IDs whose role, policy or entity is missing or differs here: correct that, and import again";
 
-/// `sound`: the paths of the roles that are here with all that restricts them.
+/// Imports the secret IDs of one mount. `sound` has the paths of the roles that the target has with all their
+/// restrictions. Only their secret IDs are sent.
 pub async fn all(importer: &mut Importer, folder: &Folder, sound: &BTreeSet<String>) -> Result<(), Failure> {
     let mut batches = Batches::new("secret IDs", "sys/import/secret-ids");
     let salt = folder.get("salt")?.unwrap_or_default();
     let salted =
         |id: &Value| hex::encode(digest::digest(&digest::SHA256, &[&salt[..], text(id).as_bytes()].concat()));
     let now = Timestamp::now();
+
     for name in folder.names("role/")? {
         let (role_path, role) = (
             format!("{}role/{name}", folder.path),
             folder.json(&format!("role/{name}")).ok().flatten().unwrap_or_default(),
         );
-        // Old roles have hashed their name as it was typed, which the index of role IDs still has.
+
+        // Old roles hash their name as it was typed. The index of role IDs still has that spelling.
         let index =
             folder.json(&format!("role_id/{}", salted(&role["role_id"]))).ok().flatten().unwrap_or_default();
         let hashed_name =
             index["name"].as_str().filter(|_| role["lower_case_role_name"] != true).unwrap_or(&name);
         let key = hmac::Key::new(hmac::HMAC_SHA256, text(&role["hmac_key"]).as_bytes());
         let local = if role["secret_id_prefix"] == "secret_id_local/" { "_local" } else { "" };
+
         for entry in folder
             .scan(&format!("secret_id{local}/{}/", hex::encode(hmac::sign(&key, hashed_name.as_bytes()))))
         {
@@ -47,16 +52,18 @@ pub async fn all(importer: &mut Importer, folder: &Folder, sound: &BTreeSet<Stri
                     .account(&entry.key, Fate::Left("secret IDs that cannot be read: create new ones"))?;
                 continue;
             };
+
             let (accessor, translated) = (&stored["secret_id_accessor"], translate(&stored, &[SECRET_ID]));
             let (path, id) = (format!("{role_path}/secret-id/{}", text(accessor)), text(accessor).to_owned());
             let has_expired =
                 text(&translated.data["expiration_time"]).parse().is_ok_and(|end: Timestamp| end <= now);
-            // Vault refuses one whose accessor is gone.
+
+            // Vault refuses a secret ID whose accessor is gone.
             if has_expired || folder.get(&format!("accessor{local}/{}", salted(accessor)))?.is_none() {
                 importer
                     .account(&entry.key, Fate::Needless("secret IDs that have expired or were destroyed"))?;
             } else if !sound.contains(&role_path) {
-                // One that is here already stays as long as its role does.
+                // A secret ID that the target has already stays there as long as its role does.
                 if !importer.gaps.roles.contains(&role_path) {
                     importer.offer(&path, &id);
                 }
@@ -75,5 +82,6 @@ pub async fn all(importer: &mut Importer, folder: &Folder, sound: &BTreeSet<Stri
             }
         }
     }
+
     batches.finish(importer).await.map(drop)
 }

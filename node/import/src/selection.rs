@@ -1,4 +1,4 @@
-//! `-only=PATH`: the part of the other server that is imported.
+//! `-only=PATH`: the part of the source that is imported.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use conclave_toolkit::failure::Failure;
 
 pub const NOT_SELECTED: &str = "not selected by -only";
 
-/// The selected paths, each with whether anything was found there. Without any, everything is selected.
+/// The selected paths, each with whether anything was found at it. If there are none, everything is selected.
 pub struct Selection(BTreeMap<String, bool>);
 
 impl Selection {
@@ -21,14 +21,14 @@ impl Selection {
         Ok(Self(paths))
     }
 
-    /// Selects a path too.
+    /// Adds a path to the selection. Does nothing if everything is already selected.
     pub fn add(&mut self, path: &str) {
         if !self.0.is_empty() {
             self.0.entry(path.trim_end_matches('/').to_owned()).or_default();
         }
     }
 
-    /// Whether an item that the other server has is selected.
+    /// Returns whether an item of the source is selected, and marks the paths that select it as found.
     pub fn selects(&mut self, path: &str) -> bool {
         let mut is_selected = self.0.is_empty();
         for (_, is_found) in self.0.iter_mut().filter(|(selected, _)| is_within(path, selected)) {
@@ -37,12 +37,13 @@ impl Selection {
         is_selected
     }
 
-    /// Whether all at and below a path is selected, by a path at which the other server has something.
+    /// Whether everything at and below `path` is selected. Only selected paths at which the source has
+    /// something count.
     pub fn covers(&self, path: &str) -> bool {
         self.0.is_empty() || self.0.iter().any(|(selected, is_found)| *is_found && is_within(path, selected))
     }
 
-    /// Whether this very path was given.
+    /// Whether exactly this path was given to `-only`.
     pub fn names(&self, path: &str) -> bool {
         self.0.contains_key(path)
     }

@@ -1,4 +1,4 @@
-//! The requests of an import: reads from a running server or from the storage of one, and writes to this cluster.
+//! The requests of an import: reads from a running server or from its storage, and writes to this cluster.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::error::{ImportError, reason};
 use crate::stored::Source;
 
-/// The pauses after which a request that was refused by a rate limit or a full queue is sent again, in milliseconds.
+/// The pauses before each retry of a request that a rate limit or a full queue has refused, in milliseconds.
 const PAUSES_MS: [u64; 9] = [100, 400, 1_000, 2_000, 4_000, 8_000, 15_000, 30_000, 60_000];
 
 #[derive(Clone)]
@@ -30,7 +30,7 @@ impl Server {
     }
 }
 
-/// Sends changes through the cluster's gate, and collects what that reports.
+/// Sends changes through the cluster's gate, and collects the gate's warnings.
 #[derive(Clone)]
 pub struct Writer {
     client: Client,
@@ -61,7 +61,7 @@ impl Writer {
     }
 }
 
-/// Sends a request, and waits out rate limits: an earlier run may have imported some.
+/// Sends a request, and waits out rate limits, which an earlier run may have imported.
 pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
     for pause_ms in PAUSES_MS {
         match client.send(request.clone()).await {
@@ -74,12 +74,12 @@ pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
     client.send(request).await
 }
 
-/// The data of a response; `None`: not found.
+/// Returns the data of a response, or `None` if it is not found.
 pub async fn read(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
     read_with(server, request, false).await
 }
 
-/// As [`read`], where the status 500 is about the item: Vault refuses some reads with it.
+/// Like [`read`], but the status 500 fails only the item, because Vault refuses some reads with it.
 pub async fn read_item(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
     read_with(server, request, true).await
 }

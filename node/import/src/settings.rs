@@ -1,4 +1,4 @@
-//! Imports the settings of the whole server from a stored source: audited headers, CORS, the autopilot and quotas.
+//! Imports the server-wide settings from a stored source: audited headers, CORS, the autopilot and quotas.
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -31,6 +31,7 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
             importer.settle(HEADERS);
         }
     }
+
     match importer.selected(CORS).await? {
         Some(cors) if is_empty(&cors["enabled"]) => importer.settle(CORS),
         Some(cors) => {
@@ -40,10 +41,12 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
         }
         None => {}
     }
+
     if let Some(config) = importer.selected(AUTOPILOT).await? {
         let unset = json!({ "min_quorum": 0, "dead_server_last_contact_threshold": "24h0m0s", "server_stabilization_time": "0s" });
         importer.put_over(|target| has_members(target, &unset), KIND, AUTOPILOT, config).await?;
     }
+
     if let Some(config) = importer.selected(QUOTAS).await? {
         let flags = ["enable_rate_limit_audit_logging", "enable_rate_limit_response_headers"];
         let mut body = Value::from_iter(flags.map(|name| (name, config[name] == true)));
@@ -62,9 +65,10 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
             )
             .await?;
     }
+
     for folder in ["sys/quotas/lease-count", "sys/quotas/rate-limit"] {
         let names = importer.names(folder).await?;
-        // Only one quota may have a path, so one that was renamed must go first.
+        // Only one quota may have a given path, so the old name of a renamed quota must be deleted first.
         names.iter().for_each(|name| importer.offer(folder, &format!("{folder}/{name}")));
         importer.sweep_singles(folder).await?;
         for name in names {
@@ -77,7 +81,8 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Imports an item that does not read back as it is written. `shown` finds it in an answer. Returns whether it is here now.
+/// Imports an item that does not read back as it is written. `shown` extracts the item from a response.
+/// Returns whether the target has the item now.
 async fn setting(
     importer: &mut Importer,
     path: &str,
@@ -89,6 +94,7 @@ async fn setting(
         Err(ImportError::Fatal(failure)) => Err(failure),
         found => Ok(found.ok().flatten().and_then(shown)),
     };
+
     let target = current().await?;
     match importer.change(path, body, target.as_ref()).await? {
         Change::Unchanged => return Ok(true),
@@ -99,6 +105,7 @@ async fn setting(
         }
         Change::New | Change::Changed => {}
     }
+
     importer.intend(path, Removal::Delete(path.to_owned())).await?;
     let is_written = importer.write(KIND, path, body.clone()).await?;
     if is_written {

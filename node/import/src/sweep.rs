@@ -1,6 +1,7 @@
-//! Removes what an earlier import has brought, and this one was not offered: it is gone at the source, or may no longer come.
+//! Removes the items that an earlier import has brought, but that this import has not *offered*, that is,
+//! marked as still wanted. Such an item is gone at the source, or may no longer be imported.
 //!
-//! An entry of the journal ends only after its item, so an interrupted sweep is completed by the next one.
+//! A journal entry is ended only after its item is removed, so the next sweep completes an interrupted one.
 
 use std::cmp::Reverse;
 
@@ -19,7 +20,7 @@ use crate::removal::Removal;
 use crate::stored::kv;
 
 const CONCURRENCY: usize = 32;
-/// The words in which routes refuse to remove what is not there.
+/// Parts of the error messages with which routes refuse to remove something that does not exist.
 const ABSENT: [&str; 6] = [
     "invalid accessor",
     "lease not found",
@@ -29,14 +30,16 @@ const ABSENT: [&str; 6] = [
     "invalid entity ID",
 ];
 
-/// Takes the note of an item that was not offered, and returns it as it is to be carried out; `None`: it is left alone.
+/// Decides about an item that was not offered. Returns the note to carry out, which it may have changed, or
+/// `None` to leave the item alone.
 pub type Choice<'c> = &'c dyn Fn(&Importer, Note) -> Option<Note>;
 
 enum Swept {
     Removed,
-    /// Nothing was to be done.
+    /// There was nothing to remove.
     Forgotten,
-    /// It was deleted here, while the source still has it: the journal must go on knowing that.
+    /// The item was deleted at the target, while the source still has it. Its journal entry stays, so that
+    /// the deletion is remembered.
     Remembered,
 }
 
@@ -46,7 +49,8 @@ impl Importer {
         self.sweep_by(true, &|importer, note| importer.chosen(prefix, note)).await
     }
 
-    /// The same for a folder that has no items of batches, whose entries take long to read.
+    /// Like `sweep`, but only for single items. Use it for a folder without batched items, whose journal
+    /// entries take long to read.
     pub async fn sweep_singles(&mut self, prefix: &str) -> Result<(), Failure> {
         self.sweep_by(false, &|importer, note| importer.chosen(prefix, note)).await
     }
@@ -59,9 +63,12 @@ impl Importer {
         })
     }
 
+    /// Removes the items that were not offered and that `choose` accepts.
     pub async fn sweep_by(&mut self, with_batches: bool, choose: Choice<'_>) -> Result<(), Failure> {
         let Some(journal) = &mut self.journal else { return Ok(()) };
         journal.sort_offers();
+
+        // The entries of batched items are read from the journal, page by page.
         let (mut page, mut swept, mut compared) =
             ((with_batches && !journal.is_first).then(|| json!({ "group": BATCHED })), Vec::new(), 0);
         while let (Some(request), Some(journal)) = (page.take(), &self.journal) {
@@ -69,7 +76,7 @@ impl Importer {
             let mut gone = Vec::new();
             page = next;
             compared += entries.len();
-            // Without a fingerprint it has been removed already.
+            // An entry without a fingerprint belongs to an item that has been removed already.
             for (id, entry) in
                 entries.iter().filter(|(id, entry)| !journal.is_offered(**id) && entry["fingerprint"] != "")
             {
@@ -81,6 +88,8 @@ impl Importer {
             }
             self.progress.show(|| format!("Looking for what is gone there: {compared} compared"));
         }
+
+        // The entries of single items are in memory.
         let Some(journal) = &self.journal else { return Ok(()) };
         let singles = journal
             .singles
@@ -88,7 +97,9 @@ impl Importer {
             .filter(|(id, note)| !journal.is_offered(**id) && !matches!(note.removal, Removal::Mount(_)));
         let mut gone =
             Vec::from_iter(singles.filter_map(|(id, note)| Some((*id, choose(self, note.clone())?))));
-        // What came later may depend on what came earlier. An update can reverse that, so what is refused is tried once more.
+
+        // Remove the newest first, because later items may depend on earlier ones. An update can reverse that
+        // dependency, so refused removals are tried once more.
         gone.sort_by_key(|(_, note)| Reverse(note.single.as_ref().map(|single| single.order)));
         let mut refused = Vec::new();
         for one in gone {
@@ -100,6 +111,7 @@ impl Importer {
                 self.report_kept(&note, &cause);
             }
         }
+
         // A later sweep of this run must not report them again.
         if let Some(journal) = &mut self.journal {
             swept.into_iter().for_each(|id| journal.offer(id));
@@ -115,7 +127,8 @@ impl Importer {
         self.skip_one_of_many("removals", line);
     }
 
-    /// Returns those that are still here, each with the reason.
+    /// Removes these items and ends their journal entries. Returns the items that are still at the target,
+    /// each with the reason.
     async fn remove_all(
         &mut self,
         group: &str,
@@ -123,11 +136,13 @@ impl Importer {
     ) -> Result<Vec<(u128, Note, String)>, Failure> {
         let Some(journal) = self.journal.as_mut().filter(|_| !gone.is_empty()) else { return Ok(Vec::new()) };
         if !self.is_dry_run {
-            // This fails if another import has taken over, whose items would all seem to be gone.
+            // This empty write fails if another import has taken over, whose items would all seem to be gone.
             journal.write(group, Vec::new()).await?;
         }
+
         let removals = gone.iter().map(|(id, note)| self.remove(*id, note));
         let results: Vec<_> = stream::iter(Vec::from_iter(removals)).buffered(CONCURRENCY).collect().await;
+
         let (mut ended, mut kept) = (Vec::new(), Vec::new());
         for ((id, note), result) in gone.into_iter().zip(results) {
             match result {
@@ -142,6 +157,7 @@ impl Importer {
                 Err(ImportError::Fatal(failure)) => return Err(failure),
             }
         }
+
         if let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) {
             journal.write(group, ended).await?;
         }
@@ -173,12 +189,13 @@ impl Importer {
             Removal::Delete(path) => Request::delete(path),
             Removal::Post(path, body) => Request::post(path, body.clone()),
         };
+
         let Err(error) = self.writer.send(request).await else { return Ok(Swept::Removed) };
         match error.refusal().map(|refusal| (refusal.status(), reason(refusal))) {
             Some((status, cause)) if status == 404 || ABSENT.iter().any(|words| cause.contains(words)) => {
                 Ok(Swept::Forgotten)
             }
-            // Such as a database that does not answer: the other revocations must not wait for it.
+            // Such a failure, as of a database that does not respond, must not hold up the other revocations.
             Some((500 | 502, cause)) => Err(ImportError::Item(cause)),
             _ => Err(error.into()),
         }
@@ -202,7 +219,7 @@ impl Importer {
     }
 }
 
-/// A note with the path that its mount has now; `None`: the source no longer has the mount.
+/// Updates a note's paths to where its mount is now. Returns `None` if the source no longer has the mount.
 fn moved(journal: &Journal, mut note: Note) -> Option<Note> {
     let now = &journal.source.folders().find(|folder| folder.uuid == note.mount.0)?.path;
     let then = std::mem::replace(&mut note.mount.1, now.clone());

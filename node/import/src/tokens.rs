@@ -1,4 +1,4 @@
-//! Imports the live tokens of a store, parents before their children.
+//! Imports the live tokens of a stored source, parents before their children.
 
 use std::collections::HashMap;
 
@@ -17,12 +17,13 @@ use crate::removal::Removal;
 use crate::stored::Fate;
 use crate::stored::tokens::{LEASES, TOKENS, Token, TokenStore, duration_ms, time_ms};
 
-/// As many as the cluster allows.
+/// The maximum number of ancestors that the cluster allows.
 const ANCESTORS_MAX: u8 = 32;
 const CACHED_PARENTS_MAX: usize = 10_000;
-/// What fits into one record with its names.
+/// Maximum size of a cubbyhole, so that it fits into one record together with its names.
 const CUBBYHOLE_BYTES_MAX: usize = conclave_proto::wire::RECORD_BYTES_MAX - 16 * 1024;
-/// Any other field that is set may be a restriction, as `inline_policy` and the control group in `internal_meta` are.
+/// The known fields of a stored token. Any other field that is set may be a restriction, as `inline_policy`
+/// and the control group in `internal_meta` are.
 const KNOWN_FIELDS: &str = "type id accessor parent policies path meta display_name num_uses creation_time ttl \
     explicit_max_ttl role period entity_id bound_cidrs namespace_id cubbyhole_id DisplayName NumUses CreationTime ExplicitMaxTTL";
 
@@ -36,14 +37,14 @@ const NO_METHOD: &str = "a token of a login method that is not here: its holder 
 const TOO_DEEP: &str = "a token with more than 32 ancestors: create a new one";
 const TOO_LARGE: &str = "a cubbyhole of about 1 MiB or more: its holder must move the data into KV";
 
-/// What a token passes on to its children.
+/// The properties that a token inherits from its ancestors.
 #[derive(Clone, Copy)]
 struct Inherited {
     /// The number of ancestors that are imported. Root tokens are not.
     generation: u8,
-    /// When the first ancestor expires, in Unix milliseconds.
+    /// The earliest expiry among the ancestors, in Unix milliseconds.
     ends_ms: u64,
-    /// Why an ancestor stays behind.
+    /// Why an ancestor is not imported, if one is not.
     obstacle: Option<&'static str>,
 }
 
@@ -52,11 +53,11 @@ const ORPHAN: Inherited = Inherited { generation: 0, ends_ms: u64::MAX, obstacle
 struct Tokens<'a> {
     source: &'a TokenStore,
     envelope_key: String,
-    /// By the parent's text.
+    /// A cache of what children inherit, by the parent's token.
     parents: HashMap<String, Inherited>,
 }
 
-/// Leases follow, since they end with their tokens.
+/// Imports the tokens, and then the leases, which end with their tokens.
 pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
     let Some(store) = importer.store() else { return Ok(()) };
     let source = TokenStore::new(store.clone())?;
@@ -66,9 +67,12 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
         envelope_key: String::from_utf8_lossy(&key).into_owned(),
         parents: HashMap::new(),
     };
+
     // The tokens of one role's logins share a record, so concurrent batches would conflict.
     let mut batches = Batches::new("tokens", "sys/import/tokens").serial();
-    // One byte for each token, so that later passes read only their own.
+
+    // Each pass sends one generation. The first pass records one byte for each token, its generation, so that
+    // later passes read only their own tokens.
     let (mut generations, mut pass) = (Vec::new(), 0);
     while pass <= generations.iter().copied().max().unwrap_or_default() {
         for (number, key) in store.keys(TOKENS).enumerate() {
@@ -76,6 +80,7 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
             if generations.get(number).is_some_and(|generation| *generation != pass) {
                 continue;
             }
+
             let token = source.named(&key[TOKENS.len()..])?;
             let token = token.ok_or_else(|| Failure::local("a listed token cannot be read: import again"))?;
             let inherited = tokens.inherited(&importer.gaps, &token, 0)?;
@@ -91,6 +96,7 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
         batches.finish(importer).await?;
         pass += 1;
     }
+
     leases::all(importer, &source).await
 }
 
@@ -100,21 +106,25 @@ impl Tokens<'_> {
         if let Some(known) = self.parents.get(id) {
             return Ok(*known);
         }
+
         // Vault accepts a token whose parent has no record any more.
         let Some(parent) = (if id.is_empty() { None } else { self.source.find(id)? }) else {
             return Ok(ORPHAN);
         };
+
         let too_deep = Inherited { obstacle: Some(TOO_DEEP), ..ORPHAN };
         let above = if depth > ANCESTORS_MAX { too_deep } else { self.inherited(gaps, &parent, depth + 1)? };
-        // Not cached: the first tokens of so long a chain can come.
+        // This result is not cached, because the first tokens of such a long chain can be imported.
         if above.obstacle == too_deep.obstacle || above.generation == ANCESTORS_MAX {
             return Ok(too_deep);
         }
+
         let mut inherited = Inherited { ends_ms: above.ends_ms.min(parent.expires_ms()), ..above };
         if !parent.is_root() {
             inherited.generation += 1;
             inherited.obstacle = above.obstacle.or_else(|| self.obstacle(gaps, &parent));
         }
+
         if self.parents.len() >= CACHED_PARENTS_MAX {
             self.parents.clear();
         }
@@ -122,13 +132,15 @@ impl Tokens<'_> {
         Ok(inherited)
     }
 
-    /// The auth mount that has issued a token. A wrapping token has the path of whatever it wraps, and counts as the token store's.
+    /// Returns the auth mount that has issued a token. A wrapping token has the path of whatever it wraps,
+    /// and counts as issued by the token store.
     fn mount(&self, token: &Token) -> Option<&Mount> {
         let is_wrapping = token.entry["policies"][0] == "response-wrapping";
         let path = if is_wrapping { "token/" } else { token.lease_id.strip_prefix("auth/")? };
         self.source.store.mounts().iter().find(|mount| mount.is_auth && path.starts_with(&mount.path))
     }
 
+    /// Returns why the token itself cannot be imported, or `None` if it can.
     fn obstacle(&self, gaps: &Gaps, token: &Token) -> Option<&'static str> {
         let is_known = |(name, value): (&String, &Value)| {
             is_empty(value) || KNOWN_FIELDS.split(' ').any(|known| known == name)
@@ -138,8 +150,10 @@ impl Tokens<'_> {
         } else if !token.entry.as_object().is_some_and(|entry| entry.iter().all(is_known)) {
             return Some(UNKNOWN);
         }
+
         let mount = self.mount(token).filter(|mount| crate::mounts::login_obstacle(&mount.kind).is_none());
         let Some(mount) = mount else { return Some(NO_METHOD) };
+
         let (entity, subject) = (text(&token.entry["entity_id"]), subject(mount, token));
         let lacks_role =
             |folder: &&str| gaps.roles.contains(&format!("auth/{}{folder}/{subject}", mount.path));
@@ -151,7 +165,7 @@ impl Tokens<'_> {
         is_restricted.then_some(RESTRICTED)
     }
 
-    /// `None`: it is not sent, and its keys are accounted for.
+    /// Builds the item for a token. Returns `None` if the token is not sent, after accounting for its keys.
     fn item(
         &self,
         importer: &mut Importer,
@@ -164,15 +178,17 @@ impl Tokens<'_> {
         } else {
             format!("{mount}{}", token.name)
         };
-        // A custom ID can be used again, for another token.
+        // The ID includes the accessor, because a custom token ID can be reused for another token.
         let id = format!("{}/{}", token.name, text(&token.entry["accessor"]));
         let (cubbyhole, mut keys) = self.cubbyhole(importer, token)?;
         keys.push(format!("{TOKENS}{}", token.name));
         keys.extend((!token.lease.is_null()).then(|| format!("{LEASES}{}", token.lease_id)));
+
         let ends_ms = token.expires_ms().min(inherited.ends_ms);
         let taken_ms = self.source.store.origin().taken.as_millisecond().unsigned_abs();
         let obstacle = self.obstacle(&importer.gaps, token).or(inherited.obstacle);
         let entity = text(&token.entry["entity_id"]);
+
         let fate = if token.entry.is_object() && ends_ms <= taken_ms {
             Fate::Needless(ENDED)
         } else if !importer.selection.selects(&path) {
@@ -180,11 +196,12 @@ impl Tokens<'_> {
         } else if importer.offboarded.entity_ids.contains(entity) {
             Fate::Needless("a token of somebody who was offboarded here")
         } else if !entity.is_empty() && !importer.stored_entities.contains(entity) {
-            // If an earlier run has brought it, it is not revoked: its leases are still valid there.
+            // Offer it, so that a copy from an earlier run is not revoked: its leases are still valid at the
+            // source.
             importer.offer(&path, &id);
             Fate::Needless("a token whose entity was deleted, which no server accepts")
         } else if let Some(obstacle) = obstacle {
-            // It is valid there, so if an earlier run has brought it, it stays.
+            // The token is valid at the source, so a copy from an earlier run stays.
             importer.offer(&path, &id);
             leave(importer, token, obstacle)
         } else {
@@ -203,11 +220,12 @@ impl Tokens<'_> {
                 Removal::Post("sys/leases/revoke".to_owned(), json!({ "lease_id": token.lease_id }));
             return Ok(Some(Item { path, id, body: leases::without_empty(body), keys, removal }));
         };
+
         keys.iter().try_for_each(|key| importer.account(key, fate))?;
         Ok(None)
     }
 
-    /// The entries as JSON text, and their keys.
+    /// Returns the entries of a token's cubbyhole as JSON text, and their storage keys.
     fn cubbyhole(
         &self,
         importer: &mut Importer,
@@ -237,14 +255,16 @@ impl Tokens<'_> {
         let created_ms =
             created_s.map_or(time_ms(&token.lease["issue_time"]), |seconds| seconds.saturating_mul(1_000));
         let (mut expires_ms, renewed_ms) = (token.expires_ms(), time_ms(&token.lease["last_renewal_time"]));
+
         // Only the lease has the limits that come from a token role.
         let limits = [&auth["explicit_max_ttl"], &entry["explicit_max_ttl"], &entry["ExplicitMaxTTL"]];
         let mut limits_ms = limits.map(duration_ms).to_vec();
-        // The child of a root token becomes an orphan, and must not outlive that token by this.
+        // The child of a root token becomes an orphan. That must not let it outlive the root token.
         if inherited.generation == 0 && inherited.ends_ms != u64::MAX {
             limits_ms.push(inherited.ends_ms.saturating_sub(created_ms).max(1));
             expires_ms = expires_ms.min(inherited.ends_ms);
         }
+
         let login = self.mount(token).filter(|mount| mount.kind != "token").map(|mount| {
             let subject = subject(mount, token);
             let alias = auth["alias"]["name"].as_str().unwrap_or(&subject);
@@ -252,6 +272,7 @@ impl Tokens<'_> {
                 json!({ "alias": alias, "subject": subject, "internal_data": auth["internal_data"] }),
             )
         });
+
         json!({
             "token": entry["id"],
             "parent": (inherited.generation > 0).then_some(&entry["parent"]),
@@ -279,7 +300,7 @@ impl Tokens<'_> {
     }
 }
 
-/// Names a token that stays behind, so that its application can be found.
+/// Reports a token that is not imported, with enough detail to find the application that uses it.
 fn leave(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
     let policies = texts(&token.entry["policies"]).map(|name| match importer.gaps.policies.contains(name) {
         true => format!("{name} [missing or different here]"),
@@ -291,7 +312,8 @@ fn leave(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
     Fate::Left(NAMED)
 }
 
-/// The user or role by whose settings a token is renewed. Holders can choose some of the metadata, so the order matters.
+/// Returns the user or role whose settings govern a token's renewals. The order of the fields matters,
+/// because holders can choose some of the metadata.
 fn subject(mount: &Mount, token: &Token) -> String {
     let (meta, auth) = (&token.entry["meta"], &token.lease["auth"]);
     let internal = &auth["internal_data"];

@@ -1,4 +1,5 @@
-//! Imports the keys of a transit mount with all their versions. A running server gives out only those that may be backed up.
+//! Imports the keys of a transit mount with all their versions. A running server returns only the keys that
+//! may be backed up.
 
 use std::collections::BTreeSet;
 
@@ -21,6 +22,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     let base = mount.path.as_str();
     let (from, _) = importer.clients();
     let mut sent = BTreeSet::new();
+
     if let Some(folder) = importer.folder(base) {
         let failed = engine_items::send(importer, &folder, "transit keys", stored::keys(&folder)).await?;
         new_versions(importer, &folder, &failed).await?;
@@ -32,6 +34,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             importer.put_over(|here| here["size"] == 0, "settings of mounts", &path, source).await?;
         }
     }
+
     let listed = names(&from, &format!("{base}keys")).await;
     let mut is_complete = listed.is_ok();
     for name in importer.or_skip(&format!("{base}keys"), listed)? {
@@ -44,13 +47,15 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             };
         is_complete &= is_here || importer.read_target(&path).await?.is_some();
     }
+
     let path = format!("{base}config/keys");
     if !mount.is_new && !importer.selection.selects(&path) {
         return Ok(());
     }
     let is_off_at_source =
         importer.read_source(&path).await?.is_some_and(|source| source["disable_upsert"] == true);
-    // An encryption would otherwise create a new key under the name of one that is missing.
+    // If a key is missing, upserts are turned off. An encryption would otherwise create a new key under its
+    // name.
     let is_off = is_off_at_source || !is_complete;
     if is_off && !is_off_at_source {
         importer.note(format!(
@@ -63,11 +68,13 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         .map(drop)
 }
 
-/// Returns whether the target has a key of this name now.
+/// Imports a key from a running server, through a backup. Returns whether the target has a key of this name
+/// now.
 async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Failure> {
     let path = format!("{base}keys/{name}");
     let Some(source) = importer.read_source(&path).await? else { return Ok(false) };
     let target = importer.read_target(&path).await?;
+
     if source["exportable"] != true || source["allow_plaintext_backup"] != true {
         let namesake = if target.is_some() { ". The key of this name here may be another one" } else { "" };
         importer.skip(format!(
@@ -77,6 +84,7 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
         ));
         return Ok(target.is_some());
     }
+
     let outline: Value = COMPARED.iter().map(|name| (*name, source[name].clone())).collect();
     let (from, to) = importer.clients();
     if let Some(target) = &target {
@@ -84,7 +92,7 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
         if is_same_key && has_members(target, &outline) {
             return Ok(true);
         }
-        // Not even `-overwrite` replaces a key that decrypts something which the new one does not.
+        // Not even `-overwrite` replaces a key that can decrypt something which the new one cannot.
         if !is_same_key || target["min_decryption_version"] != source["min_decryption_version"] {
             importer.skip(format!(
                 "{path}: it has other versions here, and replacing it would lose what they have encrypted. If nothing needs \
@@ -94,19 +102,22 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
             return Ok(true);
         }
     }
+
     if !importer.may_change_source() {
         importer.note_untried(&path, "the other server would record the backup in the key");
         importer.count_written("transit keys", &path);
         return Ok(true);
     }
+
     let backup = read_item(&from, Request::get(format!("{base}backup/{name}"))).await;
     let Some(backup) = importer.or_skip(&path, backup)? else { return Ok(target.is_some()) };
     let body = json!({ "force": target.is_some(), "backup": backup["backup"] });
-    // A refusal has the status 500.
+    // A refused restore has the status 500.
     let restored = read_item(&to, Request::post(format!("{base}restore/{name}"), body)).await;
     if importer.or_skip(&path, restored)?.is_none() {
         return Ok(false);
     }
+
     importer.count_written("transit keys", &path);
     importer.read_back(&path, &outline).await?;
     Ok(true)
@@ -123,7 +134,7 @@ async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, 
     }
 }
 
-/// Brings the new versions of the keys that were not replaced, because their settings were changed here.
+/// Imports the new versions of keys that were not replaced because their settings were changed at the target.
 async fn new_versions(importer: &mut Importer, folder: &Folder, kept: &[String]) -> Result<(), Failure> {
     let mut items = Vec::new();
     for key in stored::keys(folder).flatten().filter(|key| kept.contains(&key.path)).take(kept.len()) {

@@ -10,12 +10,13 @@ use crate::report::Report;
 use crate::stored::system::{AUDIT_DEVICES, LOCKOUTS, NO_UI};
 use crate::{ledger, tokens};
 
-/// What no import brings, and no change of the source would.
+/// Causes that no import resolves, and that no change at the source would. They are tasks for the operator,
+/// not blockers.
 const BY_HAND: [&str; 4] = [tokens::ROOT, AUDIT_DEVICES, LOCKOUTS, NO_UI];
 const DIFFERENT: &str =
     ". If it has changed since the snapshot, rehearse with a new one. Else write it here after the import";
 const UNKNOWN: &str = ". So it was not compared: give a token that may read it, or check it by hand";
-/// Items that the text names for one cause.
+/// Maximum number of items that the text names for one cause.
 const SHOWN_MAX: usize = 5;
 
 /// Items by their cause, which includes the remedy.
@@ -51,7 +52,7 @@ pub struct Verdict {
     blockers: Causes,
     by_hand: Causes,
     notes: Causes,
-    /// Only a namespace or some paths were selected.
+    /// Whether only a namespace or some paths were selected.
     is_partial: bool,
 }
 
@@ -73,12 +74,14 @@ impl Verdict {
     }
 
     pub fn report(mut self, compared: &Report) -> Report {
-        // Most differences follow from what was left behind, and would hide it.
+        // If there are blockers, the differences are listed apart. Most follow from what was left behind, and
+        // would hide it.
         let mut further = Causes::default();
         let list = if self.is_safe() { &mut self.blockers } else { &mut further };
         texts(&compared.data["different"]).for_each(|line| list.add(line, DIFFERENT));
         texts(&compared.data["unknown"]).for_each(|line| list.add(line, UNKNOWN));
         texts(&compared.data["notes"]).for_each(|line| self.notes.add(line, ""));
+
         let conclusion = match (self.is_safe(), self.is_partial) {
             (true, false) => "It is safe to switch.",
             (true, true) => "For what was selected, it is safe to switch.",
@@ -92,6 +95,7 @@ impl Verdict {
             further.text("Differences, which may follow from the blockers"),
             self.blockers.text("Blockers"),
         );
+
         let data = json!({
             "safe": self.is_safe(), "blockers": self.blockers.json(), "differences": further.json(), "by_hand": self.by_hand.json(),
             "notes": self.notes.json(), "compared": &compared.data["counts"],

@@ -35,7 +35,8 @@ impl SecretsManager {
             aws::Options { region: options.region.clone(), ..Default::default() },
             variables.clone(),
         );
-        // Without a default: another region would seem to have no secrets.
+
+        // There is no default region, because the wrong region would seem to have no secrets.
         let region = match options.region {
             Some(region) => region,
             None => chain
@@ -44,6 +45,7 @@ impl SecretsManager {
                 .ok_or_else(|| Failure::usage("the region is missing: set -region or AWS_REGION"))?,
         };
         let region = aws::checked_region(Some(region))?;
+
         let usual = || format!("https://{}/", aws::host(SERVICE, &region, &variables));
         let url = secure_url(&options.from.clone().or(of_variables).unwrap_or_else(usual))?;
         let is_source =
@@ -83,7 +85,7 @@ impl SecretsManager {
         .await
     }
 
-    /// What the secret has there, and will lack here.
+    /// Returns the report's lines for the secret's features in AWS that are not imported.
     async fn left(&self, entry: &Value) -> Result<Vec<String>, ImportError> {
         let mut left = Vec::new();
         if entry["RotationEnabled"] == true {
@@ -115,7 +117,7 @@ impl Store for SecretsManager {
     async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError> {
         let listed = self.all("ListSecrets", "SecretList", &json!({})).await?;
         let kept = listed.into_iter().filter(|entry| entry["DeletedDate"].is_null());
-        // AWS's API finds `/a/b/` at `~/a/b/~`.
+        // This cluster's AWS API keeps the name `/a/b/` at the path `~/a/b/~`.
         let tilde = |is_needed: bool| if is_needed { "~" } else { "" };
         let path = |name: &str| [tilde(name.starts_with('/')), name, tilde(name.ends_with('/'))].concat();
         Ok(kept.map(|entry| (path(text(&entry["Name"])), entry)).collect())
@@ -129,7 +131,7 @@ impl Store for SecretsManager {
             versions.push(Version {
                 id: text(&listed["VersionId"]).to_owned(),
                 created_ms: unix_ms(&listed["CreatedDate"]),
-                // Those of the list, which are all of one moment.
+                // The labels are taken from the list, so that all are from the same moment.
                 labels: texts(&listed["VersionStages"]).map(str::to_owned).collect(),
                 rank: STAGES
                     .iter()
@@ -137,6 +139,7 @@ impl Store for SecretsManager {
                 ..Version::default()
             });
         }
+
         let tags = entry["Tags"].as_array().into_iter().flatten();
         Ok(Secret {
             created_ms: unix_ms(&entry["CreatedDate"]),
@@ -151,10 +154,11 @@ impl Store for SecretsManager {
 
     async fn read_value(&self, _: &str, entry: &Value, version: &mut Version) -> Result<(), ImportError> {
         let request = json!({ "SecretId": entry["ARN"], "VersionId": version.id });
-        // A rotation that has failed leaves this label on an empty version. Here it would block the next one.
+        // A failed rotation leaves `AWSPENDING` on an empty version. That label is dropped, because it would
+        // block the next rotation at the target.
         let value = self.call("GetSecretValue", &request).await;
         let value = value.inspect_err(|_| version.labels.retain(|label| label != "AWSPENDING"))?;
-        // Some servers list other times than they give here.
+        // Some servers list other creation times than they return with the value.
         version.created_ms = value.get("CreatedDate").map_or(version.created_ms, unix_ms);
         version.text = value["SecretString"].as_str().map(str::to_owned);
         version.base64 = value["SecretBinary"].as_str().map(str::to_owned);

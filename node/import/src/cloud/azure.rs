@@ -31,9 +31,11 @@ impl KeyVault {
                 "the key vault is missing: conclave import azure -from=https://NAME.vault.azure.net",
             )
         })?)?;
+
         let mut clouds = ["AzureUSGovernmentCloud", "AzureChinaCloud"].into_iter().filter_map(Cloud::named);
         let cloud = clouds.find(|cloud| url.domain().is_some_and(|host| host.ends_with(cloud.vault_domain)));
         let cloud = cloud.unwrap_or(Cloud::PUBLIC);
+
         let identity = azure::Options {
             cloud,
             resource: format!("https://{}", cloud.vault_domain),
@@ -67,7 +69,7 @@ impl KeyVault {
     async fn all(&self, path: &[&str]) -> Result<Vec<Value>, ImportError> {
         pages(("value", "nextLink"), async |next| {
             let mut url = self.url_of(path);
-            // Only the query of a link is taken, so that the token goes to no other server.
+            // Only the link's query is used, so that the token goes to no other server.
             if let Some((_, query)) = next.and_then(|link| link.split_once('?')) {
                 url.set_query(Some(query));
             }
@@ -107,7 +109,9 @@ impl Store for KeyVault {
                 ..Version::default()
             });
         }
-        // Azure's times are whole seconds, so they may not say which version is the newest.
+
+        // Azure's times are whole seconds, so they may not show which version is the newest. On a tie, ask
+        // for the current version.
         let newest_ms = secret.versions.iter().map(|version| version.created_ms).max();
         let is_tied =
             secret.versions.iter().filter(|version| Some(version.created_ms) == newest_ms).count() > 1;
@@ -123,6 +127,7 @@ impl Store for KeyVault {
         for version in &mut secret.versions {
             version.rank = is_current(version).then_some(0);
         }
+
         secret.created_ms =
             secret.versions.iter().map(|version| version.created_ms).min().unwrap_or_default();
         secret.note_disabled(listed.iter().filter(|version| !is_enabled(version)).count());

@@ -19,7 +19,7 @@ const SERVER: &str = "Google Secret Manager";
 const PAGE_ITEMS: &str = "250";
 
 pub struct SecretManager {
-    /// Of the project, or of its region.
+    /// The URL of the project, or of its region.
     parent: Url,
     tls: Tls,
     token: Option<String>,
@@ -32,7 +32,8 @@ impl SecretManager {
         let project = project.or_else(|| variables.get("GOOGLE_CLOUD_PROJECT"));
         let project = project
             .ok_or_else(|| Failure::usage("the project is missing: set -project or GOOGLE_CLOUD_PROJECT"))?;
-        // It becomes part of a host's name.
+
+        // The region is validated because it becomes part of a host name.
         if http::code(options.region.clone()) != options.region {
             return Err(Failure::usage("-region must be a region of Google Cloud, such as europe-west3"));
         }
@@ -41,6 +42,7 @@ impl SecretManager {
             (None, Some(region)) => format!("https://secretmanager.{region}.rep.googleapis.com"),
             (None, None) => "https://secretmanager.googleapis.com".to_owned(),
         })?;
+
         let location = options.region.iter().flat_map(|region| ["locations", region]);
         let parent = below(&url, ["v1", "projects", &project].into_iter().chain(location));
         let tls = options.tls().unwrap_or_default();
@@ -58,7 +60,8 @@ impl SecretManager {
         .await
     }
 
-    /// The last segment of `path` names the items.
+    /// Returns all items of a list. The last segment of `path` is also the member of each page that has the
+    /// items.
     async fn all(&self, path: &[&str]) -> Result<Vec<Value>, ImportError> {
         pages((path.last().copied().unwrap_or_default(), "nextPageToken"), async |next| {
             let mut url = below(&self.parent, path.iter().copied());
@@ -88,10 +91,11 @@ impl Store for SecretManager {
             settings: [("gcp", json!({ "annotations": text_map(&entry["annotations"]) }))].into(),
             ..Secret::default()
         };
+
         let listed = self.all(&["secrets", name, "versions"]).await?;
         for version in &listed {
             let number = last_segment(&version["name"]);
-            // Google writes its 64-bit numbers as texts.
+            // Google writes its 64-bit numbers as strings.
             let aliases = object(&entry["versionAliases"]).iter().filter(|(_, target)| *target == number);
             secret.versions.push(Version {
                 number: number.parse().unwrap_or_default(),
@@ -101,6 +105,7 @@ impl Store for SecretManager {
                 ..Version::default()
             });
         }
+
         secret.note_disabled(listed.iter().filter(|version| version["state"] == "DISABLED").count());
         for (member, left) in [
             ("expireTime", "its expiry: delete the secret here when its time is over"),
@@ -117,7 +122,7 @@ impl Store for SecretManager {
     async fn read_value(&self, name: &str, _: &Value, version: &mut Version) -> Result<(), ImportError> {
         let url = below(&self.parent, ["secrets", name, "versions", &format!("{}:access", version.number)]);
         let answer = self.get(url).await?;
-        // Google leaves out what is empty.
+        // Google omits empty fields.
         version.base64 = answer.get("payload").map(|payload| text(&payload["data"]).to_owned());
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! `import aws`, `gcp` and `azure`: copies the secrets of a cloud's store into a KV mount, with their versions, labels and tags.
 //!
-//! Each cloud's module reads a `Secret`. The cluster compares it with what it has, and writes it in one step (`import/`).
-//! To resume, a run begins with the secrets that are missing here, and reads no value of one whose listing is unchanged.
+//! Each cloud's module reads a `Secret`. The cluster compares it with its own, and writes it in one step
+//! (`import/`). So that an import can resume, a run begins with the secrets that the target lacks, and reads
+//! no values of a secret whose listing is unchanged.
 
 mod aws;
 mod azure;
@@ -27,11 +28,12 @@ use crate::selection::Selection;
 use crate::server::Writer;
 use conclave_toolkit::counted;
 
-/// The words that mean a cloud instead of a file.
+/// The arguments that name a cloud instead of a file.
 pub const NAMES: [&str; 3] = ["aws", "gcp", "azure"];
-/// Secrets that are copied concurrently: few enough for the clouds' quotas.
+/// Number of secrets that are copied concurrently. It is low enough for the clouds' quotas.
 const CONCURRENCY: usize = 8;
-/// Maximum size of a secret's values, in bytes: one request must hold all of them, also where a text is kept beside its fields.
+/// Maximum size of a secret's values, in bytes. One request must hold all of them, even where a text is
+/// stored beside its fields.
 const VALUES_BYTES_MAX: usize = 1_500_000;
 
 /// The command's flags.
@@ -56,6 +58,7 @@ pub async fn run(cloud: &str, mut flags: Flags, client: Client) -> Result<Report
             return Err(Failure::usage(format!("{flag} is not valid in: conclave import {cloud}")));
         }
     }
+
     let (from, token, ca_cert) = (flags.from.take(), flags.token.take(), flags.ca_cert.take());
     let options = Options { from, token, ca_cert, region: flags.region.take() };
     match cloud {
@@ -67,7 +70,7 @@ pub async fn run(cloud: &str, mut flags: Flags, client: Client) -> Result<Report
 
 async fn copy(store: &impl Store, flags: &Flags, client: Client) -> Result<Report, Failure> {
     let folder = Location::find(&client, None, &flags.to).await?.versioned()?;
-    // Only its counts and lists are used: the source is no Vault.
+    // The source is no Vault, so only the importer's counts and lists are used.
     let mut importer = Importer::new(client.clone(), client.clone(), Selection::new(&flags.only)?);
     importer.is_dry_run = flags.is_dry_run;
     let copied = copy_all(store, flags, (&client, &folder), &mut importer).await;
@@ -85,6 +88,7 @@ async fn copy_all(
     let mut listed = Vec::from_iter(list(store).await?);
     listed.retain(|(name, _)| importer.selection.selects(&place(name).shown()));
     eprintln!("Found {} at {}", counted(listed.len() as u64, "secret"), store.shown());
+
     let writer = &importer.writer.clone();
     let mut was_refused = false;
     for only_new in [true, false] {
@@ -92,7 +96,8 @@ async fn copy_all(
             let transfer = Transfer { writer, flags, place: place(&name), name, entry };
             (transfer.run(store, only_new).await, transfer)
         });
-        // In order, so that the others do not use up each new quota while one waits for it.
+        // Keep the order, so that later secrets do not use up each new quota while an earlier one waits for
+        // it.
         let mut copies = stream::iter(copies).buffered(CONCURRENCY);
         while let Some((copied, transfer)) = copies.next().await {
             let path = transfer.place.shown();
@@ -109,7 +114,9 @@ async fn copy_all(
             left.iter().for_each(|left| importer.skip(format!("{path}: {left}")));
         }
     }
-    // A revoked session or a firewall is refused in the same words as a single secret. So is an expired token here.
+
+    // A revoked session or a firewall causes the same error as one refused secret, and so does an expired
+    // token at the target. Check both sides again, so that such a failure stops the import.
     if was_refused {
         list(store).await?;
         Location::find(client, None, &flags.to).await?;
@@ -124,18 +131,19 @@ async fn list(store: &impl Store) -> Result<BTreeMap<String, Value>, Failure> {
     })
 }
 
-/// One secret on its way.
+/// The import of one secret.
 struct Transfer<'a> {
     writer: &'a Writer,
     flags: &'a Flags,
     place: Location,
     name: String,
-    /// In the cloud's list.
+    /// The secret's entry in the cloud's list.
     entry: Value,
 }
 
 impl Transfer<'_> {
-    /// Returns what the cluster has done with it, and what stays behind. `None`: it is not new.
+    /// Imports the secret. Returns the cluster's outcome, and the report's lines for what is left behind.
+    /// Returns `None` if `only_new` is set and the secret is not new.
     async fn run(
         &self,
         store: &impl Store,
@@ -147,29 +155,34 @@ impl Transfer<'_> {
         if only_new && self.compare("").await? != "new" {
             return Ok(None);
         }
+
         let mut secret = store.describe(&self.name, &self.entry).await?;
         let (listing, left_before) = (secret.listing(), secret.left.len());
         if !only_new && self.compare(&listing).await? == "same" {
             return Ok(Some(("same".to_owned(), secret.left)));
         }
+
         let unread = self.read_values(store, &mut secret).await?;
         secret.limit_values(VALUES_BYTES_MAX);
         let body = json!({
             "secret": secret,
             "unread": unread,
-            // The next run tries again what is missing, and names it again.
+            // The listing is left out if a value is missing, so that the next run tries it again and reports
+            // it again.
             "listing": (secret.left.len() == left_before).then_some(listing),
             "overwrite": self.flags.overwrites,
             "dry_run": self.flags.is_dry_run,
         });
         let answer = self.send(body).await?;
+
         if let Some(dropped @ 1..) = answer["dropped_versions"].as_u64() {
             secret.left.push(format!("its {dropped} oldest versions: max_versions keeps no more"));
         }
         Ok(Some((text(&answer["outcome"]).to_owned(), secret.left)))
     }
 
-    /// Sorts the versions, and returns the places of those that could not be read. Fails if none could.
+    /// Reads the values and sorts the versions. Returns the indexes of the versions that could not be read,
+    /// and fails if none could be.
     async fn read_values(&self, store: &impl Store, secret: &mut Secret) -> Result<Vec<usize>, ImportError> {
         for version in secret.versions.iter_mut().filter(|one| !one.is_unavailable) {
             let name = if version.id.is_empty() { version.number.to_string() } else { version.id.clone() };
@@ -182,6 +195,7 @@ impl Transfer<'_> {
             };
             secret.left.push(format!("its version {name}: {why}"));
         }
+
         secret.versions.sort_by_key(|one| (one.number, one.created_ms, one.rank));
         let unread =
             secret.versions.iter().enumerate().filter(|(_, one)| !one.is_unavailable && !one.has_value());
@@ -196,7 +210,7 @@ impl Transfer<'_> {
     /// Asks the cluster whether the secret is `new`, or the `same` as when it had this listing.
     async fn compare(&self, listing: &str) -> Result<Value, ImportError> {
         match self.send(json!({ "listing": listing })).await {
-            // An earlier release cannot tell.
+            // An earlier release cannot answer this question.
             Err(error) if error.status() == Some(400) => Ok(Value::Null),
             answer => Ok(answer?["outcome"].clone()),
         }

@@ -1,4 +1,5 @@
-//! What the clouds' stores share: the form in which a secret is imported, and requests that are repeated while they are throttled.
+//! What the clouds' stores share: the form in which a secret is imported, and the retrying of throttled
+//! requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,15 +15,17 @@ use url::Url;
 
 use crate::error::ImportError;
 
-/// A page of a list, with all tags that its secrets can have.
+/// Maximum size of a response. It fits a page of a list, with all tags that its secrets can have.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// After faults of the network or the server. Throttling has only the limit of time.
+/// Maximum number of retries after network or server faults. Retries after throttling are limited only by
+/// time.
 const RETRIES: u32 = 8;
-/// Several of the minutes by which Google counts its quota.
+/// The time limit for retries. Google counts its quota by the minute, so this spans several minutes.
 const RETRIES_LIMIT: Duration = Duration::from_secs(300);
-/// Waiting is reported once in so many seconds.
+/// Waiting is reported at most once in each period of this many seconds.
 const WAIT_REPORT_S: i64 = 15;
-/// How the codes begin by which AWS refuses the credentials, with a status that also serves for single secrets.
+/// Prefixes of the error codes with which AWS refuses the credentials. The status does not show that, since
+/// it is also used for single secrets.
 const CREDENTIAL_CODES: [&str; 6] = [
     "ExpiredToken",
     "UnrecognizedClient",
@@ -32,17 +35,17 @@ const CREDENTIAL_CODES: [&str; 6] = [
     "RequestExpired",
 ];
 const FIRST_PAUSE: Duration = Duration::from_millis(400);
-/// A list with more has a server that never ends it.
+/// A server whose list has more pages is assumed never to end it.
 const PAGES_MAX: usize = 100_000;
 
 pub trait Store {
-    /// For the report.
+    /// Returns the store's name for the report.
     fn shown(&self) -> String;
 
-    /// The names of all secrets, each with its entry in the cloud's list.
+    /// Returns the names of all secrets, each with its entry in the cloud's list.
     async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError>;
 
-    /// All of a secret but its values, which never change.
+    /// Reads everything about a secret except its values, which never change.
     async fn describe(&self, name: &str, entry: &Value) -> Result<Secret, ImportError>;
 
     async fn read_value(&self, name: &str, entry: &Value, version: &mut Version) -> Result<(), ImportError>;
@@ -62,38 +65,39 @@ impl Options {
     }
 }
 
-/// The field `secret` of `import/`. It has no `Debug`: its values are secret.
+/// The field `secret` of a request to `import/`. It does not implement `Debug`, because its values are
+/// secret.
 #[derive(Default, Serialize)]
 pub struct Secret {
     pub created_ms: u64,
     pub description: String,
     pub arn_suffix: String,
     pub tags: BTreeMap<String, String>,
-    /// What only one cloud has, in the form in which its API keeps that here.
+    /// Settings that only one cloud has, in the form in which this cluster's API for that cloud stores them.
     pub settings: BTreeMap<&'static str, Value>,
-    /// Oldest first.
+    /// The versions, oldest first.
     pub versions: Vec<Version>,
-    /// What stays behind, and what to do about it.
+    /// The report's lines for what is not imported, and what to do about it.
     #[serde(skip)]
     pub left: Vec<String>,
 }
 
-/// Without `text` and `base64`, it is destroyed here.
+/// A version of a secret. Without `text` and `base64`, it is imported as destroyed.
 #[derive(Default, Serialize)]
 pub struct Version {
-    /// Google's versions have a number, and the others' an ID.
+    /// Google's versions have a number, and the other clouds' versions have an ID.
     pub number: u64,
     pub id: String,
     pub created_ms: u64,
     pub labels: Vec<String>,
     pub text: Option<String>,
     pub base64: Option<String>,
-    /// AWS's `SecretBinary`.
+    /// Whether the value is AWS's `SecretBinary`.
     pub is_binary: bool,
-    /// The cloud lists it as disabled or destroyed.
+    /// Whether the cloud lists the version as disabled or destroyed.
     #[serde(skip)]
     pub is_unavailable: bool,
-    /// Orders those of the same time.
+    /// Orders versions that have the same creation time.
     #[serde(skip)]
     pub rank: Option<usize>,
     pub settings: BTreeMap<&'static str, Value>,
@@ -106,7 +110,8 @@ impl Version {
 }
 
 impl Secret {
-    /// The digest of what [`Store::describe`] has returned. The time of a version follows from its ID or number.
+    /// Returns a digest of what [`Store::describe`] has returned. The times of versions are left out, because
+    /// they follow from the ID or number.
     pub fn listing(&self) -> String {
         let shown = |one: &Version| {
             json!([one.number, one.id, one.labels, one.settings, one.is_unavailable, one.rank]).to_string()
@@ -116,7 +121,7 @@ impl Secret {
         aws_signature::hash(all.to_string().as_bytes())
     }
 
-    /// Leaves out the values of the oldest versions without a label, as far as all are too large together.
+    /// Drops the values of the oldest unlabelled versions, as far as the values together exceed `bytes_max`.
     pub fn limit_values(&mut self, bytes_max: usize) {
         let (mut bytes, mut cut) = (0, 0);
         for version in self.versions.iter_mut().rev() {
@@ -140,7 +145,7 @@ impl Secret {
     }
 }
 
-/// The address of a store, to which credentials are sent.
+/// Parses the address of a store. Credentials are sent to it, so it must use HTTPS or be on this machine.
 pub fn secure_url(text: &str) -> Result<Url, Failure> {
     let url = Url::parse(text).ok().filter(|url| url.scheme() == "https" || http::is_loopback(url));
     url.ok_or_else(|| Failure::usage("the address must begin with https://, unless it is on this machine"))
@@ -150,8 +155,9 @@ fn fatal(message: String) -> ImportError {
     ImportError::Fatal(Failure::refused(message))
 }
 
-/// Sends what `request` makes until it is answered. `code_at` is the JSON pointer to a refusal's code. `forget` drops
-/// credentials that were refused, so that their source is asked once for new ones.
+/// Sends the request that `request` builds, with retries, and returns the response's JSON. `code_at` is the
+/// JSON pointer to a refusal's error code. `forget` drops refused credentials, so that their source is asked
+/// once for new ones.
 pub async fn ask(
     server: &str,
     code_at: &str,
@@ -164,7 +170,8 @@ pub async fn ask(
         if answer.is_success() {
             return answer.json().ok_or_else(|| fatal(format!("the answer of {server} is not JSON")));
         }
-        // Only the code: a message may repeat a value.
+
+        // Only the error code is reported, because a message may repeat a value.
         let code =
             http::code(answer.text(code_at).and_then(|code| code.rsplit('#').next().map(str::to_owned)));
         let code = code.unwrap_or_else(|| "no reason".to_owned());
@@ -176,6 +183,7 @@ pub async fn ask(
                 _ => fatal(message),
             });
         }
+
         let expired =
             || fatal(format!("{message}: check the credentials, and renew them if they have expired"));
         forget.take().ok_or_else(expired)?.await;
@@ -192,6 +200,7 @@ async fn send(
     loop {
         let request = request().await.map_err(|error| ImportError::Fatal(error.into()))?;
         let outcome = request.answer_bytes_max(ANSWER_BYTES_MAX).retries(0).send().await;
+
         let (backoff, why) = match &outcome {
             Ok(answer) if answer.status < 500 => (&mut quota, "its quota is used up"),
             _ => (&mut faults, "a request has failed"),
@@ -199,6 +208,7 @@ async fn send(
         let Some(pause) = backoff.pause_after(&outcome) else {
             return outcome.map_err(|error| fatal(error.to_string()));
         };
+
         let period = jiff::Timestamp::now().as_second() / WAIT_REPORT_S;
         if REPORTED.swap(period, Ordering::Relaxed) != period {
             eprintln!("Waiting for {server}: {why}");
@@ -207,7 +217,8 @@ async fn send(
     }
 }
 
-/// All items of a list. `page` gets the member `next` of the page before it.
+/// Collects all items of a paginated list. `page` fetches one page, given the member `next` of the page
+/// before it.
 pub async fn pages(
     (items, next): (&str, &str),
     page: impl AsyncFn(Option<&str>) -> Result<Value, ImportError>,
@@ -225,20 +236,20 @@ pub async fn pages(
     Err(ImportError::Item("the list has no last page".to_owned()))
 }
 
-/// An object of texts.
+/// Returns an object of strings as a map, or an empty map for any other value.
 pub fn text_map(value: &Value) -> BTreeMap<String, String> {
     serde_json::from_value(value.clone()).unwrap_or_default()
 }
 
-/// What follows the last slash of a resource's name.
+/// Returns the part of a resource's name after the last slash.
 pub fn last_segment(name: &Value) -> &str {
     name.as_str().and_then(|name| name.rsplit('/').next()).unwrap_or_default()
 }
 
-/// Unix milliseconds, of seconds or of a text as in RFC 3339.
+/// Converts Unix seconds or an RFC 3339 text to Unix milliseconds.
 pub fn unix_ms(time: &Value) -> u64 {
     let of_text = || u64::try_from(time.as_str()?.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok();
-    // Half a millisecond more, since 0.123 may be a little less as a float.
+    // Add half a millisecond, since 0.123 may be slightly less as a float.
     let of_seconds =
         || u64::try_from(Duration::try_from_secs_f64(time.as_f64()? + 0.0005).ok()?.as_millis()).ok();
     of_text().or_else(of_seconds).unwrap_or_default()

@@ -1,4 +1,5 @@
-//! Finds the people whose restrictions have not come, and which of their logins the cluster would not refuse.
+//! Finds the people whose restrictions were not imported, and which of their logins the cluster would not
+//! refuse.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::importer::Importer;
 use crate::json::{has_members, texts};
 use crate::stored::identity::{Alias, entities, groups};
 
-/// These groups, and those that are in them.
+/// Returns the groups in `open`, and all groups nested in them.
 fn with_descendants(mut open: Vec<String>, mut children: BTreeMap<String, Vec<String>>) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     while let Some(id) = open.pop() {
@@ -21,13 +22,16 @@ fn with_descendants(mut open: Vec<String>, mut children: BTreeMap<String, Vec<St
 }
 
 impl Source<'_> {
-    /// Adds the members of groups that are held back to the results.
+    /// Records as gaps the members and aliases of groups that lack a restriction, and adds the members of
+    /// held-back groups to `results`.
     pub(super) async fn find_gaps_of_groups(
         &self,
         importer: &mut Importer,
         results: &mut Results,
     ) -> Result<(), Failure> {
         let Results { failed, held_back, held_while_member } = results;
+
+        // First find the groups that lack something at the target, and how the groups are nested.
         let mut children_here = BTreeMap::<String, Vec<String>>::new();
         let (mut children, mut open) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
         for bucket in groups(&self.folder) {
@@ -54,6 +58,7 @@ impl Source<'_> {
                                 || importer.offboarded.entity_ids.contains(id)
                         });
                 }
+
                 for parent in parents {
                     children.entry(parent.clone()).or_default().push(one.id.clone());
                     if is_here {
@@ -66,8 +71,11 @@ impl Source<'_> {
                 }
             }
         }
+
         let lacking = with_descendants(open, children);
         *held_back = with_descendants(held_back.iter().cloned().collect(), children_here);
+
+        // Then find the entities and logins that these groups affect.
         let mut open_members = BTreeSet::new();
         let mut open_logins = BTreeSet::new();
         let mut refused_logins = BTreeSet::new();
@@ -88,6 +96,7 @@ impl Source<'_> {
                         held_back.insert(id.clone());
                     }
                 }
+
                 let Some(alias) = distinct(one.alias.as_slice()).next() else { continue };
                 let has_failed = failed.contains(&alias_id(&one.id, alias));
                 if is_held_back && !has_failed {
@@ -97,11 +106,13 @@ impl Source<'_> {
                 }
             }
         }
+
         held_while_member.retain(|id| !open_members.contains(id));
         importer.gaps.open_aliases.extend(&open_logins - &refused_logins);
         Ok(())
     }
 
+    /// Records as gaps the entities that lack a restriction or are held back, and their aliases.
     pub(super) async fn find_gaps_of_entities(
         &self,
         importer: &mut Importer,
@@ -128,6 +139,7 @@ impl Source<'_> {
                     let wanted = json!({ "id": one.id, "policies": policies(&one.policies), "disabled": one.disabled, "metadata": one.metadata });
                     is_here = has_members(&target, &wanted) && distinct(&one.aliases).all(has);
                 }
+
                 let gaps = &mut importer.gaps;
                 let has_own_gap = !is_here || gaps.names_policy(&json!(one.policies));
                 let is_held_back =
@@ -143,6 +155,7 @@ impl Source<'_> {
                 }
             }
         }
+
         importer.gaps.open_aliases.extend(&importer.gaps.aliases - &refused_logins);
         Ok(())
     }

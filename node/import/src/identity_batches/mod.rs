@@ -1,4 +1,5 @@
-//! Imports entities, groups, aliases and memberships from storage. Those that would lack a restriction come held back.
+//! Imports entities, groups, aliases and memberships from storage. Entities and groups that would lack a
+//! restriction are imported held back, so that their people cannot log in.
 
 mod concerned;
 
@@ -24,7 +25,7 @@ const GROUPS: &str = "identity/group/name/";
 
 const AMBIGUOUS: &str = "another one has the same alias, perhaps in another case";
 
-/// The ID, the body and the removal of each item that an entity or a group has of one kind.
+/// The items of one kind that an entity or a group yields, each as its ID, body and removal.
 type Parts = Vec<(String, Value, Removal)>;
 
 enum Split {
@@ -32,7 +33,8 @@ enum Split {
     Group(fn(&Source<'_>, &Group) -> Parts),
 }
 
-/// How each kind is counted, and its route. Each needs those before it.
+/// Each kind of item: its label in the report, its route, and the function that yields it. Each kind depends
+/// on the ones before it.
 const KINDS: [(&str, &str, Split); 5] = [
     ("entities", "entities", Split::Entity(entity)),
     (
@@ -52,29 +54,31 @@ const KINDS: [(&str, &str, Split); 5] = [
 struct Source<'a> {
     folder: Folder,
     ids: &'a Ids,
-    /// All entities and groups: a group may still name deleted ones.
+    /// The IDs of all entities and groups. They are needed because a group may still name deleted ones.
     existing: IdSet,
     /// The entities that are in a group, or that an MFA enforcement names.
     named: IdSet,
-    /// The aliases, each with its class, that several entities or groups have. Vault can tell them apart by case.
+    /// The aliases that several entities or several groups share, each with its class. Vault can tell them
+    /// apart by case, which the target cannot.
     ambiguous: IdSet,
 }
 
-/// IDs of items.
+/// The IDs of the items that failed or are held back.
 #[derive(Default)]
 struct Results {
     failed: BTreeSet<String>,
-    /// Entities and groups that are here with [`HELD_BACK`].
+    /// Entities and groups that the target has with [`HELD_BACK`].
     held_back: BTreeSet<String>,
-    /// Entities that an external group holds back, and whose other groups lack nothing. A login can end the membership, so this
-    /// hold makes up for nothing but what that group lacks.
+    /// Entities that an external group holds back, and whose other groups lack nothing. A login can end the
+    /// membership, so this hold compensates only for what that group lacks.
     held_while_member: BTreeSet<String>,
 }
 
 pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let Some(folder) = importer.folder("identity/") else { return Ok(()) };
     let source = Source::read(importer, folder, ids)?;
-    // What is gone goes first, since a new entity or alias may have its name.
+
+    // Remove what is gone at the source first, since a new entity or alias may reuse its name.
     if importer.journal.as_ref().is_some_and(|journal| !journal.is_first) && !source.existing.is_empty() {
         for items in KINDS.iter().flat_map(|(.., split)| source.items(split)) {
             items?.iter().for_each(|item| importer.offer(&item.path, &item.id));
@@ -86,14 +90,16 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
             })
             .await?;
     }
+
     let mut results = Results::default();
     for (kind, route, split) in &KINDS {
         let mut batches = Batches::new(kind, format!("identity/import/{route}")).overwritable();
-        // Groups share a record, and their members.
+        // Groups share a record, and their members, so concurrent batches would conflict.
         if matches!(split, Split::Group(_)) {
             batches = batches.serial();
         }
-        // That new people get the rights of their groups is no news.
+
+        // Mute the cluster's warnings: it is no news that new people get the rights of their groups.
         let writer = importer
             .mute(*route == "members" && results.failed.is_empty() && importer.has_only_new_identities());
         for items in source.items(split) {
@@ -105,6 +111,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
                 batches.push(importer, item).await?;
             }
         }
+
         let failed = BTreeSet::from_iter(batches.finish(importer).await?);
         if !failed.is_empty() && matches!(*route, "entities" | "groups") {
             results.held_back.retain(|id| !failed.contains(id));
@@ -113,6 +120,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
         results.failed.extend(failed);
         importer.writer = writer;
     }
+
     if importer.selection.overlaps("auth") {
         source.find_gaps_of_groups(importer, &mut results).await?;
         source.find_gaps_of_entities(importer, &results).await?;
@@ -120,7 +128,8 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns whether the item is an entity or a group that is sent held back.
+/// Holds back an entity or a group if one of its policies is missing or an alias is ambiguous. Returns
+/// whether it did.
 fn hold_back(importer: &mut Importer, item: &mut Item) -> bool {
     let Some(policies) = item.body.get_mut("policies").filter(|_| importer.selection.covers(&item.path))
     else {
@@ -133,8 +142,8 @@ fn hold_back(importer: &mut Importer, item: &mut Item) -> bool {
     true
 }
 
-/// Gives the IDs of refused entities or groups to others that are held back, so that their aliases and members can come.
-/// Returns the IDs that are held back.
+/// Creates a held-back stand-in under the ID of each refused entity or group, so that its aliases and members
+/// can be imported. Returns the IDs that are held back.
 async fn stand_ins(
     importer: &mut Importer,
     source: &Source<'_>,
@@ -150,6 +159,7 @@ async fn stand_ins(
             if target.as_ref().is_some_and(|target| !gaps::is_held_back(&target["policies"])) {
                 continue;
             }
+
             held_back.insert(item.id.clone());
             importer
                 .skip_one_of_many("entities and groups", gaps::held_back_line(&item.path, "it was refused"));
@@ -164,12 +174,13 @@ async fn stand_ins(
     Ok(&held_back - &BTreeSet::from_iter(batches.finish(importer).await?))
 }
 
-/// As this server finds an alias.
+/// Returns the key by which the target finds an alias: the accessor, and the name in lower case.
 fn login_of(alias: &Alias) -> (String, String) {
     (alias.accessor.clone(), alias.name.to_lowercase())
 }
 
-/// The aliases of one owner that mean anything here: no login has spaces at its ends, and one alias serves all cases.
+/// Returns the aliases of one owner that matter at the target. There, no login name has spaces at its ends,
+/// and one alias serves all upper- and lower-case spellings.
 fn distinct(aliases: &[Alias]) -> impl Iterator<Item = &Alias> {
     let mut seen = BTreeSet::new();
     aliases.iter().filter(move |alias| alias.name.trim() == alias.name && seen.insert(login_of(alias)))
@@ -202,7 +213,7 @@ fn policies(names: &[String]) -> Value {
     login_fields::spelled_policies(&json!(names))
 }
 
-/// Those of its entities, and its own in other groups.
+/// Returns the memberships of a group's entities, and the group's own memberships in other groups.
 fn memberships(source: &Source<'_>, one: &Group) -> Parts {
     let pairs =
         one.entity_ids.iter().map(|id| (&one.id, id)).chain(one.parent_ids.iter().map(|id| (id, &one.id)));
@@ -240,9 +251,11 @@ impl<'a> Source<'a> {
                 source.note_aliases(&mut seen, "group", one.alias.as_slice(), false);
             }
         }
+
         for rule in mfa::enforcements(&folder.store)? {
             rule.entity_ids.iter().for_each(|id| source.named.insert(id));
         }
+
         for bucket in entities(&folder) {
             for one in bucket?.1 {
                 source.existing.insert(&one.id);
@@ -262,7 +275,8 @@ impl<'a> Source<'a> {
         Ok(source)
     }
 
-    /// Which of two plain entities a login gets does not matter.
+    /// Records the aliases that were seen before as ambiguous. An alias that only plain entities share is
+    /// not, because it does not matter which of them a login gets.
     fn note_aliases(&mut self, seen: &mut IdSet, class: &str, aliases: &[Alias], is_plain: bool) {
         for login in distinct(aliases).map(|alias| (class, login_of(alias))) {
             if seen.contains((&login, false)) || (!is_plain && seen.contains((&login, true))) {
@@ -272,7 +286,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Whether a login that gets a new entity in its place gains nothing.
+    /// Whether the entity is *plain*: a login that got a new entity instead would gain nothing.
     fn is_plain(&self, one: &Entity) -> bool {
         let has_notes =
             !one.metadata.is_empty() || one.aliases.iter().any(|alias| !alias.custom_metadata.is_empty());
@@ -298,11 +312,12 @@ impl<'a> Source<'a> {
         distinct(aliases).map(part).collect()
     }
 
-    /// Those of one kind, a bucket at a time.
+    /// Returns the items of one kind, one storage bucket at a time.
     fn items(&self, split: &Split) -> Box<dyn Iterator<Item = Result<Vec<Item>, Failure>> + '_> {
         fn complete(parts: Parts, path: String, keys: &[String]) -> impl Iterator<Item = Item> {
             parts.into_iter().map(move |(id, body, removal)| Item {
-                // The report must not read as if the entity or the group itself were meant.
+                // Memberships and aliases get their own paths, so that the report does not seem to mean the
+                // entity or group itself.
                 path: match (body.get("member_id"), body.get("canonical_id")) {
                     (Some(_), _) => format!("{path}/membership/{id}"),
                     (_, Some(_)) => format!("{path}/alias/{}", text(&body["id"])),
@@ -314,6 +329,7 @@ impl<'a> Source<'a> {
                 removal,
             })
         }
+
         match *split {
             Split::Entity(split) => Box::new(entities(&self.folder).map(move |bucket| {
                 let (keys, all) = bucket?;

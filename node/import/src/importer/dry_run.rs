@@ -1,16 +1,17 @@
-//! Keeps the results of the writes to a throwaway node, and gives them to the dry run, which leaves its own writes out.
+//! A dry run has two passes. The first imports into a throwaway node and keeps the results of its writes. The
+//! second writes nothing, and uses those results instead.
 
 use super::Importer;
 use crate::error::{ImportError, is_untried};
 use crate::refusals::Refused;
 
 impl Importer {
-    /// False in both passes of a dry run.
+    /// Whether requests that change the source are allowed. They are not in either pass of a dry run.
     pub fn may_change_source(&self) -> bool {
         self.refusals.is_none()
     }
 
-    /// The result of a write. In a dry run, it fails if it has failed at the throwaway node.
+    /// Returns the result of a write. In a dry run, the write fails if it has failed at the throwaway node.
     pub fn result_of<T>(
         &mut self,
         path: &str,
@@ -22,6 +23,7 @@ impl Importer {
             self.keep_refusal(refused, cause);
             return result;
         }
+
         let written = result?;
         match self.take_refusal(&refused) {
             Some(cause) if is_untried(&cause) => {
@@ -33,7 +35,8 @@ impl Importer {
         }
     }
 
-    /// Returns `is_seen`; in a dry run, whether the same was seen at the throwaway node.
+    /// Returns `is_seen`, and keeps it for a dry run. In a dry run, returns whether the same was seen at the
+    /// throwaway node.
     pub fn observe(&mut self, refused: Refused, is_seen: bool) -> bool {
         if self.is_dry_run {
             return self.take_refusal(&refused).is_some();

@@ -1,10 +1,11 @@
-//! The client's side of the journal, in which the cluster remembers what was brought from a stored source.
+//! The client's side of the journal, in which the cluster remembers what was imported from a stored source.
 //!
-//! Items of batches get their entries from the server, in the same transaction. A single item is written by its ordinary route, so its
-//! entry comes first, as an intent: if the import is killed, the next one still knows that the item may be here.
+//! For batched items, the server writes the journal entries in the same transaction. A single item is written
+//! through its ordinary route, so its entry is written first, as an intent. If the import is killed, the next
+//! one still knows that the item may be at the target.
 //!
-//! Entries are hashed and encrypted with a key of the source. So they reveal nothing, and nobody can plant a removal in them, which the
-//! next import would send with its own token.
+//! Entries are hashed and encrypted with a key of the source. So they reveal nothing, and nobody can plant a
+//! removal in them, which the next import would carry out with its own token.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,34 +27,35 @@ use crate::server::{Server, send};
 use crate::stored::Source;
 
 pub const JOURNALS: &str = "sys/import/journal";
-/// The groups of entries. Those of single items are few, and are all in memory.
+/// The two groups of entries. The entries of single items are few, and are all kept in memory.
 pub const SINGLE: &str = "s";
 pub const BATCHED: &str = "b";
-/// What users change by themselves. An update leaves it alone unless it has changed at the source.
+/// Members that users change themselves. An update leaves them alone unless they have changed at the source.
 const PASSWORDS: [&str; 2] = ["password", "password_hash"];
 pub const CONFLICT: &str = "it has changed on both servers, and stays as it is here: -overwrite replaces it";
 
 /// How a single item compares with the last import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// The journal does not have it, or there is none.
+    /// The journal does not have the item, or there is no journal.
     New,
     Unchanged,
-    /// It is to be written.
+    /// The item must be written again.
     Changed,
-    /// It has changed on both servers. That has been reported.
+    /// The item has changed on both servers, which has been reported.
     Conflict,
-    /// That has been reported.
+    /// The item was deleted at the target, which has been reported.
     DeletedHere,
 }
 
+/// The encrypted content of a journal entry.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Note {
     pub path: String,
-    /// The UUID that its mount has at the source, and the path that it had then.
+    /// The UUID of the item's mount at the source, and the mount's path when this note was written.
     pub mount: (String, String),
     pub removal: Removal,
-    /// Its entry outlasts its removal, so that it never comes again.
+    /// Whether the entry stays after the item is removed, so that the item is never imported again.
     pub is_final: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub single: Option<Single>,
@@ -61,17 +63,18 @@ pub struct Note {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Single {
-    /// The run that has brought it, and its place among the items.
+    /// The run that has brought the item, and the item's position among the single items.
     pub order: (u64, usize),
-    /// A write has begun, and is not known to have ended.
+    /// Whether a write has begun that is not known to have finished.
     is_pending: bool,
-    /// Its fingerprint at the source. Empty: no write has ended yet.
+    /// The item's fingerprint at the source. Empty if no write has finished yet.
     there: String,
-    /// The names of its members, and the fingerprint that these had here after the write.
+    /// The names of the item's members. `here` is their fingerprint at the target after the write.
     members: Vec<String>,
     here: String,
     passwords: String,
-    /// An import has removed it before a restore. So if it is missing, no operator has deleted it.
+    /// Whether an import has removed the item before a restore. If it is missing then, no operator has
+    /// deleted it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     was_removed: bool,
 }
@@ -82,11 +85,12 @@ pub struct Single {
 struct State {
     index: Option<u64>,
     taken_ms: i64,
-    /// The last run that came to its end.
+    /// The last run that has finished.
     finished: u64,
-    /// Empty for the root.
+    /// The path of the source's namespace. Empty for the root.
     namespace: String,
-    /// The paths of the policies and mounts that a namespace has here. Imports from other sources leave them alone.
+    /// The paths of the policies and mounts that this namespace has at the target. Imports from other sources
+    /// leave them alone.
     claims: BTreeSet<String>,
 }
 
@@ -102,20 +106,21 @@ pub struct Journal {
     pub name: String,
     run: u64,
     state: State,
-    /// No run came before this one, so nothing can be gone.
+    /// Whether no run came before this one. Then nothing can be gone at the source.
     pub is_first: bool,
     mac: hmac::Key,
     cipher: LessSafeKey,
     pub singles: BTreeMap<u128, Note>,
     /// The intents of this run whose writes have not succeeded, each with the entry that it has replaced.
     open: BTreeMap<u128, Option<Note>>,
-    /// The low halves of the IDs of all that the source still has.
+    /// The low 64 bits of the IDs of all items that the source still has.
     offered: Vec<u64>,
     withdrawn: BTreeSet<u128>,
 }
 
 impl Journal {
-    /// Changes nothing.
+    /// Loads the journal of this source from the cluster, and changes nothing. Fails if a later state of the
+    /// source was imported already.
     pub async fn load(client: Client, source: Arc<Source>) -> Result<Self, Failure> {
         let (store, origin) = (&source.store, source.store.origin());
         let mac = hmac::Key::new(hmac::HMAC_SHA256, &store.fingerprint_key());
@@ -124,9 +129,11 @@ impl Journal {
         let name = hex::encode(
             &hmac::sign(&mac, format!("name {}", store.namespace().id).as_bytes()).as_ref()[..12],
         );
+
         let head = match send(&client, Request::get(format!("{JOURNALS}/{name}"))).await {
             Ok(answer) => answer.data().clone(),
-            // A server that lacks the route says so in an error.
+            // A 404 without an error message means that there is no journal yet. A server that lacks the
+            // route sends a message.
             Err(error)
                 if error
                     .refusal()
@@ -146,6 +153,7 @@ impl Journal {
                 ));
             }
         };
+
         let last = State::deserialize(&head["state"]).unwrap_or_default();
         let state = State {
             index: origin.index,
@@ -159,6 +167,7 @@ impl Journal {
                  new snapshot, or a new copy of the storage",
             ));
         }
+
         let run = head["run"].as_u64().unwrap_or_default();
         let mut journal = Self {
             source,
@@ -194,7 +203,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Takes over from any import that still runs, which may have written entries until now.
+    /// Starts a new run, which takes over from any import that is still running. That import may have written
+    /// entries until now, so they are loaded again.
     pub async fn begin(&mut self) -> Result<(), Failure> {
         self.advance().await?;
         self.singles.clear();
@@ -217,7 +227,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Takes back the intents whose writes were refused: what an operator writes there by hand is not the import's.
+    /// Takes back the intents whose writes were refused, so that an item which an operator later writes by
+    /// hand does not count as imported.
     pub async fn drop_intents(&mut self) -> Result<(), Failure> {
         while let Some((id, before)) = self.open.pop_first() {
             self.write(SINGLE, vec![(id, before)]).await?;
@@ -230,7 +241,7 @@ impl Journal {
         Ok(send(&self.client, request).await?.data().clone())
     }
 
-    /// Entries by their IDs, and the request for the next page.
+    /// Returns one page of entries by their IDs, and the request for the next page if there is one.
     pub async fn lookup(
         &self,
         mut request: Value,
@@ -243,10 +254,11 @@ impl Journal {
         Ok((entries, data["next"].is_string().then_some(request)))
     }
 
-    /// Writes entries, and deletes those without a note.
+    /// Writes the entries that have a note, and deletes the others.
     pub async fn write(&mut self, group: &str, notes: Vec<(u128, Option<Note>)>) -> Result<(), Failure> {
         let items = Vec::from_iter(notes.iter().map(|(id, note)| self.entry(group, *id, note.as_ref())));
         self.post("/entries", json!({ "run": self.run, "items": items })).await?;
+
         for (id, note) in notes.into_iter().filter(|_| group == SINGLE) {
             match note {
                 Some(note) => self.singles.insert(id, note),
@@ -256,7 +268,7 @@ impl Journal {
         Ok(())
     }
 
-    /// An entry as requests have it, without a fingerprint.
+    /// Builds an entry for a request, with its note encrypted and without a fingerprint.
     pub fn entry(&self, group: &str, id: u128, note: Option<&Note>) -> Value {
         let sealed = note.map(|note| {
             let nonce: [u8; NONCE_LEN] = rand::random();
@@ -283,6 +295,7 @@ impl Journal {
             )
             .ok()
         };
+
         open().ok_or_else(|| {
             Failure::refused(
                 "the journal of earlier imports has been altered: 'conclave import vault -forget' deletes it",
@@ -290,7 +303,7 @@ impl Journal {
         })
     }
 
-    /// The body of a request with a batch, without its items.
+    /// Returns the body of a batch request, without its items.
     pub fn batch(&self, overwrites: bool, revives: bool) -> Value {
         json!({ "source": self.name, "run": self.run, "overwrite": overwrites, "revive": revives })
     }
@@ -314,7 +327,8 @@ impl Journal {
         self.fingerprint(&Value::from_iter(shown).to_string())
     }
 
-    /// It stays the same when the mount moves, and changes when another mount takes its path.
+    /// Returns the journal's ID for an item. The ID stays the same when the mount moves, and changes when
+    /// another mount takes its path.
     pub fn id(&self, path: &str, name: &str) -> u128 {
         let (uuid, mount) =
             self.source.folder(path).map_or(("", ""), |folder| (&*folder.uuid, &*folder.path));
@@ -333,7 +347,7 @@ impl Journal {
         self.withdrawn.remove(&id);
     }
 
-    /// Comes before [`Self::is_offered`].
+    /// Must be called before [`Self::is_offered`].
     pub fn sort_offers(&mut self) {
         self.offered.sort_unstable();
     }
@@ -350,12 +364,12 @@ impl Journal {
         self.single(path).is_some_and(|single| !single.there.is_empty())
     }
 
-    /// Whether this run has brought the item, or one that was interrupted.
+    /// Whether this run, or an interrupted one, has brought the item.
     pub fn is_fresh(&self, path: &str) -> bool {
         self.single(path).is_some_and(|single| single.order.0 > self.state.finished)
     }
 
-    /// Whether the item here is as an import has left it.
+    /// Whether the target's item is still as an import has left it.
     pub fn is_untouched(&self, path: &str, target: &Value) -> bool {
         self.singles.get(&self.id(path, path)).is_some_and(|note| self.is_as_noted(note, target))
     }
@@ -366,14 +380,16 @@ impl Journal {
         })
     }
 
-    /// The body that turns the item of the last import into `source`.
+    /// Returns the request body that turns the item of the last import into `source`.
     pub fn update(&self, path: &str, source: &Value, target: &Value) -> Value {
         let mut body = object(source).clone();
         if let Some(single) = self.single(path) {
             if single.passwords == self.fingerprint_of(source, PASSWORDS.into_iter()) {
                 body.retain(|name, _| !PASSWORDS.contains(&name.as_str()));
             }
-            // A write keeps the members that it does not name.
+
+            // A write keeps the members that it does not name, so members that are gone at the source must be
+            // cleared.
             for name in
                 single.members.iter().filter(|name| source[name].is_null() && !is_empty(&target[name]))
             {
@@ -392,19 +408,20 @@ impl Journal {
 }
 
 impl Importer {
-    /// Whether configuration and secrets that were deleted here come again: only if they are asked for by name.
+    /// Whether configuration and secrets that were deleted at the target are imported again. That needs both
+    /// `-overwrite` and `-only`.
     pub fn revives(&self) -> bool {
         self.overwrites && !self.selection.covers("")
     }
 
-    /// Says that the source still has an item of the mount at `path`.
+    /// Marks the item `id` of the mount at `path` as still present at the source, so that the sweep keeps it.
     pub fn offer(&mut self, path: &str, id: &str) {
         if let Some(journal) = &mut self.journal {
             journal.offer(journal.id(path, id));
         }
     }
 
-    /// Says that a single item may no longer be here.
+    /// Marks a single item as no longer allowed at the target, so that the sweep removes it.
     pub fn withdraw(&mut self, path: &str) {
         self.ledger.settled.remove(path);
         if let Some(journal) = &mut self.journal {
@@ -412,7 +429,7 @@ impl Importer {
         }
     }
 
-    /// Offers a single item, and compares it with the last import. `target`: the item here.
+    /// Offers a single item, and compares it with the last import. `target` is the item at the target.
     pub async fn change(
         &mut self,
         path: &str,
@@ -422,6 +439,7 @@ impl Importer {
         self.offer(path, path);
         let Some(journal) = &self.journal else { return Ok(Change::New) };
         let Some(single) = journal.single(path) else { return Ok(Change::New) };
+
         let Some(target) = target else {
             if single.there.is_empty() || single.was_removed || self.revives() {
                 return Ok(Change::New);
@@ -431,11 +449,14 @@ impl Importer {
             ));
             return Ok(Change::DeletedHere);
         };
+
         let is_untouched = journal.is_untouched(path, target);
-        // Writing it ends `was_removed`, so that a later deletion here is the operator's again.
+        // Writing the item clears `was_removed`, so that a later deletion at the target counts as the
+        // operator's again.
         if single.is_pending || (single.was_removed && is_untouched) || (self.overwrites && !is_untouched) {
             return Ok(Change::Changed);
         }
+
         if single.there == journal.fingerprint(&source.to_string()) {
             self.settle(path);
             return Ok(Change::Unchanged);
@@ -447,7 +468,7 @@ impl Importer {
         Ok(Change::Conflict)
     }
 
-    /// Comes before a single item is written.
+    /// Records the intent to write a single item. Must be called before the write.
     pub async fn intend(&mut self, path: &str, removal: Removal) -> Result<(), Failure> {
         self.offer(path, path);
         let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) else { return Ok(()) };
@@ -459,7 +480,7 @@ impl Importer {
         journal.write(SINGLE, vec![(id, Some(note))]).await
     }
 
-    /// Comes after it was written. `target`: as it was read back.
+    /// Records that a single item was written. `target` is the item as it was read back.
     pub async fn done(&mut self, path: &str, source: &Value, target: &Value) -> Result<(), Failure> {
         self.settle(path);
         let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) else { return Ok(()) };
@@ -479,7 +500,7 @@ impl Importer {
     }
 }
 
-/// `-forget`: deletes the journals of all sources.
+/// Deletes the journals of all sources. Implements `-forget`.
 pub async fn forget(client: Client) -> Result<Report, Failure> {
     let sources = names(&Server::Live(client.clone()), JOURNALS).await?;
     for name in &sources {

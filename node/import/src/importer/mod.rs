@@ -28,7 +28,7 @@ use crate::server::Writer;
 pub use crate::server::{Server, read, read_item};
 use crate::stored::{Fate, Folder};
 
-/// Lines that a list of the report has at most for one kind of what is numerous.
+/// Maximum number of lines in one list of the report, for each kind of numerous items.
 const LINES_MAX: u64 = 1_000;
 /// The reason why an item is not imported without `--overwrite`.
 pub const DIFFERS: &str =
@@ -38,7 +38,7 @@ const NEW_IDS: &str = "mounts, entities, groups and aliases have new IDs, becaus
                        and identity/import/*: claims such as sub change, external groups have no members until these \
                        log in, and logins by aws roles get new entities. To keep the IDs, delete what was imported, \
                        and import with sudo";
-/// Members of a request that no response has.
+/// Members of a request that responses never include.
 pub const WRITE_ONLY: &[&str] = &[
     "bindpass",
     "client_secret",
@@ -61,30 +61,30 @@ pub struct Importer {
     pub to: Client,
     pub writer: Writer,
     pub offboarded: Offboarded,
-    /// The other namespaces that were imported here, by the paths of their policies and mounts.
+    /// The other namespaces that were imported into the target, by the paths of their policies and mounts.
     pub claims: BTreeMap<String, String>,
-    /// `None`: the source is a running server.
+    /// The journal of a stored source. `None` if the source is a running server.
     pub journal: Option<Journal>,
     pub ledger: Ledger,
-    /// Of an import from storage that has come to its end.
+    /// The ledger's balance, once an import from storage has finished.
     pub balance: Option<Balance>,
-    /// The mounts that were disabled here, or that a dry run would disable.
+    /// The mounts that this import has disabled, or that a dry run would disable.
     pub disabled: BTreeSet<String>,
-    /// The names of the ACL policies that were deleted here, or that a dry run would delete.
+    /// The names of the ACL policies that this import has deleted, or that a dry run would delete.
     pub deleted_policies: BTreeSet<String>,
     pub progress: Progress,
     pub selection: Selection,
-    /// Overwrite items that differ at the target.
+    /// Whether to overwrite items that differ at the target.
     pub overwrites: bool,
-    /// Nothing is written.
+    /// Whether to write nothing.
     pub is_dry_run: bool,
-    /// `None`: no dry run needs them.
+    /// The refusals that pass from the throwaway node to the dry run. `None` in a real import.
     pub refusals: Option<Refusals>,
     holders: Vec<odd_policies::Holder>,
     pub gaps: Gaps,
-    /// The IDs that lead to an entity of a stored source.
+    /// The IDs of a stored source's entities, including the IDs that were merged into them.
     pub stored_entities: IdSet,
-    /// Something was created with a new ID, because the token may not choose IDs.
+    /// Whether something was created with a new ID, because the token may not choose IDs.
     pub has_new_ids: bool,
     imported: BTreeMap<String, u64>,
     /// The paths that a dry run would have written.
@@ -93,7 +93,8 @@ pub struct Importer {
     skipped: Vec<String>,
     deleted_versions: u64,
     removed: Vec<String>,
-    /// How many lines the lists have been given, by list and kind.
+    /// How many lines were offered to each list, by list and kind. This includes the lines beyond
+    /// `LINES_MAX`.
     lines: BTreeMap<(List, &'static str), u64>,
 }
 
@@ -152,7 +153,7 @@ impl Importer {
         }
     }
 
-    /// The source and the target, for concurrent requests.
+    /// Returns the source and the target, for concurrent requests.
     pub fn clients(&self) -> (Server, Server) {
         (self.from.clone(), Server::Live(self.to.clone()))
     }
@@ -161,18 +162,18 @@ impl Importer {
         self.journal.is_some()
     }
 
-    /// The path of the source's namespace, unless that is the root.
+    /// Returns the path of the source's namespace, or `None` for the root.
     pub fn namespace(&self) -> Option<&str> {
         Some(self.journal.as_ref()?.source.store.namespace().path.as_str()).filter(|path| !path.is_empty())
     }
 
-    /// Drops the cluster's warnings, if `is_muted`, until the returned writer is put back.
+    /// If `is_muted`, discards the cluster's warnings until the caller puts the returned writer back.
     pub fn mute(&mut self, is_muted: bool) -> Writer {
         let writer = if is_muted { Writer::new(self.to.clone()) } else { self.writer.clone() };
         std::mem::replace(&mut self.writer, writer)
     }
 
-    /// Whether a stored source has found no entity or group of its own here.
+    /// Whether this import from storage has found none of the source's entities or groups at the target.
     pub fn has_only_new_identities(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.is_first)
             && !self.overwrites
@@ -185,14 +186,15 @@ impl Importer {
         Some(self.journal.as_ref()?.source.store.clone())
     }
 
-    /// Of a token, an entity or a group from storage.
+    /// Translates the policy names of a token, an entity or a group from storage.
     pub fn translate_policies(&self, item: &mut Value) -> Result<(), ImportError> {
         self.journal
             .as_ref()
             .map_or(Ok(()), |journal| journal.source.translate_policies(item, &self.gaps.policies))
     }
 
-    /// The stored keys of the mount at a path.
+    /// Returns the stored keys of the mount at `path`, or `None` if the source is a running server or has no
+    /// such mount.
     pub fn folder(&self, path: &str) -> Option<Folder> {
         self.journal.as_ref()?.source.folder(path).cloned()
     }
@@ -202,14 +204,15 @@ impl Importer {
         self.journal.as_ref().map_or(Ok(()), |journal| self.ledger.note(&journal.source.store, key, fate))
     }
 
-    /// Notes that an item is here, so that its stored keys count as brought.
+    /// Notes that the target has an item, so that its stored keys count as imported.
     pub fn settle(&mut self, path: &str) {
         if self.is_stored() {
             self.ledger.settled.insert(path.to_owned());
         }
     }
 
-    /// The data at a path of the source. `None`: there is none, or it cannot be read, which is reported.
+    /// Reads a path of the source. Returns `None` if there is no data, or if it cannot be read, which is
+    /// reported.
     pub async fn read_source(&mut self, path: &str) -> Result<Option<Value>, Failure> {
         let mut found = read(&self.from, Request::get(path)).await;
         if !self.is_stored()
@@ -227,7 +230,7 @@ impl Importer {
         self.or_skip(path, found)
     }
 
-    /// As [`Importer::read_source`], if the path is selected.
+    /// Like [`Importer::read_source`], but returns `None` if the path is not selected.
     pub async fn selected(&mut self, path: &str) -> Result<Option<Value>, Failure> {
         if !self.selection.selects(path) {
             return Ok(None);
@@ -235,7 +238,7 @@ impl Importer {
         self.read_source(path).await
     }
 
-    /// The selected names below a path of the other server.
+    /// Lists the selected names below a path of the source.
     pub async fn names(&mut self, path: &str) -> Result<Vec<String>, Failure> {
         if !self.selection.overlaps(path) {
             return Ok(Vec::new());
@@ -265,8 +268,8 @@ impl Importer {
         self.replace(target, false, Removal::Delete(path.to_owned()), (kind, path), body).await
     }
 
-    /// As [`Importer::put`], but also overwrites an item that `is_default`, since no operator has written that. It is not
-    /// deleted when it is gone at the source.
+    /// Like [`Importer::put`], but also overwrites an item for which `is_default` holds, since no operator
+    /// has written that. The item is not deleted when it is gone at the source.
     pub async fn put_over(
         &mut self,
         is_default: impl FnOnce(&Value) -> bool,
@@ -297,8 +300,9 @@ impl Importer {
         // A dry run cannot read the settings of a mount that it has not created.
         let target =
             target.or_else(|| self.take_refusal(&Refused::Needless(path.to_owned())).map(|_| source.clone()));
+
         let body = match (change, &target, &self.journal) {
-            // What this server did not keep is missing still.
+            // Members that the target did not keep are still missing, so they are reported again.
             (Change::Unchanged, Some(target), Some(journal)) if journal.is_untouched(path, target) => {
                 return Ok(self.compare(path, &source, target));
             }
@@ -318,14 +322,16 @@ impl Importer {
             }
             _ => source.clone(),
         };
+
         self.intend(path, removal).await?;
         if !self.write(kind, path, body).await? {
-            // The role that is here may allow what the source no longer does.
+            // The target's role may allow what the source's no longer does, so the sweep must remove it.
             if change == Change::Changed && (path.starts_with("auth/") || path.contains("/roles/")) {
                 self.withdraw(path);
             }
             return Ok(Outcome::Refused);
         }
+
         if self.is_dry_run {
             return Ok(self.rehearsed_outcome(path));
         }
@@ -334,7 +340,7 @@ impl Importer {
         Ok(self.compare(path, &source, &target))
     }
 
-    /// Reports the members of a written item that this server has ignored.
+    /// Reads a written item back, and reports the members that the target has ignored.
     pub async fn read_back(&mut self, path: &str, body: &Value) -> Result<Outcome, Failure> {
         if self.is_dry_run {
             return Ok(self.rehearsed_outcome(path));
@@ -362,12 +368,12 @@ impl Importer {
         Outcome::Differs
     }
 
-    /// Writes to this server. A refusal is reported with its reason.
+    /// Writes to the target, and returns whether that worked. A refusal is reported with its reason.
     pub async fn write(&mut self, kind: &'static str, path: &str, body: Value) -> Result<bool, Failure> {
         self.send(kind, path, Request::post(path, body)).await
     }
 
-    /// As [`Importer::write`], for a request whose path is not that of the item.
+    /// Like [`Importer::write`], for a request whose path differs from the item's.
     pub async fn send(&mut self, kind: &'static str, item: &str, request: Request) -> Result<bool, Failure> {
         let sent = self.attempt_for(item, request).await;
         let is_written = self.or_skip(item, sent.map(|()| true))?;
@@ -377,8 +383,9 @@ impl Importer {
         Ok(is_written)
     }
 
-    /// Creates an item by `import`, which keeps its ID; or by `plain` with a new ID, if the token may not choose IDs.
-    /// Returns the data of the response, if it may have a new ID; `None`: it was refused. `path`: where the item is updated.
+    /// Creates an item with the request `import`, which keeps its ID. If the token may not choose IDs, uses
+    /// `plain`, which gives it a new one. `path` is where the item is updated. Returns the response's data,
+    /// which may have the new ID, or `None` if the item was refused.
     pub async fn create(
         &mut self,
         kind: &'static str,
@@ -408,13 +415,13 @@ impl Importer {
         Ok(sent?.data().clone())
     }
 
-    /// Changes this server, unless this is a dry run. A refusal is not reported.
+    /// Sends a change to the target, unless this is a dry run. A refusal is returned, not reported.
     pub async fn attempt(&mut self, request: Request) -> Result<(), ImportError> {
         let item = request.path().to_owned();
         self.attempt_for(&item, request).await
     }
 
-    /// As [`Importer::attempt`], for one of several items that are written at one path.
+    /// Like [`Importer::attempt`], for one of several items that are written at one path.
     pub async fn attempt_for(&mut self, item: &str, request: Request) -> Result<(), ImportError> {
         let path = request.path().to_owned();
         let sent = if self.is_dry_run { Ok(()) } else { self.writer.send(request).await.map(drop) };
@@ -429,7 +436,7 @@ impl Importer {
         self.count(kind);
     }
 
-    /// As [`Importer::count_written`], in bounded memory.
+    /// Counts a written item like [`Importer::count_written`], but in bounded memory.
     pub fn count_one_of_many(&mut self, kind: &'static str, item: &str) {
         if self.is_dry_run && self.has_room(List::Planned, kind) {
             self.planned.insert(item.to_owned());
@@ -444,12 +451,13 @@ impl Importer {
         }
     }
 
-    /// Such as the role of a role ID. In a dry run, both can still be read.
+    /// Whether this import has removed the item above `path`, such as the role of a role ID. In a dry run,
+    /// both can still be read.
     pub fn has_removed_parent(&self, path: &str) -> bool {
         path.rsplit_once('/').is_some_and(|(parent, _)| self.removed.iter().any(|item| item == parent))
     }
 
-    /// As [`Importer::skip`], in bounded memory.
+    /// Reports an item like [`Importer::skip`], but in bounded memory.
     pub fn skip_one_of_many(&mut self, kind: &'static str, message: String) {
         if self.has_room(List::Skipped, kind) {
             self.skip(message);
@@ -492,7 +500,8 @@ impl Importer {
         self.notes.push(message.into());
     }
 
-    /// If the work has failed, the report of what was done until then goes to standard error.
+    /// Returns the report. If the work has failed, prints the report so far to standard error, and returns
+    /// the failure.
     pub fn finish(self, from: &str, work: Result<(), Failure>) -> Result<Report, Failure> {
         let completed = match work {
             Ok(()) => self.selection.expect_all_found(),
@@ -500,6 +509,7 @@ impl Importer {
                 Err(failure.with_hint("The import stopped early. Run the command again to continue it."))
             }
         };
+
         let report = self.report(from);
         if completed.is_err() {
             eprintln!("{}", report.text);
@@ -515,9 +525,11 @@ impl Importer {
                 "{versions} deleted versions of secrets: they cannot be read unless they are undeleted first"
             ));
         }
+
         let to = self.to.addresses().first().map(|to| (*to).to_owned()).unwrap_or_default();
         let verb = if self.is_dry_run { "Dry run, nothing was changed. Would import" } else { "Imported" };
         let mut text = format!("{verb} from {from} to {to}: {}\n", counts(&self.imported));
+
         let mut planned = Vec::from_iter(self.planned);
         for ((list, kind), count) in self.lines.iter().filter(|(_, count)| **count > LINES_MAX) {
             let lines = match list {
@@ -528,6 +540,7 @@ impl Importer {
             lines.push(format!("and {} more {kind}", count - LINES_MAX));
         }
         self.skipped.extend(self.balance.iter().flat_map(Balance::left));
+
         let removed = if self.is_dry_run { "Would revoke or delete" } else { "Revoked or deleted" };
         for (heading, lines) in [
             ("Would write", &planned),
@@ -539,6 +552,7 @@ impl Importer {
                 let _written = writeln!(text, "\n{heading} ({}):\n  {}", lines.len(), lines.join("\n  "));
             }
         }
+
         let mut data = json!({ "taken": self.imported, "notes": self.notes, "left": self.skipped });
         if self.is_dry_run {
             data["would_write"] = planned.into();
@@ -551,7 +565,7 @@ impl Importer {
     }
 }
 
-/// One line for each folder that has many of the paths, as those of tokens do.
+/// Returns the report's lines for `paths`. A folder with many of them, as with tokens, gets a single line.
 fn by_folder(paths: &[String]) -> Vec<String> {
     const NAMED_MAX: usize = 10;
     let mut folders = BTreeMap::<&str, Vec<String>>::new();
@@ -561,6 +575,7 @@ fn by_folder(paths: &[String]) -> Vec<String> {
             .or_default()
             .push(path.clone());
     }
+
     let lines = folders.into_iter().flat_map(|(folder, paths)| match paths.len() {
         0..=NAMED_MAX => paths,
         count => vec![format!("{count} in {folder}/: -format=json names them")],

@@ -1,4 +1,5 @@
-//! Policy names that this server refuses, in the items of a running source. [`crate::stored::Source`] translates those in storage.
+//! Handles policy names that the target refuses, in the items of a running source. [`crate::stored::Source`]
+//! does the same for storage.
 
 use conclave_client::Request;
 use conclave_proto::policy_name;
@@ -13,13 +14,14 @@ use crate::{gaps, policy_names};
 
 /// An item whose people should be held back.
 pub struct Holder {
-    /// At the target.
+    /// The item's path at the target.
     path: String,
     field: &'static str,
     policy: String,
 }
 
-/// Replaces those that no policy has, and holds back the people who have another.
+/// Handles the invalid policy names in `item`. If the source has no policy of such a name, the name gets a
+/// stand-in. If it has one, the item's people are held back.
 pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) -> Result<(), ImportError> {
     // A role or user with such a policy is refused, which keeps its holders out.
     let is_role = item.get("token_policies").is_some();
@@ -29,12 +31,13 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
         if odd.is_empty() {
             continue;
         }
+
         let existing = names(&importer.from, "sys/policies/acl").await?;
         match odd.iter().find(|name| existing.contains(&name.trim().to_lowercase())) {
             Some(_) if is_role => {}
             Some(name) => {
                 gaps::hold_back(&mut item[field]);
-                // The ID of an entity or group may be another at the target.
+                // Use the path by name, because an entity or group may have another ID at the target.
                 let path =
                     match (path.starts_with("identity/"), path.split_once("/id/"), item["name"].as_str()) {
                         (true, Some((class, _)), Some(name)) => format!("{class}/name/{name}"),
@@ -56,8 +59,8 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
     Ok(())
 }
 
-/// Reads back who is held back: an item that was here before changes only with `-overwrite`.
-/// All are reported, even if the cluster does not answer.
+/// Reports each holder, after reading back whether it is really held back: an item that the target had before
+/// changes only with `-overwrite`. All holders are reported, even if the cluster does not respond.
 pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
     let mut reached = Ok(());
     for holder in std::mem::take(&mut importer.holders) {
@@ -68,6 +71,7 @@ pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
                 answer => found = answer.ok(),
             }
         }
+
         let path = &holder.path;
         let cause = format!("the policy {:?} did not come", holder.policy);
         let remedy = "import again with -overwrite to lock them out";

@@ -15,7 +15,7 @@ use crate::removal::Removal;
 use crate::stored::kv::{Data, Metadata, ROUTE, base, read, span};
 use crate::stored::{Fate, Folder};
 
-/// Of all versions of a secret together: they are in one transaction.
+/// Maximum size of all versions of a secret together, because they are written in one transaction.
 const VERSIONS_BYTES_MAX: usize = 15 * 1024 * 1024;
 
 fn time(stored: Option<&Timestamp>) -> Option<String> {
@@ -32,6 +32,7 @@ pub async fn secrets(importer: &mut Importer, folder: &Folder) -> Result<(), Fai
         .flatten()
         .unwrap_or_default();
     let mut limits = LowerLimits::below(&read(folder, "config").ok().flatten().unwrap_or_default());
+
     for entry in folder.scan(&base.as_ref().map_or_else(String::new, |base| format!("{base}metadata/"))) {
         let entry = entry?;
         let item = match &base {
@@ -42,10 +43,11 @@ pub async fn secrets(importer: &mut Importer, folder: &Folder) -> Result<(), Fai
             }),
         };
         let Some(item) = item else { continue };
+
         if importer.selection.selects(&item.path) {
             limits.see(&item.path, &item.body["metadata"]);
         }
-        // The server would refuse it too, but name no remedy.
+        // The target would refuse an invalid path too, but without naming a remedy.
         match SecretPath::parse(&item.path[folder.path.len()..]) {
             Err(error) if importer.selection.selects(&item.path) => {
                 importer.skip_one_of_many(
@@ -57,6 +59,7 @@ pub async fn secrets(importer: &mut Importer, folder: &Folder) -> Result<(), Fai
             _ => batches.push(importer, item).await?,
         }
     }
+
     limits.report(importer);
     batches.finish(importer).await.map(drop)
 }
@@ -66,6 +69,7 @@ fn item(path: String, mut body: Value, keys: Vec<String>) -> Item {
     Item { id: path.clone(), path, body, keys, removal: Removal::Secret }
 }
 
+/// Builds the item for a KV v2 secret from its metadata `entry` and its stored versions.
 fn versioned(
     importer: &mut Importer,
     folder: &Folder,
@@ -76,7 +80,8 @@ fn versioned(
     let path = format!("{}{}", folder.path, stored.path);
     let (mut keys, mut data, mut versions) = (vec![entry.key.clone()], Map::new(), Map::new());
     let (mut bytes, mut lost, mut is_damaged) = (0, 0, false);
-    // The newest first: above the size limit, the oldest stay behind.
+
+    // Go from the newest version to the oldest, so that the size limit leaves the oldest behind.
     for (number, version) in stored.versions.iter().rev() {
         let mut state = json!({ "created_time": time(version.created.as_ref()) });
         state["deletion_time"] = time(version.deletion.as_ref()).unwrap_or_default().into();
@@ -87,6 +92,7 @@ fn versioned(
         if version.destroyed {
             continue;
         }
+
         let hash =
             hex::encode(digest(&SHA256, &[salt, format!("{}|{number}", stored.path).as_bytes()].concat()));
         let key = folder.key(&format!("{base}versions/{}/{}", &hash[..3], &hash[3..]));
@@ -107,6 +113,7 @@ fn versioned(
             }
         }
     }
+
     // File storage has no checksums, and an incomplete copy must not replace a whole secret.
     let may_be_here = importer.journal.as_ref().is_some_and(|journal| !journal.is_first);
     if is_damaged && (may_be_here || data.is_empty()) && importer.selection.selects(&path) {
@@ -117,6 +124,7 @@ fn versioned(
         importer.skip_one_of_many("secrets", line);
         return keys.iter().try_for_each(|key| importer.account(key, Fate::Left(NAMED))).map(|()| None);
     }
+
     if lost > 0 && importer.selection.selects(&path) {
         let line = format!(
             "{path}: {lost} of its versions are damaged there, or too large together with the newer ones, and count as destroyed here: \
@@ -124,6 +132,7 @@ fn versioned(
         );
         importer.skip_one_of_many("secrets", line);
     }
+
     let mut metadata = json!({
         "created_time": time(stored.created.as_ref()), "updated_time": time(stored.updated.as_ref()),
         "max_versions": stored.max_versions, "cas_required": stored.cas_required, "custom_metadata": stored.custom,

@@ -27,13 +27,13 @@ const VERSIONS_BYTES_MAX: usize = 4 * 1000 * 1000;
 
 /// The result for one secret.
 enum SecretOutcome {
-    /// Imported, without this number of deleted versions, which could be undeleted at the source.
+    /// Imported, except for this number of deleted versions, which could be undeleted at the source.
     Imported { deleted: u64 },
-    /// Unchanged: both servers have the same.
+    /// Both servers have the same secret.
     Same,
-    /// Not imported: the reason.
+    /// Not imported, for this reason.
     Skipped(String),
-    /// Imported in part: what is missing.
+    /// Imported in part. The message says what is missing.
     Partial(String),
 }
 
@@ -56,7 +56,8 @@ impl Servers<'_> {
     }
 }
 
-/// Counts the secrets whose `max_versions` is below their mount's. Vault keeps the larger number of versions, this server the secret's.
+/// Counts the secrets whose `max_versions` is below their mount's. Vault goes by the larger of the two
+/// limits, and this server by the secret's.
 pub struct LowerLimits {
     of_mount: u64,
     count: u64,
@@ -86,7 +87,7 @@ impl LowerLimits {
 
 pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let config = format!("{}config", mount.path);
-    // Before the secrets: the configuration limits the number of their versions.
+    // The configuration comes before the secrets, because it limits the number of their versions.
     if mount.is_versioned
         && (mount.is_new || importer.selection.selects(&mount.path))
         && let Some(source) = importer.read_source(&config).await?
@@ -102,9 +103,11 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             )
             .await?;
     }
+
     if let Some(folder) = importer.folder(&mount.path) {
         return from_storage::secrets(importer, &folder).await;
     }
+
     let (from, to) = importer.clients();
     let settings = match mount.is_versioned {
         true => read(&from, Request::get(&config)).await.ok().flatten(),
@@ -118,6 +121,8 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         overwrites: importer.overwrites,
         is_dry_run: importer.is_dry_run,
     };
+
+    // Walk the tree of folders level by level, and copy the secrets of each folder.
     let folder = if mount.is_versioned { format!("{}metadata/", mount.path) } else { mount.path.clone() };
     let mut folders = vec![String::new()];
     while !folders.is_empty() {
@@ -133,6 +138,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             deeper.retain(|name| importer.selection.overlaps(&format!("{}{name}", mount.path)));
             secrets.retain(|name| importer.selection.selects(&format!("{}{name}", mount.path)));
             folders.extend(deeper);
+
             let mut copied = stream::iter(secrets.into_iter().map(|name| {
                 let servers = &servers;
                 async move {
@@ -172,6 +178,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             }
         }
     }
+
     servers.limits.into_inner().report(importer);
     Ok(())
 }
@@ -194,6 +201,7 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
         return Ok(SecretOutcome::Same);
     };
     servers.limits.borrow_mut().see(&format!("{mount}{name}"), &source);
+
     let target = read(servers.to, Request::get(&metadata)).await?;
     if let Some(target) = &target {
         if fingerprint(target) == fingerprint(&source) {
@@ -203,12 +211,13 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
             return Ok(SecretOutcome::Skipped(DIFFERS.to_owned()));
         }
     }
+
     let numbers = readable(&source);
     let destroyed = object(&source["versions"]).values().filter(|state| state["destroyed"] == true).count();
     let deleted = object(&source["versions"]).len() - destroyed - numbers.len();
     let mut data = BTreeMap::new();
     let (mut bytes, mut cut) = (0, 0);
-    // The newest first: above the size limit, the oldest are omitted.
+    // Go from the newest version to the oldest, so that the size limit leaves the oldest behind.
     for number in numbers.iter().rev() {
         let request = Request::get(format!("{mount}data/{name}")).query("version", number.to_string());
         let Some(found) = read(servers.from, request).await? else { continue };
@@ -219,6 +228,7 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
             data.insert(number.to_string(), found["data"].clone());
         }
     }
+
     let cas = target.map(|target| target["current_version"].clone());
     let options = cas.map_or_else(Map::new, |cas| Map::from_iter([("cas".to_owned(), cas)]));
     let body = json!({ "metadata": source, "data": data, "options": options });
@@ -247,7 +257,7 @@ fn is_unchanged_since_import(target: &Value, source: &Value) -> bool {
     target["current_metadata_version"].as_u64().unwrap_or_default() == 0 && ours.iter().all(is_theirs)
 }
 
-/// The properties that are equal on two servers if they have the same secret.
+/// Returns the properties that are equal on two servers if they have the same secret.
 fn fingerprint(metadata: &Value) -> (Option<i64>, Value, Value, Vec<u64>, Vec<Option<i64>>) {
     let settings =
         json!([metadata["max_versions"], metadata["cas_required"], metadata["delete_version_after"]]);
@@ -261,7 +271,7 @@ fn fingerprint(metadata: &Value) -> (Option<i64>, Value, Value, Vec<u64>, Vec<Op
     (unix_ms(&metadata["updated_time"]), settings, custom, readable(metadata), created)
 }
 
-/// The numbers of the versions that have data.
+/// Returns the numbers of the versions that are neither deleted nor destroyed.
 fn readable(metadata: &Value) -> Vec<u64> {
     let now = Timestamp::now().as_millisecond();
     let is_readable = |state: &Value| {
@@ -273,7 +283,7 @@ fn readable(metadata: &Value) -> Vec<u64> {
     numbers
 }
 
-/// A time in whole milliseconds, the precision of this server.
+/// Parses a time into whole Unix milliseconds, which is this server's precision.
 fn unix_ms(time: &Value) -> Option<i64> {
     Some(time.as_str()?.parse::<Timestamp>().ok()?.as_millisecond())
 }
