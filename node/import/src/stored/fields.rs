@@ -1,4 +1,4 @@
-//! Tables that lead from the names and units in Vault's storage to those of its API.
+//! Tables that translate the field names and units in Vault's storage to those of its API.
 
 use serde_json::{Map, Value, json};
 
@@ -9,12 +9,12 @@ use crate::json::{is_empty, object};
 pub const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// One row.
+/// One row of a translation table.
 #[derive(Clone, Copy)]
 pub struct Field {
-    /// Stored names, with spaces between them.
+    /// The stored names, separated by spaces.
     names: &'static str,
-    /// Empty: the stored name.
+    /// The name in the API. If it is empty, the stored name is used.
     api: &'static str,
     convert: fn(&Value) -> Value,
 }
@@ -43,7 +43,7 @@ pub const fn ignored(names: &'static str) -> Field {
     converted(names, "", |_| Value::Null)
 }
 
-/// Less than a second becomes one: 0 would mean no limit.
+/// Converts nanoseconds to seconds. Less than a second becomes one, because 0 would mean no limit.
 pub fn to_seconds(nanoseconds: &Value) -> Value {
     match nanoseconds.as_i64() {
         Some(short) if short / SECOND_NS == 0 => short.signum().into(),
@@ -52,7 +52,7 @@ pub fn to_seconds(nanoseconds: &Value) -> Value {
     }
 }
 
-/// Old versions have stored lists as texts with commas.
+/// Converts a value to a list. Old versions of Vault stored lists as comma-separated strings.
 pub fn to_list(list: &Value) -> Value {
     match list {
         Value::Null => json!([]),
@@ -63,12 +63,13 @@ pub fn to_list(list: &Value) -> Value {
 
 pub struct Translated {
     pub data: Value,
-    /// The stored fields that are set, and in no row.
+    /// The stored fields that are set, but have no row in the tables.
     pub unknown: Vec<String>,
 }
 
 impl Translated {
-    /// For an item that grants something: an unknown field may restrict it.
+    /// Returns the data, but fails if there are unknown fields. Use it for an item that grants something,
+    /// because an unknown field may restrict it.
     pub fn strict(self) -> Result<Value, ImportError> {
         if self.unknown.is_empty() {
             return Ok(self.data);
@@ -81,7 +82,8 @@ impl Translated {
     }
 }
 
-/// Of several rows for one name in the API, the first that is not empty counts.
+/// Translates a stored object by the rows of `tables`. If several rows have the same API name, the first
+/// non-empty value counts.
 pub fn translate(stored: &Value, tables: &[&[Field]]) -> Translated {
     let (mut data, mut known) = (Map::new(), Vec::new());
     for field in tables.iter().copied().flatten() {
@@ -94,6 +96,7 @@ pub fn translate(stored: &Value, tables: &[&[Field]]) -> Translated {
             }
         }
     }
+
     let set = object(stored).iter().filter(|(_, value)| !is_empty(value) && **value != ZERO_TIME);
     let unknown = set.map(|(name, _)| name).filter(|name| !known.contains(&name.as_str())).cloned().collect();
     Translated { data: data.into(), unknown }

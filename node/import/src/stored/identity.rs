@@ -24,7 +24,7 @@ const CONFIG: &str = "oidc_tokens/config/";
 const KEYS: &str = "oidc_tokens/named_keys/";
 const PUBLIC_KEYS: &str = "oidc_tokens/public_keys/";
 
-/// The folder in the API, the stored one, and the fields.
+/// For each kind of OIDC item: its folder in the API, its folder in storage, and its fields.
 const OIDC: &[(&str, &str, &[Field])] = &[
     (
         "oidc/key/",
@@ -83,7 +83,8 @@ struct Any {
     value: Vec<u8>,
 }
 
-/// The local aliases of an entity are stored as one that has nothing else.
+/// A stored entity. An entity's local aliases are stored separately, as an entity that has nothing but
+/// aliases.
 #[derive(Message)]
 pub struct Entity {
     #[prost(message, repeated, tag = "1")]
@@ -100,7 +101,7 @@ pub struct Entity {
     pub merged_ids: Vec<String>,
     #[prost(string, repeated, tag = "8")]
     pub policies: Vec<String>,
-    /// By the ID of the MFA method.
+    /// The entity's MFA enrolments, by the ID of the MFA method.
     #[prost(btree_map = "string, message", tag = "10")]
     pub enrolments: BTreeMap<String, Enrolment>,
     #[prost(bool, tag = "11")]
@@ -149,12 +150,13 @@ pub struct Group {
 
 fn unpack<T: Message + Default>(bucket: &Entry) -> Result<Vec<T>, Failure> {
     let items = decode::<Bucket>(&bucket.key, &bucket.decompressed()?)?.items;
-    // The others are copies that a secondary cluster keeps.
+    // Items with `.tmp` in their ID are copies that a secondary cluster keeps.
     let own = items.iter().filter(|item| !item.id.contains(".tmp"));
     own.map(|item| decode(&bucket.key, &item.message.value)).collect()
 }
 
-/// The entities by buckets, each with the keys that it was read from. An entity's local aliases are in a bucket of the same number.
+/// Returns the entities one bucket at a time, with the storage keys that each bucket was read from. An
+/// entity's local aliases are merged in from a separate bucket of the same number.
 pub fn entities(folder: &Folder) -> impl Iterator<Item = Result<(Vec<String>, Vec<Entity>), Failure>> {
     folder.scan(ENTITIES).map(move |bucket| {
         let bucket = bucket?;
@@ -175,7 +177,7 @@ pub fn entities(folder: &Folder) -> impl Iterator<Item = Result<(Vec<String>, Ve
     })
 }
 
-/// As [`entities`].
+/// Returns the groups one bucket at a time, like [`entities`].
 pub fn groups(folder: &Folder) -> impl Iterator<Item = Result<(Vec<String>, Vec<Group>), Failure>> {
     folder.scan(GROUPS).map(|bucket| {
         let bucket = bucket?;
@@ -191,6 +193,8 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let Some((key, fields)) = found else { return Ok(None) };
     let Some(stored) = folder.json(&key)? else { return Ok(None) };
     let mut data = translate(&stored, &[fields]).strict()?;
+
+    // A key also gets the retired public keys of its ring, which may still verify tokens.
     if key.starts_with(KEYS) {
         let is_pair =
             |id: &Value| *id == stored["signing_key"]["kid"] || *id == stored["next_signing_key"]["kid"];

@@ -1,4 +1,4 @@
-//! Secrets of KV v1, and of KV v2 with all versions that are not destroyed.
+//! Reads the secrets of KV v1, and those of KV v2 with all versions that are not destroyed.
 //!
 //! ```text
 //! v1  PATH                                              JSON
@@ -22,7 +22,8 @@ pub const ROUTE: &str = "sys/import/secrets";
 
 const MALFORMED: &str = "it is not a secret that can be decoded: read it there, and write it here by hand";
 
-/// Durations have the fields of a timestamp. The tags from 400 on are OpenBao's.
+/// The settings of a KV v2 mount. A duration has the same fields as a timestamp. The tags from 400 on are
+/// OpenBao's.
 #[derive(Message)]
 struct Config {
     #[prost(uint32, tag = "1")]
@@ -86,7 +87,7 @@ pub struct Data {
     pub json: Vec<u8>,
 }
 
-/// The folder of a mount with versions; `None`: it has none.
+/// Returns the folder below which a KV v2 mount stores its data, or `None` for KV v1.
 pub fn base(folder: &Folder) -> Option<String> {
     (folder.entry["options"]["version"] == "2")
         .then(|| format!("{}/", text(&folder.entry["backend_aware_uuid"])))

@@ -1,4 +1,5 @@
-//! The stored fields of login methods. A restriction that this server lacks has no row, so that it keeps its role out.
+//! The stored fields of login methods. A restriction that this server lacks has no row on purpose, so that a
+//! role which uses it is not imported.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use super::fields::{
 };
 use crate::json::{text, texts};
 
-/// Vault before 1.2 has only the names without `token_`. Later ones keep those that a client has used, and return them too.
+/// The token settings of a role. Vault before 1.2 has only the names without `token_`. Later versions keep
+/// the old names that a client has used, and return them too.
 pub const TOKEN: &[Field] = &[
     converted("token_policies policies Policies", "token_policies", spelled_policies),
     converted("token_bound_cidrs bound_cidrs BoundCIDRs", "token_bound_cidrs", networks),
@@ -28,7 +30,7 @@ pub const TOKEN: &[Field] = &[
         _ => kind.clone(),
     }),
 ];
-/// Each with the name under which some methods store it.
+/// The old names without `token_`, each with the spelling under which some methods store it.
 pub const OLD_NAMES: [[&str; 2]; 6] = [
     ["policies", "Policies"],
     ["bound_cidrs", "BoundCIDRs"],
@@ -38,14 +40,14 @@ pub const OLD_NAMES: [[&str; 2]; 6] = [
     ["num_uses", "num_uses"],
 ];
 
-/// How Enterprise gets and rotates the credentials of a mount itself.
+/// The settings with which Enterprise obtains and rotates a mount's own credentials.
 pub const OWN_CREDENTIALS: &[Field] = &[
     ignored("rotation_schedule rotation_window rotation_period rotation_policy disable_automated_rotation"),
     ignored("identity_token_ttl identity_token_audience"),
 ];
 
 pub const APPROLE: &[Field] = &[
-    // Here the oldest name counts first, as in Vault.
+    // For this field, the oldest name takes precedence, as in Vault.
     converted("bound_cidr_list_list bound_cidr_list secret_id_bound_cidrs", "secret_id_bound_cidrs", to_list),
     same("role_id bind_secret_id secret_id_num_uses"),
     seconds("secret_id_ttl"),
@@ -99,7 +101,7 @@ pub const JWT_CONFIG: &[Field] = &[
     converted("default_role", "", |name| text(name).to_lowercase().into()),
 ];
 pub const JWT: &[Field] = &[
-    // Roles that are older than logins in a browser have no type.
+    // Roles from before browser logins have no type.
     converted("role_type", "", |kind| if text(kind).is_empty() { json!("jwt") } else { kind.clone() }),
     same(
         "bound_audiences bound_subject bound_claims bound_claims_type claim_mappings user_claim groups_claim",
@@ -128,7 +130,7 @@ pub const AWS_CLIENT: &[Field] = &[
 pub const AWS_IDENTITY: &[Field] = &[
     same("iam_alias"),
     converted("iam_auth_metadata_handler", "iam_metadata", chosen_metadata),
-    // Terraform sets an empty list, and this server keeps no other.
+    // Only an empty list is imported. Terraform sets that, and this server keeps no other value.
     converted("ec2_auth_metadata_handler", "ec2_metadata", |handler| {
         if chosen_metadata(handler) == json!([]) { json!([]) } else { Value::Null }
     }),
@@ -200,21 +202,23 @@ pub const LDAP_USER: &[Field] = &[converted("Groups", "groups", |groups| {
 pub const GITHUB_CONFIG: &[Field] = &[same("organization organization_id base_url")];
 pub const GITHUB_MAPPING: &[Field] = &[same("value"), ignored("key")];
 
-/// For the items whose capitals this server keeps.
+/// Returns a sorted list of policy names in their original case, for the items in which this server keeps
+/// capitals.
 pub fn spelled_policies(stored: &Value) -> Value {
     BTreeSet::from_iter(texts(&to_list(stored)).map(str::trim).filter(|name| !name.is_empty()))
         .into_iter()
         .collect()
 }
 
-/// As this server returns them. Vault changes them to lower case only at a login.
+/// Returns a sorted list of policy names in lower case, as this server returns them. Vault changes them to
+/// lower case only at a login.
 pub fn policies(stored: &Value) -> Value {
     let list = to_list(stored);
     let names = texts(&list).map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty());
     BTreeSet::from_iter(names).into_iter().collect()
 }
 
-/// As this server returns them: a single address has no length.
+/// Returns networks as this server returns them: a single address has no prefix length.
 fn networks(stored: &Value) -> Value {
     let mut list = to_list(stored);
     for network in list.as_array_mut().into_iter().flatten() {
@@ -234,7 +238,8 @@ fn chosen_metadata(handler: &Value) -> Value {
     handler["auth_metadata"].clone()
 }
 
-/// For a setting whose default in a request is not what its absence in storage means.
+/// Treats an absent setting as false. This is needed where a request's default differs from what absence in
+/// storage means.
 fn false_unless_set(stored: &Value) -> Value {
     stored.as_bool().unwrap_or(false).into()
 }

@@ -33,7 +33,8 @@ pub const AREA: Area = Area {
     classify,
 };
 
-/// The type of mount, the path in the API, the stored key, and its fields. Folders end in a slash.
+/// The type of mount, the path in the API, the storage key, and the tables of its fields. Folders end in a
+/// slash.
 type Row = (&'static str, &'static str, &'static str, &'static [&'static [Field]]);
 
 const ROWS: &[Row] = &[
@@ -66,7 +67,7 @@ fn rows(folder: &Folder) -> impl Iterator<Item = &'static Row> {
     ROWS.iter().filter(move |row| row.0 == kind)
 }
 
-/// `path` with `to` in place of `from`, which is a folder above it, or all of it.
+/// Replaces the prefix `from` of `path` with `to`. `from` must be a folder above `path`, or all of `path`.
 pub fn rebase(path: &str, from: &str, to: &str) -> Option<String> {
     let name = path.strip_prefix(from).filter(|name| name.is_empty() != from.ends_with('/'))?;
     Some(format!("{to}{name}"))
@@ -79,6 +80,7 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     if folder.kind == "aws" && key.starts_with("role/") && stored["auth_type"] != "iam" {
         return Err(ImportError::Item(EC2.to_owned()));
     }
+
     let mut data = translate(&stored, tables).strict()?;
     for [name, other] in OLD_NAMES {
         let is_used = !is_empty(&stored[name]) || !is_empty(&stored[other]);
@@ -86,9 +88,10 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
             data[name] = value;
         }
     }
+
     match (folder.kind.as_str(), path) {
         ("userpass", _) if data["password_hash"] != "" => data["password"] = Value::Null,
-        // The provider need not be reachable from this cluster yet.
+        // Skip the validation, because the provider need not be reachable from this cluster yet.
         ("jwt" | "oidc", "config") => data["skip_jwks_validation"] = true.into(),
         ("gcp", "config") if !is_empty(&data["iam_alias"]) => {
             return Err(ImportError::Item(
@@ -109,7 +112,7 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     Ok(Some(data))
 }
 
-/// At any depth: LDAP's names may have slashes.
+/// Lists the names at any depth, because LDAP's names may contain slashes.
 fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let Some(row) = rows(folder).find(|row| row.1.strip_suffix('/') == Some(path)) else { return Ok(None) };
     let prefix = folder.key(row.2);
@@ -119,18 +122,21 @@ fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     Ok(Some(json!({ "keys": names })))
 }
 
-/// A name with capitals, from the time before the mount ignored their case. Here it would grant its policies again.
+/// Whether this is an LDAP name with capitals, from before the mount ignored case. No login finds it at the
+/// source, but at the target it would grant its policies again.
 fn is_unreachable(folder: &Folder, name: &str) -> bool {
     folder.kind == "ldap"
         && name.contains(char::is_uppercase)
         && folder.json("config").ok().flatten().is_some_and(|config| config["CaseSensitiveNames"] == false)
 }
 
-/// Whether Duo is set up below the mount itself. Vault 1.11 has dropped that, and left its keys.
+/// Whether Duo is set up below the mount itself, and still applies. Vault 1.11 dropped that feature, but left
+/// its storage keys.
 pub fn has_own_mfa(folder: &Folder) -> Result<bool, ImportError> {
     if folder.json("mfa_config")?.is_none_or(|config| is_empty(&config["type"])) {
         return Ok(false);
     }
+
     let numbers =
         |version: &String| version.split('.').map_while(|part| part.parse().ok()).collect::<Vec<u32>>();
     Ok(folder.store.root().list("core/versions/")?.iter().all(|version| numbers(version)[..] < [1, 11][..]))

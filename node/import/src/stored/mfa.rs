@@ -11,10 +11,10 @@ pub const AREA: Area = Area { types: &["mfa"], is_auth: false, read: nothing, li
 
 const METHODS: &str = "sys/login-mfa/method/";
 const ENFORCEMENTS: &str = "sys/login-mfa/enforcement/";
-/// The method's ID and the entity's follow.
+/// The folder of TOTP secrets. A key continues with the method's ID and the entity's ID.
 pub const SEEDS: &str = "sys/mfa/totpkeys/";
 
-/// It has no field for the credentials of Duo, Okta and PingID.
+/// An MFA method. The credentials of Duo, Okta and PingID are not decoded.
 #[derive(Message)]
 pub struct Method {
     #[prost(string, tag = "1")]
@@ -47,14 +47,14 @@ pub struct Totp {
     attempts_max: u32,
 }
 
-/// A part of an entity.
+/// An entity's enrolment in an MFA method. It is stored as part of the entity.
 #[derive(PartialEq, Message)]
 pub struct Enrolment {
     #[prost(message, required, tag = "2")]
     pub scheme: Scheme,
 }
 
-/// A device keeps what its method had when it was enrolled.
+/// The TOTP settings of a device. A device keeps the settings that its method had at enrolment.
 #[derive(PartialEq, Message)]
 pub struct Scheme {
     #[prost(uint32, tag = "2")]
@@ -113,7 +113,7 @@ impl Enforcement {
     }
 }
 
-/// What cannot be read may restrict anybody, so it stops the import.
+/// Decodes a protobuf value. A failure stops the import, because the unreadable item may restrict anybody.
 pub fn decode<T: Message + Default>(key: &str, bytes: &[u8]) -> Result<T, Failure> {
     T::decode(bytes).map_err(|_| {
         Failure::refused(format!(

@@ -1,5 +1,6 @@
-//! The storage of a Vault or OpenBao as the source of an import. It answers reads and lists in the shape of their API, with the secret
-//! fields that a server would hide. Each area translates the keys of one type of mount, and says what becomes of each.
+//! The storage of a Vault or OpenBao as the source of an import. It answers reads and lists in the shape of
+//! their API, including the secret fields that a server would hide. Each *area* translates the keys of one
+//! type of mount, and says what becomes of each key.
 
 pub mod engines;
 pub mod fields;
@@ -43,10 +44,10 @@ const AREAS: &[Area] = &[
     tokens::EXPIRY,
 ];
 
-/// Folders of `sys/` that are not [`system`]'s, with the types of their areas.
+/// The folders of `sys/` that [`system`] does not handle, each with the type of the area that does.
 const SYSTEM_PARTS: [(&str, &str); 3] = [("expire/", "expire"), ("login-mfa/", "mfa"), ("mfa/", "mfa")];
 
-/// Takes a path below the mount, and returns the `data` of Vault's answer.
+/// Takes a path below the mount, and returns the `data` of Vault's response.
 type Reader = fn(&Folder, &str) -> Result<Option<Value>, ImportError>;
 
 pub struct Area {
@@ -54,23 +55,24 @@ pub struct Area {
     pub is_auth: bool,
     pub read: Reader,
     pub list: Reader,
-    /// Takes a key below the folder whose [`Fate`] the import has not noted.
+    /// Classifies a key below the folder. It is called for keys whose [`Fate`] the import has not noted.
     pub classify: fn(&Folder, &str) -> Class,
 }
 
 /// What a stored key is.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Class {
-    /// A part of the item at this path below the mount, or with a leading slash at this whole path. It shares the item's fate.
+    /// The key is part of the item at this path, and shares its fate. The path is relative to the mount,
+    /// unless it has a leading slash.
     Item(String),
-    /// Why.
+    /// The key need not be imported, for this reason.
     Needless(&'static str),
-    /// Why, and what to do.
+    /// The key is left behind. The text says why, and what to do.
     Left(&'static str),
     Unknown,
 }
 
-/// What has become of a stored key. Of several, the greatest counts.
+/// What has become of a stored key. If several fates are noted for one key, the greatest counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
     Needless(&'static str),
@@ -82,14 +84,14 @@ pub enum Fate {
 #[derive(Clone)]
 pub struct Folder {
     pub store: Store,
-    /// Of its keys.
+    /// The prefix of the mount's storage keys.
     pub prefix: String,
-    /// In the API, with `auth/` and a last slash.
+    /// The mount's path in the API, including `auth/` and a final slash.
     pub path: String,
     pub kind: String,
     pub accessor: String,
     pub uuid: String,
-    /// From the table of mounts.
+    /// The mount's entry in the mount table.
     pub entry: Value,
 }
 
@@ -102,7 +104,7 @@ impl Folder {
         Ok(self.store.get(&self.key(below))?)
     }
 
-    /// A value that is not JSON fails only its item.
+    /// Reads a key as JSON. A value that is not JSON fails only its item, not the whole import.
     pub fn json(&self, below: &str) -> Result<Option<Value>, ImportError> {
         self.store.json(&self.key(below)).or_else(|error| {
             self.get(below)?;
@@ -114,7 +116,7 @@ impl Folder {
         Ok(self.store.list(&self.key(below))?)
     }
 
-    /// The names as the answer to a list.
+    /// Returns the names in a folder as the response to a list, or `None` if there are none.
     pub fn listing(&self, below: &str) -> Result<Option<Value>, ImportError> {
         let names = self.names(below)?;
         Ok((!names.is_empty()).then(|| json!({ "keys": names })))
@@ -129,12 +131,12 @@ impl Folder {
     }
 }
 
-/// For an area that answers no reads, or no lists.
+/// The `Reader` for an area that answers no reads, or no lists.
 pub fn nothing(_: &Folder, _: &str) -> Result<Option<Value>, ImportError> {
     Ok(None)
 }
 
-/// The mounts, without those that were being disabled.
+/// Returns the mounts, except those that were being disabled.
 fn folders(store: &Store) -> impl Iterator<Item = Folder> {
     store.mounts().iter().filter(|mount| mount.entry["tainted"] != true).map(|mount| Folder {
         store: store.clone(),
@@ -164,13 +166,14 @@ impl Source {
         }
     }
 
-    /// Makes the names of an item's policies mean here what they mean there. `foreign`: see [`qualify_policies`].
+    /// Rewrites an item's policy names so that they mean at the target what they mean at the source. For
+    /// `foreign`, see [`qualify_policies`].
     pub fn translate_policies(
         &self,
         item: &mut Value,
         foreign: &BTreeSet<String>,
     ) -> Result<(), ImportError> {
-        // Not `allowed_policies`, which would allow more if it became empty.
+        // `allowed_policies` is left out, because it would allow more if it became empty.
         for field in ["policies", "token_policies", "value"] {
             let Some(value) = item.get_mut(field) else { continue };
             let all = fields::to_list(value);
@@ -189,10 +192,12 @@ impl Source {
                 *value = if value.is_string() { kept.join(",").into() } else { kept.into() };
             }
         }
+
         qualify_policies(&self.store, item, foreign)
     }
 
-    /// The names that no policy has there, and that none can have here.
+    /// Returns the names that got a stand-in: no policy has them at the source, and they are invalid at the
+    /// target.
     pub fn replaced_policies(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.replaced_policies.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -201,7 +206,7 @@ impl Source {
         self.by_path.values()
     }
 
-    /// The mount at or above a path of the API.
+    /// Returns the mount at or above a path of the API.
     pub fn folder(&self, path: &str) -> Option<&Folder> {
         innermost(&self.by_path, path).or_else(|| self.by_path.get(&format!("{path}/")))
     }
@@ -221,7 +226,7 @@ impl Source {
         }
     }
 
-    /// The mount that has a stored key.
+    /// Returns the mount that owns a storage key.
     pub fn owner(&self, key: &str) -> Option<&Folder> {
         innermost(&self.by_prefix, key)
     }
@@ -237,8 +242,8 @@ impl Source {
     }
 }
 
-/// Puts a namespace's path before the names of an item's policies that it lacks, or that are `foreign` here. Else they would mean the
-/// policies of others, now or after a later import.
+/// Prefixes an item's policy names with the namespace's path, if the namespace has no such policy or the name
+/// is in `foreign`. Otherwise these names would refer to the policies of others, now or after a later import.
 fn qualify_policies(store: &Store, item: &mut Value, foreign: &BTreeSet<String>) -> Result<(), ImportError> {
     let namespace = &store.namespace().path;
     for field in ["policies", "token_policies", "allowed_policies", "value"] {

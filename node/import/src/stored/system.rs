@@ -13,7 +13,7 @@ use crate::json::{is_empty, text};
 
 pub const AREA: Area = Area { types: &["system"], is_auth: false, read, list, classify };
 
-/// Paths in the API, with those in storage.
+/// Pairs of a path in the API and its path in storage.
 const PLACES: [(&str, &str); 7] = [
     ("policies/acl/", "policy/"),
     ("policies/password/", "password_policy/"),
@@ -24,7 +24,7 @@ const PLACES: [(&str, &str); 7] = [
     ("config/auditing/request-headers", "audited-headers-config/audited-headers"),
 ];
 const AUTOPILOT: &str = "core/raft/autopilot/configuration";
-/// Policies of tokens that only the server itself makes.
+/// Policies for tokens that only the server itself creates.
 const INTERNAL_POLICIES: [&str; 2] = ["control-group", "response-wrapping"];
 
 const MOUNT_CONFIG: &[Field] = &[
@@ -84,6 +84,7 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     if path == "storage/raft/autopilot/configuration" {
         return Ok(folder.store.json(AUTOPILOT)?.as_ref().map(autopilot));
     }
+
     let Some(key) = stored_key(path) else { return Ok(None) };
     let Some(stored) = folder.json(&key)? else { return Ok(None) };
     Ok(Some(match key.split('/').collect::<Vec<_>>()[..] {
@@ -107,7 +108,7 @@ fn mounts(store: &Store, is_auth: bool) -> Value {
     super::folders(store).filter(|folder| folder.path.starts_with("auth/") == is_auth).map(shown).collect()
 }
 
-/// Only what was set: the rest is stored as zero.
+/// Translates the autopilot's settings. Only those that were set are returned: the rest are stored as zero.
 fn autopilot(stored: &Value) -> Value {
     let names = [
         "dead_server_last_contact_threshold",
@@ -132,7 +133,7 @@ fn quota(stored: &Value) -> Result<Value, ImportError> {
     quota.strict()
 }
 
-/// Names may have slashes.
+/// Lists the names at any depth, because they may contain slashes.
 fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let Some(below) = stored_key(&format!("{path}/")) else { return Ok(None) };
     let (prefix, mut names) = (folder.key(&below), Vec::new());
@@ -165,11 +166,13 @@ fn classify(folder: &Folder, key: &str) -> Class {
             return Class::Needless("policies that have expired");
         }
     }
+
     if let Some(path) =
         PLACES.iter().find_map(|(api, stored)| Some(format!("{api}{}", key.strip_prefix(stored)?)))
     {
         return Class::Item(path);
     }
+
     match key.split('/').collect::<Vec<_>>()[..] {
         ["counters" | "billing" | "reporting" | "utilization" | "pki-certificate-counts", ..] => {
             Class::Needless(STATISTICS)
@@ -194,12 +197,12 @@ pub const AUDIT_DEVICES: &str = "audit devices name files and addresses of the o
 pub const LOCKOUTS: &str =
     "users who are locked out there can try again here: change their passwords if these were being guessed";
 pub const NO_UI: &str = "the console has no such settings: set headers and messages at a proxy";
-/// Names in `core/`.
+/// The names in `core/` that hold the source's own keys, seal, members and version.
 const OWN_NAMES: &str = "autoloaded-license canary-keyring cluster hsm index-header-hmac-key initialize-lock keyring leader license \
                          lock master migration poison-pill raft recovery-config recovery-key recovery-keys-backup root-key \
                          seal-config seal-gen-info shamir-kek unseal-keys-backup upgrade versions wrapping";
 
-/// A key that no mount has.
+/// Classifies a key that belongs to no mount.
 pub fn classify_unmounted(store: &Store, key: &str) -> Class {
     match key.split('/').collect::<Vec<_>>()[..] {
         ["core", "mounts" | "local-mounts" | "auth" | "local-auth", uuid] => {

@@ -17,7 +17,8 @@ const INDEX: &str = "an index, which this cluster makes anew";
 const NS_PER_MS: u64 = 1_000_000;
 
 pub const AREA: Area = Area { types: &["token"], is_auth: true, read, list, classify };
-/// Those of stored tokens share their fate.
+/// The area of cubbyholes. The cubbyhole of a stored token shares that token's fate, so only the others are
+/// classified here.
 pub const CUBBYHOLES: Area = Area {
     types: &["cubbyhole"],
     is_auth: false,
@@ -74,7 +75,8 @@ fn classify_lease(_: &Folder, key: &str) -> Class {
     }
 }
 
-/// Such an ID ends in a hash, which is longer than the random name or UUID of a secret's lease.
+/// Whether a lease belongs to a token. The ID of such a lease ends in a hash, which is longer than the random
+/// name or UUID of a secret's lease.
 pub fn is_lease_of_token(id: &str) -> bool {
     const SHA1_CHARACTERS: usize = 40;
     id.rsplit('/')
@@ -83,7 +85,7 @@ pub fn is_lease_of_token(id: &str) -> bool {
         .is_some_and(|name| name.len() >= SHA1_CHARACTERS)
 }
 
-/// In Unix milliseconds; 0 for Go's zero time.
+/// Parses a stored time into Unix milliseconds. Go's zero time becomes 0.
 pub fn time_ms(stored: &Value) -> u64 {
     let time = text(stored).parse::<jiff::Timestamp>();
     time.ok().and_then(|time| u64::try_from(time.as_millisecond()).ok()).unwrap_or_default()
@@ -93,14 +95,14 @@ pub fn duration_ms(stored: &Value) -> u64 {
     stored.as_u64().unwrap_or_default() / NS_PER_MS
 }
 
-/// A token with its lease, which alone knows of renewals.
+/// A token together with its lease. Only the lease records renewals.
 pub struct Token {
-    /// The last segment of its key.
+    /// The last segment of the token's storage key.
     pub name: String,
-    /// Null if it cannot be read.
+    /// The token's stored record, or null if it cannot be read.
     pub entry: Value,
     pub lease_id: String,
-    /// Null: it has none.
+    /// The token's lease, or null if it has none.
     pub lease: Value,
 }
 
@@ -109,13 +111,14 @@ impl Token {
         texts(&self.entry["policies"]).any(|policy| policy == "root")
     }
 
-    /// 0: unlimited. Negative: it is being revoked.
+    /// Returns the number of uses left. 0 means unlimited, and a negative number that the token is being
+    /// revoked.
     pub fn uses(&self) -> i64 {
         let counts = ["num_uses", "NumUses"].into_iter().filter_map(|name| self.entry[name].as_i64());
         counts.filter(|uses| *uses != 0).min().unwrap_or_default()
     }
 
-    /// In Unix milliseconds; 0: it has ended.
+    /// Returns the expiry time in Unix milliseconds, or 0 if the token has ended.
     pub fn expires_ms(&self) -> u64 {
         match time_ms(&self.lease["expire_time"]) {
             _ if self.uses() < 0 => 0,
@@ -129,7 +132,7 @@ impl Token {
 pub struct TokenStore {
     pub store: Store,
     salt: Zeroizing<Vec<u8>>,
-    /// Of the IDs of leases: empty in the root namespace.
+    /// The suffix of lease IDs in this namespace. Empty in the root namespace.
     suffix: String,
 }
 
@@ -140,7 +143,7 @@ impl TokenStore {
         Ok(Self { salt: store.get("sys/token/salt")?.unwrap_or_default(), suffix, store })
     }
 
-    /// A record that is no JSON is null: one damaged token must not stop all others.
+    /// Reads a record as JSON. Invalid JSON becomes null, because one damaged token must not stop all others.
     pub fn json(&self, key: &str) -> Result<Option<Value>, ImportError> {
         Ok(self.store.get(key)?.map(|text| serde_json::from_slice(&text).unwrap_or_default()))
     }
@@ -161,11 +164,11 @@ impl TokenStore {
         self.named(&format!("h{}", hex::encode(mac)))
     }
 
-    /// The prefix of the keys in a token's cubbyhole.
+    /// Returns the prefix of the keys in a token's cubbyhole.
     pub fn cubbyhole(&self, token: &Token) -> Option<String> {
         let mount = self.store.mounts().iter().find(|mount| mount.kind == "cubbyhole")?;
         let folder = match text(&token.entry["cubbyhole_id"]) {
-            // Custom IDs, and tokens from before Vault 1.0.
+            // Tokens with custom IDs, and tokens from before Vault 1.0, have no cubbyhole ID.
             "" => salted(mount.uuid.as_bytes(), &salted(&self.salt, text(&token.entry["id"]))),
             id => id.to_owned(),
         };

@@ -1,5 +1,5 @@
-//! Compares policies, tokens with what they may do, secret IDs and leases. Credentials are named by their accessors, so
-//! none is used up.
+//! Compares policies, tokens and their rights, secret IDs, and leases. Credentials are looked up by their
+//! accessors, so that none of their uses is spent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,19 +18,21 @@ const TOKEN: &str = "policies identity_policies entity_id meta num_uses bound_ci
 const SECRET_ID: &str = "cidr_list token_bound_cidrs metadata secret_id_num_uses";
 /// Policies that are part of the server.
 const BUILT_IN: [&str; 4] = ["control-group", "default-ceiling", "response-wrapping", "root"];
-/// Servers round times differently.
+/// How much two times may differ, because servers round them differently.
 const TOLERANCE_MS: u64 = 2_000;
 const PATHS_PER_REQUEST: usize = 64;
 const REMEMBERED_MAX: usize = 10_000;
 
-/// Most tokens share their policies and entity with others, and need no further question.
+/// Caches the comparisons of rights. Most tokens share their policies and entity with others, and need no
+/// further request.
 #[derive(Default)]
 pub struct Rights {
     paths_by_policy: Mutex<BTreeMap<String, Vec<String>>>,
     same: Mutex<BTreeSet<String>>,
 }
 
-/// The policy on both servers; `None`: each has its own, which nobody has changed.
+/// Reads a policy from both servers. Returns `None` if it is built in, or is a default policy that nobody has
+/// changed on either server.
 async fn read_policy(servers: &Servers, name: &str) -> Result<Option<(Value, Value)>, Finding> {
     if BUILT_IN.contains(&name) {
         return Ok(None);
@@ -54,7 +56,8 @@ pub async fn policy(servers: &Servers, name: &str) -> Verdict {
 pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdict {
     let lookup = Request::post("auth/token/lookup-accessor", json!({ "accessor": accessor }));
     let (mut source, target) = servers.each(lookup).await?;
-    // Vault calls the token of a deleted role renewable, and does not renew it.
+
+    // Vault reports the token of a deleted role as renewable, but does not renew it.
     let role = text(&source["role"]);
     if target["renewable"] == false
         && !role.is_empty()
@@ -62,7 +65,9 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
     {
         source["renewable"] = false.into();
     }
-    // A rehearsal's own is of no interest, and the import has named the others.
+
+    // In a rehearsal, root tokens are skipped. The throwaway node's own is of no interest, and the import has
+    // reported the others.
     if servers.snapshot_ms.is_some()
         && [&source, &target].iter().any(|token| token["policies"] == json!(["root"]))
     {
@@ -71,6 +76,7 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
     if target.is_null() && texts(&source["policies"]).any(|name| name == "root") {
         return Err(Finding::Note("it is a root token, and those are not imported".to_owned()));
     }
+
     let is_imported = target["imported"] == true;
     let compared = async {
         expect_both(&source, &target)
@@ -84,6 +90,7 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
     if verdict.is_err() && is_shut_out(servers, text(&source["entity_id"])).await? {
         return Err(Finding::Note("its entity is deleted or disabled on both servers".to_owned()));
     }
+
     // An accessor alone says nothing about whose token it is.
     verdict.map_err(|finding| match finding {
         Finding::Different(reason) => {
@@ -102,7 +109,8 @@ async fn is_shut_out(servers: &Servers, entity_id: &str) -> Result<bool, Finding
     Ok([source, target].iter().all(|entity| entity.is_null() || entity["disabled"] == true))
 }
 
-/// This server copies the limits of a token's role into the token, and the end of a parent that is a root token.
+/// Compares the period and the explicit maximum TTL. The target's may be shorter, because this server copies
+/// into a token the limits of its role, and the expiry of a parent that is a root token.
 fn lifetime(source: &Value, target: &Value) -> Verdict {
     let has_role = !text(&source["role"]).is_empty();
     // Old releases have the period of a login only in its lease, and do not show it.
@@ -118,7 +126,7 @@ fn lifetime(source: &Value, target: &Value) -> Verdict {
     Ok(())
 }
 
-/// `path` ends in `role/NAME/secret-id/ACCESSOR`.
+/// Compares a secret ID. `path` ends in `role/NAME/secret-id/ACCESSOR`.
 pub async fn secret_id(servers: &Servers, path: &str) -> Verdict {
     let (folder, accessor) = path.rsplit_once('/').unwrap_or_default();
     let lookup =
@@ -133,12 +141,14 @@ pub async fn lease(servers: &Servers, id: &str) -> Verdict {
     end(&source, &target, "expire_time")
 }
 
-/// Clients go on renewing while the servers are compared.
+/// Compares the expiry times in `member`. A renewal on one server only is no difference, because clients go
+/// on renewing during the comparison.
 fn end(source: &Value, target: &Value, member: &str) -> Verdict {
     let times =
         |member: &str| [source, target].map(|found| unix_ms(&found[member]).unwrap_or_default().max(0));
     let differ = |[there, here]: [i64; 2]| there.abs_diff(here) > TOLERANCE_MS;
     let ([there, here], renewals) = (times(member), times("last_renewal"));
+
     if differ([there, here]) && here > 0 && renewals[0] != renewals[1] {
         let end = text(&target[member]);
         return Err(Finding::Note(format!("it was renewed on one server only, and expires here at {end}")));
@@ -152,7 +162,8 @@ fn end(source: &Value, target: &Value, member: &str) -> Verdict {
 }
 
 impl Rights {
-    /// Asks what a token may do at one path for each rule that its policies have on either server.
+    /// Compares a token's capabilities on both servers, at one sample path for each rule that its policies
+    /// have on either server.
     async fn compare(&self, servers: &Servers, token: &Value) -> Verdict {
         let policies: BTreeSet<&str> =
             texts(&token["policies"]).chain(texts(&token["identity_policies"])).collect();
@@ -160,6 +171,7 @@ impl Rights {
         if self.same.lock().await.contains(&holder) {
             return Ok(());
         }
+
         let entity = match text(&token["entity_id"]) {
             "" => Value::Null,
             id => servers.same(Request::get(format!("identity/entity/id/{id}")), "disabled").await?.0,
@@ -167,11 +179,13 @@ impl Rights {
         if entity["disabled"] == true {
             return Ok(());
         }
+
         let mut paths = BTreeSet::new();
         for policy in policies.into_iter().filter(|name| policy_name::is_valid(name)) {
             paths.extend(self.paths(servers, policy).await?.iter().map(|pattern| sample(pattern, &entity)));
         }
         paths.remove("");
+
         for paths in Vec::from_iter(paths).chunks(PATHS_PER_REQUEST) {
             let question = json!({ "accessor": token["accessor"], "paths": paths });
             let (source, target) = servers.both(Request::post("sys/capabilities-accessor", question)).await?;
@@ -184,6 +198,7 @@ impl Rights {
                 )?;
             }
         }
+
         let mut same = self.same.lock().await;
         if same.len() < REMEMBERED_MAX {
             same.insert(holder);
@@ -202,7 +217,8 @@ impl Rights {
     }
 }
 
-/// A path that a rule matches for this entity. Templates about groups are not filled in.
+/// Returns a path that the rule's `pattern` matches for this entity. Templates about groups are not filled
+/// in.
 fn sample(pattern: &str, entity: &Value) -> String {
     let mut path = String::new();
     for part in pattern.split("{{") {

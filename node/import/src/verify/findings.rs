@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::progress::Progress;
 use crate::report::Report;
 
-/// Of each kind of item in each list; the rest is only counted.
+/// Maximum number of lines for each kind of item in each list. The rest are only counted.
 const LINES_MAX: u64 = 100;
 const SAME: &str = "same";
 const DIFFERENT: &str = "different";
@@ -18,18 +18,18 @@ const NOTES: &str = "notes";
 const NOT_COMPARED: &str = "what no server shows (passwords of users and connections, the values of tokens and secret \
                             IDs, MFA seeds, cubbyholes, deleted versions); audit devices, quotas and other namespaces";
 
-/// `Ok`: both servers have answered, and alike.
+/// The result of one comparison. `Ok` means that both servers have responded alike.
 pub type Verdict = Result<(), Finding>;
 
 #[derive(Debug)]
 pub enum Finding {
     Different(String),
     OnlyHere,
-    /// A server has refused the question.
+    /// A server has refused the request.
     Unknown(String),
-    /// It is not shown to be the same, and no import would change that.
+    /// The item is not shown to be the same, and no import would change that.
     Note(String),
-    /// Neither server has it: it may have ended since it was listed.
+    /// Neither server has the item. It may have ended since it was listed.
     Absent,
     /// A server does not respond.
     Fatal(Failure),
@@ -47,7 +47,7 @@ impl Finding {
         }
     }
 
-    /// For a question about something that exists.
+    /// Turns "not found" into `Unknown`, for a request about something that is known to exist.
     pub fn required(self) -> Self {
         match self {
             Self::Absent | Self::OnlyHere => Self::Unknown("the other server has no answer".to_owned()),
@@ -61,7 +61,7 @@ pub fn expect(holds: bool, otherwise: &str) -> Verdict {
 }
 
 pub struct Findings {
-    /// By result and kind of item.
+    /// The number of items, by result and kind of item.
     counts: BTreeMap<&'static str, BTreeMap<&'static str, u64>>,
     lines: BTreeMap<&'static str, Vec<String>>,
     progress: Progress,
@@ -85,6 +85,7 @@ impl Findings {
                 return Err(failure.with_hint("The comparison is incomplete. Run the command again."));
             }
         };
+
         let count = self.counts.entry(result).or_default().entry(kind).or_default();
         *count += 1;
         if result != SAME && *count <= LINES_MAX {
@@ -104,6 +105,7 @@ impl Findings {
         let same = if same.is_empty() { "nothing".to_owned() } else { same.join(", ") };
         let mut text = format!("The same on both servers: {same}\n");
         let mut data = json!({ "counts": self.counts, "not_compared": NOT_COMPARED });
+
         for (result, heading) in [(NOTES, "Notes"), (UNKNOWN, "Unknown"), (DIFFERENT, "Different")] {
             let lines = self.lines.remove(result).unwrap_or_default();
             let count: u64 = self.counts[result].values().sum();

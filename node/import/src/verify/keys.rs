@@ -1,4 +1,4 @@
-//! Compares keys that no server shows, by what they compute.
+//! Compares keys that no server reveals, by the results of using them.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ const TRANSIT: &str = "type derived convergent_encryption exportable allow_plain
                        latest_version min_decryption_version min_encryption_version auto_rotate_period soft_deleted";
 /// Vault's default `not_before_duration`.
 const BACKDATED_S: i64 = 30;
-/// Its signature means nothing to anybody.
+/// The text that keys are tried on. Its signature means nothing to anybody.
 const SAMPLE: &str = "conclave import vault -verify";
 
 pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
@@ -28,6 +28,7 @@ pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
     if key["soft_deleted"] == true {
         return Err(Finding::Note("it is deleted on both servers, so it was not tried".to_owned()));
     }
+
     let number = |member: &str| key[member].as_u64().unwrap_or_default();
     let mut untried = 0;
     for version in number("min_decryption_version").max(1)..=number("latest_version") {
@@ -39,6 +40,7 @@ pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
             transit_version(servers, (mount, name), &key, version).await.map_err(Finding::required)?;
         }
     }
+
     match untried {
         0 => Ok(()),
         _ => Err(Finding::Note(format!(
@@ -47,7 +49,8 @@ pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
     }
 }
 
-/// Only a refusal shows that a version was imported without its private key.
+/// Whether a key version was imported into the source without its private key. Only a refusal to sign shows
+/// that.
 async fn is_public_only(servers: &Servers, (mount, name): (&str, &str), key: &Value, version: u64) -> bool {
     let sign = Request::post(
         format!("{mount}sign/{name}"),
@@ -71,9 +74,11 @@ async fn transit_version(
         }
         Request::post(format!("{mount}{operation}/{name}"), body)
     };
+
     let input = json!({ "input": sample, "key_version": version });
     let (there, here) = servers.both(request("hmac", input.clone())).await?;
     expect(there["hmac"] == here["hmac"], &format!("version {version} is another key here"))?;
+
     if key["supports_encryption"] == true {
         let plaintext = json!({ "plaintext": sample, "key_version": version });
         let (there, here) = servers.both(request("encrypt", plaintext)).await?;
@@ -86,6 +91,7 @@ async fn transit_version(
             &format!("the ciphertexts of version {version} differ"),
         )?;
     }
+
     if key["supports_signing"] == true {
         let signed = servers.target(request("sign", input)).await?;
         let verified = request("verify", json!({ "input": sample, "signature": signed["signature"] }));
@@ -97,7 +103,8 @@ async fn transit_version(
     Ok(())
 }
 
-/// A server links an issuer only to the key of its certificate.
+/// Compares a PKI issuer. Its key needs no comparison, because a server links an issuer only to the key of
+/// its certificate.
 pub async fn issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     let (source, target) =
         match servers.same(Request::get(path), "certificate ca_chain issuer_name revoked").await {
@@ -113,7 +120,8 @@ pub async fn issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     revocations(servers, mount, path, text(&source["certificate"])).await
 }
 
-/// One that the other server has deleted would go on signing here.
+/// Judges an issuer that only the target lists. If it has a key, that is a difference: an issuer that the
+/// source has deleted would go on signing at the target.
 async fn issuer_only_here(servers: &Servers, mount: &str, path: &str) -> Verdict {
     let target = servers.target(Request::get(path)).await?;
     // Before version 1.11, Vault lists no issuers.
@@ -126,7 +134,7 @@ async fn issuer_only_here(servers: &Servers, mount: &str, path: &str) -> Verdict
     Err(if is_empty(&target["key_id"]) { Finding::OnlyHere.or_own() } else { Finding::OnlyHere })
 }
 
-/// Roles choose an issuer by its name.
+/// Compares an SSH issuer. Its name counts too, because roles choose an issuer by name.
 pub async fn ssh_issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
     if source.is_null() && !target.is_null() {
@@ -159,7 +167,8 @@ async fn revocations(servers: &Servers, mount: &str, path: &str, issuer_pem: &st
     expect(number_here >= number_there, "its CRL has a lower number here")
 }
 
-/// By names and key IDs, as verifiers find a certificate's CRL. `None`: they do not tell.
+/// Whether another issuer has issued the certificate. It goes by names and key IDs, as verifiers do to find a
+/// certificate's CRL. Returns `None` if these do not tell.
 fn has_other_issuer(certificate_pem: &str, issuer_pem: &str) -> Option<bool> {
     let (_, certificate) = parse_x509_pem(certificate_pem.as_bytes()).ok()?;
     let (_, issuer) = parse_x509_pem(issuer_pem.as_bytes()).ok()?;
@@ -168,6 +177,7 @@ fn has_other_issuer(certificate_pem: &str, issuer_pem: &str) -> Option<bool> {
     if certificate.issuer().to_string() != issuer.subject().to_string() {
         return Some(true);
     }
+
     let named_key =
         certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
@@ -180,7 +190,7 @@ fn has_other_issuer(certificate_pem: &str, issuer_pem: &str) -> Option<bool> {
     Some(named_key.0 != own_key.0)
 }
 
-/// The number and the serial numbers of the CRL in a response.
+/// Returns the CRL number and the revoked serial numbers of the CRL in a response.
 fn crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
     if is_empty(&response["crl"]) {
         return Ok((0, BTreeSet::new()));
@@ -195,9 +205,11 @@ fn crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
     Ok((number, serials.collect()))
 }
 
-/// Vault keeps expired certificates until it is told to tidy, and an import leaves them out.
+/// Compares a certificate, unless it has expired. Vault keeps expired certificates until it is told to tidy,
+/// and an import leaves them out.
 pub async fn certificate(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
+
     if let Ok((_, pem)) = parse_x509_pem(text(&source["certificate"]).as_bytes())
         && let Ok(parsed) = pem.parse_x509()
     {
@@ -209,11 +221,13 @@ pub async fn certificate(servers: &Servers, path: &str) -> Verdict {
             return Err(Finding::changed_since());
         }
     }
+
     expect_both(&source, &target)?;
     servers.unless_changed(&source, members::compare(&source, &target, "certificate revocation_time"))
 }
 
-/// A period may end between two requests, so the target is asked before and after the source.
+/// Compares a TOTP code. A period may end between two requests, so the target is asked before and after the
+/// source.
 pub async fn code(servers: &Servers, path: &str) -> Verdict {
     let (_, before) = servers.both(Request::get(path)).await?;
     let (source, after) =
@@ -225,6 +239,7 @@ pub async fn key_set(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
     let keys = source["keys"].as_array().filter(|keys| !keys.is_empty()).ok_or(Finding::Absent)?;
     let here = target["keys"].as_array().map(Vec::as_slice).unwrap_or_default();
+
     let contains = |all: &[Value], some: &[Value]| {
         some.iter()
             .all(|key| all.iter().any(|other| members::compare(key, other, "kid kty crv n e x y").is_ok()))

@@ -14,16 +14,17 @@ use crate::policy_names;
 use crate::stored::fields::to_list;
 use crate::stored::login_fields::policies;
 
-/// Members that decide nothing for a client, or repeat another under an older name.
+/// Members that have no effect for a client, or that repeat another under an older name.
 const IGNORED: &str = "id namespace_id namespace_path last_vault_rotation ocsp_max_retries ocsp_cache_size \
                        role_cache_size disable_automated_rotation local_secret_ids schema bound_cidr_list status";
 
-/// In a URL, or in `key=value` pairs. Servers differ in which they mask.
+/// Matches a password in a URL, or in `key=value` pairs. Servers differ in which of these they mask.
 static PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"password\s*=\s*('(\\.|[^'])*'|[^\s&]*)|:[^:/@]*@").expect("it is a valid expression")
 });
 
-/// `names` are separated by spaces. Without any, all members of the source count.
+/// Compares the members in `names`, which are separated by spaces. If `names` is empty, compares all members
+/// of the source except the ignored ones.
 pub fn compare(source: &Value, target: &Value, names: &str) -> Verdict {
     let mut names: Vec<&str> = names.split_whitespace().collect();
     if names.is_empty() {
@@ -34,11 +35,12 @@ pub fn compare(source: &Value, target: &Value, names: &str) -> Verdict {
     expect(names.is_empty(), &format!("it differs in {}", names.join(", ")))
 }
 
-/// A member, without what has no effect.
+/// Returns a member in a form for comparison, without the details that have no effect.
 fn meaning(item: &Value, name: &str) -> Value {
     let value = &item[name];
     normalized(&match name {
-        // A policy that has such a name there is a difference of its own.
+        // Invalid names are compared as their stand-ins. If the source has a policy of such a name, that is
+        // reported as a difference of its own.
         "policies" | "token_policies" | "identity_policies" => {
             policies(&texts(&to_list(value)).filter_map(policy_names::usable).collect())
         }
@@ -50,9 +52,9 @@ fn meaning(item: &Value, name: &str) -> Value {
         "connection_url" => {
             PASSWORD.replace_all(&percent_decode_str(text(value)).decode_utf8_lossy(), "").into()
         }
-        // Only this server notes the ID of the account.
+        // Only this server records the ID of the GitHub account.
         "metadata" if item["mount_type"] == "github" => Value::Null,
-        // It counts for RSA issuers, whose default this is.
+        // This field applies only to RSA issuers, for which 256 is the default.
         "signature_bits" if *value == 256 => Value::Null,
         "algorithm_signer" if value == "default" => Value::Null,
         "token_type" if value == "default-service" => Value::Null,
@@ -60,12 +62,12 @@ fn meaning(item: &Value, name: &str) -> Value {
     })
 }
 
-/// All empty values are alike, lists have no order, and times have this server's precision.
+/// Normalizes a value: all empty values become null, lists are sorted, and times get this server's precision.
 fn normalized(value: &Value) -> Value {
     match value {
         _ if is_empty(value) => Value::Null,
         Value::String(text) => unix_ms(value).map_or_else(|| text.trim_end_matches('\n').into(), Value::from),
-        // Old Vaults allow one length for each type of SSH key.
+        // Old versions of Vault have one length for each type of SSH key, instead of a list.
         Value::Array(list) if list.len() == 1 && list[0].is_number() => normalized(&list[0]),
         Value::Array(list) => {
             let mut texts: Vec<String> = list.iter().map(|item| normalized(item).to_string()).collect();

@@ -1,6 +1,7 @@
-//! `import vault -verify`: asks both servers the same questions, and changes nothing at either.
+//! `import vault -verify`: sends the same requests to both servers, and changes nothing at either.
 //!
-//! It knows neither the snapshot nor the journal, so a mistake in reading or translating them cannot hide itself.
+//! The comparison uses neither the snapshot nor the journal, so a mistake in reading or translating them
+//! cannot hide itself.
 
 mod credentials;
 mod findings;
@@ -37,7 +38,7 @@ struct Verifier {
     findings: Findings,
 }
 
-/// `snapshot_ms`: see [`Servers`].
+/// Compares the selected paths of both servers. For `snapshot_ms`, see [`Servers`].
 pub async fn run(
     from: Client,
     to: Client,
@@ -47,6 +48,7 @@ pub async fn run(
     let ids = Ids::load(&mut Importer::new(from.clone(), to.clone(), Selection::new(&[])?)).await?;
     let servers = Servers { from, to, ids, snapshot_ms };
     let mut verifier = Verifier { servers, rights: Rights::default(), selection, findings: Findings::new() };
+
     verifier.mounts("sys/mounts", "").await?;
     verifier.mounts("sys/auth", "auth/").await?;
     if verifier.findings.is_success() {
@@ -60,16 +62,19 @@ impl Verifier {
         if !prefix.is_empty() && !self.selection.overlaps(prefix) {
             return Ok(());
         }
+
         let (source, target) = match self.servers.both(Request::get(table)).await {
             Ok(tables) => tables,
             Err(finding) => return self.findings.add("mounts", table, Err(finding.required())),
         };
+
         for name in object(&source).keys().chain(object(&target).keys()).collect::<BTreeSet<_>>() {
             let (path, source, target) = (format!("{prefix}{name}"), &source[name], &target[name]);
             let kind = format!("{prefix}{}", type_of(source));
             if !self.selection.overlaps(&path) || matches!(kind.as_str(), "cubbyhole" | "agent_registry") {
                 continue;
             }
+
             let is_comparable = type_of(source) == type_of(target);
             if self.selection.selects(&path) || !is_comparable {
                 self.findings.add("mounts", &path, mount(source, target))?;
@@ -85,6 +90,7 @@ impl Verifier {
         let Some(list) = subject.list(mount) else {
             return self.items(subject, mount, vec![String::new()]).await;
         };
+
         let mut folders = vec![String::new()];
         while let Some(folder) = folders.pop() {
             if !self.selection.overlaps(&subject.shown(mount, &folder)) {
@@ -102,6 +108,7 @@ impl Verifier {
                     continue;
                 }
             };
+
             // Each role counts as the folder of its secret IDs.
             let rest = if subject.check == Check::SecretId && folder.is_empty() { "/secret-id/" } else { "" };
             let (deeper, items): (Vec<_>, Vec<_>) = names
@@ -123,7 +130,8 @@ impl Verifier {
             .buffered(CONCURRENCY);
         while let Some((verdict, name)) = verdicts.next().await {
             let verdict = verdict.map_err(|finding| match finding {
-                // A rehearsal's node has nothing but the snapshot.
+                // A rehearsal's node has nothing but the snapshot, so the source may have deleted the item
+                // since.
                 Finding::OnlyHere if servers.snapshot_ms.is_some() => {
                     Finding::Note("the other server does not list it: it may be deleted by now".to_owned())
                 }
@@ -176,7 +184,8 @@ async fn alias(servers: &Servers, path: &str) -> Verdict {
     verdict
 }
 
-/// Among the details, Vault stores any field that it was sent.
+/// Compares a database connection. Only some details count, because Vault stores among them any field that it
+/// was sent.
 async fn connection(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.same(Request::get(path), "plugin_name allowed_roles").await?;
     members::compare(

@@ -31,7 +31,8 @@ pub async fn versioned(servers: &Servers, mount: &str, name: &str) -> Verdict {
     )
 }
 
-/// Vault stores a version's numbers as they were written, and rounds them to doubles when it answers.
+/// Whether two values of a secret are equal. Numbers are compared as doubles, because Vault stores them as
+/// they were written, but rounds them to doubles in responses.
 pub fn is_equal(source: &Value, target: &Value) -> bool {
     match (source, target) {
         (Value::Number(source), Value::Number(target)) => source.as_f64() == target.as_f64(),

@@ -1,4 +1,5 @@
-//! Sends one request to both servers, and tells "it does not exist" from "the server does not say".
+//! Sends one request to both servers, and distinguishes an item that does not exist from a request that was
+//! refused.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::ids::Ids;
 use crate::json::texts;
 use crate::server;
 
-/// Errors that mean "not found" under another status than 404.
+/// Parts of the error messages that mean "not found" although their status is not 404.
 const ABSENT: [&str; 10] = [
     "bad token",
     "does not exist",
@@ -39,14 +40,16 @@ pub struct Servers {
     pub from: Client,
     pub to: Client,
     pub ids: Ids,
-    /// In a rehearsal: when the snapshot was taken, in Unix milliseconds.
+    /// When the snapshot was taken, in Unix milliseconds. It is set only in a rehearsal.
     pub snapshot_ms: Option<i64>,
 }
 
 impl Servers {
-    /// In a rehearsal, what the source says that clients have changed since the snapshot is no difference.
+    /// In a rehearsal, turns a difference into a note if the source's response shows that the item has
+    /// changed since the snapshot.
     pub fn unless_changed(&self, source: &Value, verdict: Verdict) -> Verdict {
-        // Of a transit key: Unix seconds, or an object if it has a public key.
+        // The newest version of a transit key is given as Unix seconds, or as an object if it has a public
+        // key.
         let latest = &source["keys"][source["latest_version"].to_string()];
         let rotated_ms = latest.as_i64().map(|seconds| seconds.saturating_mul(1_000));
         let times = CHANGE_TIMES.iter().map(|name| &source[name]).chain([&latest["creation_time"]]);
@@ -61,7 +64,7 @@ impl Servers {
         self.snapshot_ms.is_some() && time_ms >= self.snapshot_ms
     }
 
-    /// The response's data; null: not found.
+    /// Returns the data of the source's response, or null if it is not found.
     pub async fn source(&self, request: Request) -> Result<Value, Finding> {
         send(&self.from, "the other server", request).await
     }
@@ -70,19 +73,20 @@ impl Servers {
         send(&self.to, "this cluster", request).await
     }
 
-    /// The responses of source and target, each of which may be null.
+    /// Returns the responses of source and target, each of which may be null.
     pub async fn each(&self, request: Request) -> Result<(Value, Value), Finding> {
         let (source, target) = join(self.source(request.clone()), self.target(request)).await;
         Ok((source?, target?))
     }
 
+    /// Returns the responses of source and target, or a finding if either lacks the item.
     pub async fn both(&self, request: Request) -> Result<(Value, Value), Finding> {
         let (source, target) = self.each(request).await?;
         self.unless_changed(&source, expect_both(&source, &target))?;
         Ok((source, target))
     }
 
-    /// The responses, if these members are the same in them.
+    /// Returns both responses if the members in `names` are the same in them, and otherwise a finding.
     pub async fn same(&self, request: Request, names: &str) -> Result<(Value, Value), Finding> {
         let (source, target) = if request.path().starts_with("identity/") {
             let here = Request::get(self.ids.replace(request.path()));
@@ -90,6 +94,7 @@ impl Servers {
         } else {
             self.each(request).await?
         };
+
         self.unless_changed(&source, expect_both(&source, &target))?;
         self.unless_changed(
             &source,
@@ -98,7 +103,8 @@ impl Servers {
         Ok((source, target))
     }
 
-    /// For settings that nobody has written, one server has 404 where another has its defaults.
+    /// Compares settings, unless the source has none. For settings that nobody has written, one server
+    /// returns 404 where another returns its defaults.
     pub async fn settings(&self, path: &str, names: &str) -> Verdict {
         match self.each(Request::get(path)).await? {
             (Value::Null, _) => Err(Finding::Absent),
@@ -106,13 +112,13 @@ impl Servers {
         }
     }
 
-    /// The names that either server lists.
+    /// Returns the names that either server lists.
     pub async fn names(&self, path: &str) -> Result<BTreeSet<String>, Finding> {
         let (source, target) = self.each(Request::list(path).long_running()).await?;
         Ok(texts(&source["keys"]).chain(texts(&target["keys"])).map(str::to_owned).collect())
     }
 
-    /// With the target's IDs, where an import could not keep them.
+    /// Replaces the source's IDs in `value` with the target's, where an import could not keep them.
     pub fn translated(&self, value: &Value) -> Value {
         serde_json::from_str(&self.ids.replace(&value.to_string())).unwrap_or_else(|_| value.clone())
     }
@@ -135,6 +141,7 @@ async fn send(client: &Client, name: &str, request: Request) -> Result<Value, Fi
         }
         Err(error) => error,
     };
+
     let Some(refusal) = error.refusal() else { return Err(Finding::Unknown(format!("{name}: {error}"))) };
     let reason = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
     if refusal.status() == 404 || ABSENT.iter().any(|words| reason.contains(words)) {

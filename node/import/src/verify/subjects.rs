@@ -2,11 +2,11 @@
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Check {
-    /// All members of the source's response.
+    /// Compares all members of the source's response.
     Members,
-    /// These members, separated by spaces.
+    /// Compares these members, which are separated by spaces.
     Only(&'static str),
-    /// As `Only`, for what may be missing; empty: all members.
+    /// Like `Only`, for settings that the source may lack. An empty string compares all members.
     Settings(&'static str),
     Alias,
     Connection,
@@ -25,16 +25,17 @@ pub enum Check {
 }
 
 pub struct Subject {
-    /// Separated by spaces.
+    /// The types of mounts that have this subject, separated by spaces.
     mount_types: &'static str,
-    /// How it is counted.
+    /// The label under which the report counts these items.
     pub kind: &'static str,
-    /// Below the mount. `*` stands for each listed name.
+    /// The items' path below the mount. `*` stands for each listed name.
     pattern: &'static str,
     /// Where the names are listed, if not in the folder before the `*`.
     list: Option<&'static str>,
     pub check: Check,
-    /// A cluster gets such items by being set up or used, so one that only the target has is no difference.
+    /// Whether a cluster gets such items by being set up or used. Then an item that only the target has is no
+    /// difference.
     pub may_be_own: bool,
 }
 
@@ -126,10 +127,10 @@ impl Subject {
         self.mount_types.split(' ').any(|known| known == mount_type)
     }
 
-    /// `None`: it is a single item.
+    /// Returns the path at which the items are listed, or `None` for a single item.
     pub fn list(&self, mount: &str) -> Option<String> {
         let (folder, _) = self.pattern.split_once('*')?;
-        // This list needs no token, so this server has it under one spelling only.
+        // This list needs no token, so this server accepts only one spelling of its path.
         if self.check == Check::Issuer {
             return Some(format!("{mount}issuers"));
         }
@@ -141,7 +142,7 @@ impl Subject {
         format!("{mount}{}", self.pattern.replace('*', name))
     }
 
-    /// The path of an item or folder in the report, and for `-only`.
+    /// Returns the path of an item or folder as the report shows it, and as `-only` selects it.
     pub fn shown(&self, mount: &str, name: &str) -> String {
         let folder = self.pattern.split_once('*').map_or(self.pattern, |(folder, _)| folder);
         let folder = self.list.filter(|_| self.check != Check::Versions).unwrap_or(folder);

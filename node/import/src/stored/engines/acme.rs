@@ -38,7 +38,7 @@ const BINDING: &[Field] = &[
     ignored("key-id key-type"),
 ];
 
-/// `key` is below `acme/`.
+/// Classifies a storage key, given relative to `acme/`.
 pub fn classify(folder: &Folder, key: &str) -> Class {
     match key.split('/').collect::<Vec<_>>()[..] {
         ["accounts", id] => Class::Item(format!("{ACCOUNTS}/{id}")),

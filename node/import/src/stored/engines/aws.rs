@@ -12,7 +12,7 @@ pub const AREA: Area = Area { types: &["aws"], is_auth: false, read, list: item:
 
 const ROOT: &[Field] = &[
     same("access_key secret_key region iam_endpoint sts_endpoint sts_region max_retries username_template"),
-    // The server refuses these: without them it would act with other rights.
+    // These are passed on so that the target refuses them. Without them, it would act with other rights.
     same("role_arn identity_token_audience"),
     ignored("identity_token_ttl disable_automated_rotation"),
 ];
@@ -29,7 +29,8 @@ const LEASE: &[Field] = &[
     converted("Lease", "lease", item::to_duration_text),
     converted("LeaseMax", "lease_max", item::to_duration_text),
 ];
-/// Its path decides the kind of credentials, so policies for `sts/` alone would grant more here.
+/// The remedy for a role in the old form. The request's path decides its kind of credentials, so policies for
+/// `sts/` alone would grant more at the target.
 const OLD_ROLE: &str = "a role in the form of Vault 0.10: write it here with one credential_type";
 
 fn read(folder: &Folder, path: &str) -> Answer {

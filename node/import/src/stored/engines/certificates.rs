@@ -1,4 +1,5 @@
-//! PKI: certificates and their revocations. Vault keeps expired ones until it is told to tidy, so they are often the most.
+//! PKI: certificates and their revocations. Vault keeps expired certificates until it is told to tidy, so
+//! they are often the majority.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -9,7 +10,7 @@ use super::item::{self, EngineItem, Items};
 use crate::json::text;
 use crate::stored::{Class, Folder};
 
-/// How long a mount keeps a certificate after its end, by default.
+/// How long a mount keeps a certificate after it expires, by default.
 pub const SAFETY_BUFFER_S: i64 = 72 * 60 * 60;
 pub const EXPIRED: Class = Class::Needless("the certificate has expired");
 
@@ -20,7 +21,7 @@ fn is_expired(folder: &Folder, der: &[u8]) -> bool {
     })
 }
 
-/// Whether the certificate with this serial number, as it is in storage keys, has expired or was tidied away.
+/// Whether a certificate has expired or was tidied away. `serial` is spelled as in storage keys.
 pub fn has_ended(folder: &Folder, serial: &str) -> bool {
     match (folder.get(&format!("certs/{serial}")), folder.json(&format!("revoked/{serial}"))) {
         (Ok(Some(der)), _) => is_expired(folder, &der),

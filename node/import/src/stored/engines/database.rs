@@ -1,6 +1,7 @@
 //! Databases: connections and static roles with their passwords, and roles.
 //!
-//! Before Vault sets a password, it writes it below `wal/`. If such an entry is left, the database may have either password.
+//! Before Vault sets a password, it writes the password below `wal/`. If such an entry is left over, the
+//! database may have either the old or the new password.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -15,7 +16,8 @@ use crate::stored::{Area, Class, Folder};
 
 pub const AREA: Area = Area { types: &["database"], is_auth: false, read, list: item::list_roles, classify };
 
-/// How the names of the plugins begin that the server has. A dry run cannot ask it.
+/// Name prefixes of the plugins that the target supports. They are listed here because a dry run cannot ask
+/// the target.
 const PLUGINS: [&str; 5] = ["postgresql-", "mysql-", "mongodb-", "redis-database-", "valkey-"];
 const ROOT_ROTATION: &str = "rotateRootWALKey";
 const STATIC_ROTATION: &str = "staticRotationKey";
@@ -40,7 +42,7 @@ const ROLE: &[Field] = &[
     converted("revocation", "revocation_statements", statements),
     converted("rollback", "rollback_statements", statements),
     converted("renewal", "renew_statements", statements),
-    // Old roles have one text each, and the oldest have these misspellings.
+    // Old roles have one string for each kind of statement, and the oldest have these misspellings.
     converted("creation_statements", "creation_statements", statements),
     converted("creation_statments", "creation_statements", statements),
     converted("revocation_statements", "revocation_statements", statements),
@@ -72,7 +74,7 @@ fn decoded(key: &Value) -> Value {
     json!(String::from_utf8(BASE64.decode(text(key)).unwrap_or_default()).unwrap_or_default())
 }
 
-/// A role with the members of its nested objects beside its own.
+/// Returns a role with the members of its nested objects moved to the top level.
 fn flattened(role: &Value) -> Value {
     let parts = [role, &role["statments"], &role["statements"], &role["static_account"]];
     parts.into_iter().flat_map(|part| object(part).clone()).collect()
@@ -96,7 +98,8 @@ fn classify(folder: &Folder, key: &str) -> Class {
     item::place_of(key, &[("config/", "config/"), ("role/", "roles/"), ("static-role/", "static-roles/")])
 }
 
-/// Gives an item the password of its newest unfinished rotation. `password_of` finds one in the data of an entry.
+/// Adds the password of the newest unfinished rotation to `item`. `password_of` extracts the password from
+/// the data of a `wal/` entry, if that entry is open and belongs to the item.
 fn with_unfinished(
     folder: &Folder,
     mut item: EngineItem,
@@ -150,7 +153,8 @@ pub fn static_roles(folder: &Folder) -> Items {
         let last = |of: &Value| text(&item::to_time(&of["last_vault_rotation"])).parse::<Timestamp>().ok();
         let item = EngineItem::translated(folder, format!("static-roles/{name}"), &role, STATIC_ROLE);
         with_unfinished(folder, item, STATIC_ROTATION, &|begun| {
-            // An entry has the time of the rotation before its own.
+            // An entry records the time of the previous rotation, so it is out of date if the role was
+            // rotated since.
             let is_open = begun["role_name"] == name
                 && begun["username"] == role["username"]
                 && last(begun) >= last(&role);

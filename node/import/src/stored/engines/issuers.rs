@@ -1,4 +1,4 @@
-//! PKI: keys and issuers. Before version 1.11, Vault had one bundle in their place.
+//! PKI: keys and issuers. Before version 1.11, Vault stored one bundle instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +12,15 @@ use crate::stored::Folder;
 use crate::stored::fields::{Field, converted, ignored, lists, same};
 
 pub const BUNDLE: &str = "config/ca_bundle";
-/// The bundle has become issuers, which may have been deleted since.
+/// If this key exists, the bundle has been migrated to issuers, which may have been deleted since.
 pub const MIGRATED: &str = "config/legacyMigrationBundleLog";
 pub const CRL_NUMBERS: &str = "crls/config";
 
 const ISSUES: u64 = 2;
 const SIGNS_CRLS: u64 = 4;
 const SIGNS_OCSP: u64 = 8;
-/// By their numbers in Go's `crypto/x509`. Any other gives way to the usual one for the key.
+/// Signature algorithms by their numbers in Go's `crypto/x509`. Any other is replaced by the usual one for
+/// the key.
 const ALGORITHMS: [(u64, &str); 10] = [
     (4, "SHA256WithRSA"),
     (5, "SHA384WithRSA"),
@@ -49,11 +50,11 @@ const ISSUER: &[Field] = &[
     ignored("revoked revocation_time revocation_time_utc"),
 ];
 
-/// All of a mount's, each kind in the order in which it is sent.
+/// All keys and issuers of a mount. The fields are in the order in which they are sent.
 pub struct Catalog {
     pub keys: Vec<EngineItem>,
     pub issuers: Vec<EngineItem>,
-    /// Names, chains and defaults.
+    /// The item with the names, chains and defaults.
     pub names: EngineItem,
     pub revocations: Vec<EngineItem>,
     pub crl_numbers: Vec<EngineItem>,
@@ -72,6 +73,7 @@ impl Catalog {
                 names.keys.push(key.to_owned());
             }
         }
+
         let mut catalog = Self {
             keys: Vec::new(),
             issuers: Vec::new(),
@@ -83,6 +85,7 @@ impl Catalog {
             let key = format!("config/key/{id}");
             catalog.add_key(folder, &key, &id, &folder.json(&key)?.unwrap_or_default());
         }
+
         let mut issuers = BTreeMap::new();
         for id in folder.names("config/issuer/")? {
             let stored = folder.json(&format!("config/issuer/{id}"))?.unwrap_or_default();
@@ -90,7 +93,7 @@ impl Catalog {
         }
         for (id, stored) in &issuers {
             catalog.add_issuer(folder, &format!("config/issuer/{id}"), id, stored)?;
-            // This server would find only one path.
+            // The target would find only one path of a branching chain, so the chain is set explicitly.
             if is_empty(&stored["manual_chain"]) && branches(&stored["ca_chain"]) {
                 let id_of = |pem| {
                     issuers.iter().find(|(_, other)| other["certificate"] == pem).map(|(id, _)| id.as_str())
@@ -99,6 +102,7 @@ impl Catalog {
                     texts(&stored["ca_chain"]).filter_map(id_of).collect();
             }
         }
+
         if let (Some(bundle), None) = (folder.json(BUNDLE)?, folder.get(MIGRATED)?) {
             catalog.add_bundle(folder, &bundle)?;
         }
@@ -123,10 +127,12 @@ impl Catalog {
         issuer.fields["usage"] = usage(stored);
         self.issuers.push(issuer);
         self.names.fields[id] = json!({ "name": text(&stored["name"]), "manual_chain": Vec::from_iter(texts(&stored["manual_chain"])) });
+
         if stored["revoked"] == true {
             let fields = json!({ "revocation_time": revocation_time(stored) });
             self.revocations.push(EngineItem::new(format!("issuer/{id}/revoke"), fields).stored_at(key));
         }
+
         if !text(&stored["key_id"]).is_empty() {
             let crls = folder.json(CRL_NUMBERS)?.unwrap_or_default();
             let number = crls["crl_number_map"][text(&crls["issuer_id_crl_map"][id])].as_u64();
@@ -138,7 +144,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// It has a key alone while its CSR is not signed.
+    /// Adds the key and certificates of an old bundle. While its CSR is not signed, a bundle has only a key.
     fn add_bundle(&mut self, folder: &Folder, bundle: &Value) -> Result<(), ImportError> {
         let (own, key_id) = (text(&bundle["certificate"]), item::id_of(text(&bundle["private_key"])));
         self.add_key(folder, BUNDLE, &key_id, &json!({ "private_key": bundle["private_key"] }));
@@ -167,13 +173,14 @@ fn branches(chain: &Value) -> bool {
 
 fn usage(issuer: &Value) -> Value {
     let bits = issuer["usage"].as_u64().unwrap_or_default();
-    // The first issuers had no usage for OCSP, and answer if they sign CRLs.
+    // The first issuers had no usage bit for OCSP. They answer OCSP requests if they may sign CRLs.
     let ocsp = if issuer["version"].as_u64() > Some(0) { SIGNS_OCSP } else { SIGNS_OCSP | SIGNS_CRLS };
     let names = [(ISSUES, "issuing-certificates"), (SIGNS_CRLS, "crl-signing"), (ocsp, "ocsp-signing")];
     names.into_iter().filter(|(bit, _)| bits & bit != 0).map(|(_, name)| name).collect()
 }
 
-/// Of an issuer or a certificate. Never null, which would mean that it is not revoked.
+/// Returns the revocation time of an issuer or a certificate. It is never null, which would mean "not
+/// revoked".
 pub fn revocation_time(stored: &Value) -> Value {
     match item::to_time(&stored["revocation_time_utc"]) {
         Value::Null => json!(stored["revocation_time"].as_u64().unwrap_or(1)),

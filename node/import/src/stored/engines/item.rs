@@ -16,25 +16,26 @@ pub type Items = Box<dyn Iterator<Item = Result<EngineItem, ImportError>> + Send
 type MakeFn = fn(&Folder, &str, &[u8]) -> Result<Option<EngineItem>, ImportError>;
 
 pub struct EngineItem {
-    /// Below the mount.
+    /// The item's path, relative to the mount.
     pub path: String,
-    /// Unique in the mount.
+    /// An ID that is unique within the mount.
     pub id: String,
     pub fields: Value,
-    /// Stored settings that do not come. They are named, and keep nothing out: it may be the only copy of a key.
+    /// Stored settings that are not imported. They are reported, but the item is imported anyway, because it
+    /// may be the only copy of a key.
     pub dropped: Vec<String>,
-    /// The storage keys below the mount that it brings.
+    /// The storage keys that the item accounts for, relative to the mount.
     pub keys: Vec<String>,
     pub removal: Removal,
 }
 
 impl EngineItem {
-    /// It stays here when it is gone there.
+    /// Builds an item that stays at the target when it is gone at the source.
     pub fn new(path: String, fields: Value) -> Self {
         Self { id: path.clone(), path, fields, dropped: Vec::new(), keys: Vec::new(), removal: Removal::None }
     }
 
-    /// It is deleted here when it is gone there.
+    /// Builds an item from a stored object. The item is deleted at the target when it is gone at the source.
     pub fn translated(folder: &Folder, path: String, stored: &Value, table: &[Field]) -> Self {
         let Translated { data, unknown } = translate(stored, &[table]);
         Self {
@@ -50,7 +51,8 @@ impl EngineItem {
     }
 }
 
-/// The items that `make` finds in the entries below a prefix. It gets the rest of each key.
+/// Returns the items that `make` builds from the entries below `prefix`. `make` gets the rest of each key,
+/// and the value.
 pub fn each(folder: &Folder, prefix: &'static str, make: MakeFn) -> Items {
     let (folder, skipped) = (folder.clone(), folder.key(prefix).len());
     Box::new(folder.scan(prefix).filter_map(move |entry| {
@@ -75,17 +77,18 @@ pub fn parse(stored: &[u8]) -> Result<Value, ImportError> {
     })
 }
 
-/// A role or settings. A field that the table lacks may be a restriction, and keeps it out.
+/// Reads a role or settings. Fails if a field is set that the table lacks, because it may be a restriction.
 pub fn read(folder: &Folder, key: &str, table: &[Field]) -> Answer {
     folder.json(key)?.map(|stored| translate(&stored, &[table]).strict()).transpose()
 }
 
-/// For engines that list `roles` from the entries below `role/`.
+/// The list function for engines that store their `roles` below `role/`.
 pub fn list_roles(folder: &Folder, path: &str) -> Answer {
     if path == "roles" { folder.listing("role/") } else { Ok(None) }
 }
 
-/// `places`: storage keys with their API paths. One that ends in a slash stands for all below it.
+/// Classifies a key by `places`, which pairs storage keys with API paths. A key that ends in a slash stands
+/// for everything below it.
 pub fn place_of(key: &str, places: &[(&str, &str)]) -> Class {
     let path = places.iter().find_map(|(stored, path)| {
         let rest = key.strip_prefix(stored).filter(|rest| rest.is_empty() || stored.ends_with('/'))?;
@@ -94,13 +97,14 @@ pub fn place_of(key: &str, places: &[(&str, &str)]) -> Class {
     path.map_or(Class::Unknown, Class::Item)
 }
 
-/// A UUID for what the other server has without one. It is the same in each run.
+/// Derives a UUID from the content of an item that has none at the source. It is the same in each run.
 pub fn id_of(content: &str) -> String {
     let digits = hex::encode(digest(&SHA256, content.trim().as_bytes()));
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..32]].join("-")
 }
 
-/// The name of a number that Go has counted from 0. An unknown one stays, and is refused.
+/// Converts the number of a Go enum, counted from 0, to its name. An unknown number stays as it is, and the
+/// target refuses it.
 pub fn named(number: &Value, names: &[&str]) -> Value {
     let place = if number.is_null() {
         Some(0)
@@ -110,17 +114,18 @@ pub fn named(number: &Value, names: &[&str]) -> Value {
     place.and_then(|place| names.get(place)).map_or_else(|| number.clone(), |name| json!(name))
 }
 
-/// Null for Go's zero time.
+/// Converts Go's zero time to null.
 pub fn to_time(time: &Value) -> Value {
     if time == ZERO_TIME { Value::Null } else { time.clone() }
 }
 
-/// A write keeps what it does not name, so a map that was emptied must be sent.
+/// Converts null to an empty map. A write keeps the fields that it does not name, so an emptied map must be
+/// sent.
 pub fn to_map(map: &Value) -> Value {
     if map.is_null() { json!({}) } else { map.clone() }
 }
 
-/// From a text such as `1h0m0s`.
+/// Converts a text such as `1h0m0s` to seconds.
 pub fn parsed_seconds(stored: &Value) -> Value {
     match text(stored) {
         "" => json!(0),
@@ -128,12 +133,12 @@ pub fn parsed_seconds(stored: &Value) -> Value {
     }
 }
 
-/// From nanoseconds to a text such as `1h0m0s`.
+/// Converts nanoseconds to a text such as `1h0m0s`.
 pub fn to_duration_text(ns: &Value) -> Value {
     duration::format_s(ns.as_i64().unwrap_or_default() / 1_000_000_000).into()
 }
 
-/// The one connection of a mount, whose path is its storage key.
+/// Returns the item for a mount's only connection, whose API path is also its storage key.
 pub fn only(folder: &Folder, key: &str, table: &[Field]) -> Items {
     let item = |stored: Value| EngineItem {
         removal: Removal::Keep("revoke the leases of the mount, and disable it".to_owned()),

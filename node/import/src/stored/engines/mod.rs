@@ -1,5 +1,5 @@
-//! The storage of all secrets engines but KV. Roles and settings are answered as the API has them. What has keys, passwords or
-//! state becomes an [`item::EngineItem`].
+//! The storage of all secrets engines except KV. Roles and settings are returned as the API has them.
+//! Anything with keys, passwords or state becomes an [`item::EngineItem`].
 
 pub mod acme;
 pub mod aws;

@@ -13,7 +13,7 @@ use crate::stored::{Area, Class, Folder};
 
 pub const AREA: Area = Area { types: &["pki"], is_auth: false, read, list: item::list_roles, classify };
 
-/// New roles have these by default. In a role that is older than one of them, it is off.
+/// Flags that are on by default in new roles. In a role that is older than a flag, the flag is off.
 const ON_BY_DEFAULT: &str = "allow_localhost enforce_hostnames allow_ip_sans server_flag client_flag use_csr_common_name use_csr_sans require_cn";
 
 const ROLE: &[Field] = &[
@@ -31,7 +31,7 @@ const ROLE: &[Field] = &[
     ),
     seconds("not_before_duration"),
     renamed("issuer", "issuer_ref"),
-    // Roles had leases before they could be turned off.
+    // A role from before `generate_lease` existed always generates leases.
     converted("generate_lease", "generate_lease", |flag| json!(flag != false)),
     converted("allowed_ip_sans_cidr", "allowed_ip_sans_cidr", networks),
     converted("ttl_duration", "ttl", to_seconds),
@@ -83,13 +83,13 @@ const TIDY: &[Field] = &[
 ];
 const ACME: &[Field] = &[
     same("enabled allowed_roles allow_role_ext_key_usage default_directory_policy dns_resolver"),
-    // The sign is in Vault's name.
+    // The `=` is part of the name that Vault stores.
     renamed("allowed_issuers=", "allowed_issuers"),
     renamed("eab_policy_name", "eab_policy"),
     converted("max_ttl", "max_ttl", seconds_if_set),
     lists("challenge_permitted_ip_ranges challenge_excluded_ip_ranges"),
 ];
-/// Storage keys, API paths and tables.
+/// For each kind of settings: its storage key, its API path, and its fields.
 const SETTINGS: [(&str, &str, &[Field]); 5] = [
     ("urls", "config/urls", URLS),
     ("config/cluster", "config/cluster", &[same("path aia_path")]),
@@ -98,12 +98,13 @@ const SETTINGS: [(&str, &str, &[Field]); 5] = [
     ("config/acme", "config/acme", ACME),
 ];
 
-/// 0 stands for the default.
+/// Converts nanoseconds to seconds. 0 stands for the default, and becomes null.
 fn seconds_if_set(ns: &Value) -> Value {
     if ns.as_u64() > Some(0) { to_seconds(ns) } else { Value::Null }
 }
 
-/// From Go's `net.IPNet`. One without a mask is refused, and does not become `/0`.
+/// Converts a list of Go's `net.IPNet` to CIDR notation. A network without a mask stays as it is, so that the
+/// target refuses it instead of reading it as `/0`.
 fn networks(stored: &Value) -> Value {
     let network = |network: &Value| match BASE64.decode(text(&network["Mask"])) {
         Ok(mask) if !mask.is_empty() => {
@@ -122,6 +123,7 @@ fn read(folder: &Folder, path: &str) -> Answer {
     if let Some((key, _, table)) = SETTINGS.iter().find(|(_, own, _)| *own == path) {
         return item::read(folder, key, table);
     }
+
     let Some(name) = path.strip_prefix("roles/") else { return Ok(None) };
     let Some(mut role) = item::read(folder, &format!("role/{name}"), ROLE)? else { return Ok(None) };
     for flag in ON_BY_DEFAULT.split(' ') {
@@ -133,7 +135,7 @@ fn read(folder: &Folder, path: &str) -> Answer {
     Ok(Some(role))
 }
 
-/// Whether `config/NAME` here looks as if nobody had written it.
+/// Whether the target's `config/NAME` looks as if nobody had written it.
 pub fn is_default(name: &str, here: &Value) -> bool {
     match name {
         "acme" => has_members(

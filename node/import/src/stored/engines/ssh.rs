@@ -17,9 +17,9 @@ pub const AREA: Area = Area {
 };
 
 const PRIVATE_KEY: &str = "config/ca_private_key";
-/// The same in the oldest stores, without JSON around it.
+/// Where the oldest stores keep the private key, without JSON around it.
 const BARE_PRIVATE_KEY: &str = "config/ca_bundle";
-/// OpenBao has made an issuer of these.
+/// If this key exists, OpenBao has migrated the private key to an issuer.
 const MIGRATED: &str = "config/migrationLog";
 const ZERO_ADDRESS: &str = "config/zeroaddress";
 const DYNAMIC: &str = "dynamic keys do not exist here: use a role for certificates";
@@ -52,6 +52,7 @@ fn read(folder: &Folder, path: &str) -> Answer {
     if !path.starts_with("roles/") {
         return Ok(None);
     }
+
     let Some(role) = folder.json(path)? else { return Ok(None) };
     let own = match text(&role["key_type"]) {
         "ca" if role["algorithm_signer"] == "ssh-rsa" => {
@@ -93,19 +94,22 @@ fn classify(folder: &Folder, key: &str) -> Class {
     }
 }
 
-/// The issuers, and the item with their names and the default.
+/// Returns the issuers, and the item with their names and the default.
 pub fn issuers(folder: &Folder) -> Result<(Vec<EngineItem>, EngineItem), ImportError> {
     let (mut issuers, mut names) = (Vec::new(), EngineItem::new("issuers".to_owned(), json!({})));
     if let Some(config) = folder.json("config/issuers")? {
         names.fields["default"] = config["default"].clone();
         names.keys.push("config/issuers".to_owned());
     }
+
     for id in folder.names("config/issuer/")? {
         let key = format!("config/issuer/{id}");
         let stored = folder.json(&key)?.unwrap_or_default();
         issuers.push(EngineItem::translated(folder, format!("issuer/{id}"), &stored, ISSUER).stored_at(key));
         names.fields[id] = text(&stored["name"]).into();
     }
+
+    // A single key that was never migrated becomes the default issuer.
     let (key, private) = match (folder.json(PRIVATE_KEY)?, folder.get(BARE_PRIVATE_KEY)?) {
         (Some(stored), _) => (PRIVATE_KEY, stored["key"].clone()),
         (None, bare) => {

@@ -1,4 +1,4 @@
-//! Transit: a key and its archive together are a backup of it.
+//! Transit: a stored key and its archive together make up a backup of the key.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -14,9 +14,10 @@ use crate::stored::{Area, Class, Folder};
 
 pub const AREA: Area = Area { types: &["transit"], is_auth: false, read, list, classify };
 
-/// Higher numbers stand for external keys, CMAC, CBC and post-quantum signatures.
+/// The highest key type that is supported. Higher numbers stand for external keys, CMAC, CBC and post-quantum
+/// signatures.
 const LAST_TYPE: u64 = 11;
-/// The server reads these itself.
+/// The known fields of a key. They need no translation, because the target reads them from the backup.
 const KNOWN: &[Field] = &[ignored(
     "name keys key_size type derived kdf kdf_mode cipher convergent_encryption convergent_version exportable \
      min_decryption_version min_encryption_version latest_version archive_version archive_min_version \
@@ -59,7 +60,7 @@ pub fn keys(folder: &Folder) -> Items {
             return Ok(None);
         }
         let (policy, archive) = (item::parse(stored)?, format!("archive/{name}"));
-        // Vault's 10 is a key in a KMS. OpenBao's is an HMAC key, which has a size.
+        // In Vault, type 10 is a key in a KMS. In OpenBao it is an HMAC key, which has a size.
         if policy["type"].as_u64() > Some(LAST_TYPE)
             || (policy["type"] == 10 && is_empty(&policy["key_size"]))
         {
@@ -67,7 +68,9 @@ pub fn keys(folder: &Folder) -> Items {
                 "this server has no keys of its type: decrypt its data there, and use a new key here";
             return Err(ImportError::Item(remedy.to_owned()));
         }
-        // As one text: audit records hash texts, and the numbers in it are keys.
+
+        // The backup is sent as one string. Audit records hash only strings, and some numbers in the backup
+        // are key material.
         let backup =
             Zeroizing::new(json!({ "policy": policy, "archived_keys": folder.json(&archive)? }).to_string());
         let advice =
