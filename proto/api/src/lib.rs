@@ -1,4 +1,5 @@
-//! The requests and responses that the server shares with our clients. Those that only the server names stand beside their handlers.
+//! The requests and responses that the server shares with our clients. Types that only the server uses are
+//! declared beside their handlers.
 //!
 //! [`conclave_schema`] says how they are declared.
 

@@ -1,4 +1,4 @@
-//! What rotated secrets and static roles have in common.
+//! The requests and responses that rotated secrets and static roles have in common.
 
 use conclave_schema::{Request, Response};
 

@@ -37,7 +37,7 @@ pub struct AutopilotConfig {
     pub max_trailing_logs: u64,
     pub min_quorum: u64,
     pub server_stabilization_time: String,
-    // Vault and OpenBao lack these two.
+    // Vault and OpenBao do not send the next two fields.
     #[api(omit_empty)]
     pub leader_zone: Option<String>,
     #[api(omit_empty)]

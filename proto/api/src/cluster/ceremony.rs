@@ -1,6 +1,7 @@
-//! What a quorum of key shares authorizes: a root token, and new key shares.
+//! The operations that a quorum of key shares authorizes: generating a root token, and making new key shares.
 //!
-//! Vault's paths answer with empty members where OpenBao's leave them out. They also have no envelope, so their warnings are members.
+//! Responses at Vault's paths have empty members where those at OpenBao's paths leave them out. They also
+//! have no envelope, so their warnings are ordinary members.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +83,7 @@ pub struct RekeyRequest {
     pub credential: KeyShareCredential,
 }
 
-/// The Go clients of Vault and OpenBao send it with a capital.
+/// Reads the field `backup`, also under the name `Backup`, which the Go clients of Vault and OpenBao send.
 fn backup(body: &Object, name: &str) -> Result<bool, Invalid> {
     Ok(lenient::boolean(body, name)? == Some(true) || lenient::boolean(body, "Backup")? == Some(true))
 }

@@ -47,7 +47,8 @@ pub struct ClusterMember {
 }
 
 impl ClusterMember {
-    /// Earlier releases report no suffrage, and have only voters.
+    /// Whether the member's suffrage is that of a voter. An empty one counts too, because earlier releases
+    /// report no suffrage, and have only voters.
     pub fn is_meant_to_vote(&self) -> bool {
         matches!(self.suffrage.as_str(), "" | "voter")
     }
@@ -78,7 +79,7 @@ pub struct HaNode {
     pub active_node: bool,
     pub last_echo: Option<String>,
     pub version: String,
-    // Vault and OpenBao may leave it out.
+    // Vault and OpenBao may leave this field out.
     #[api(omit_empty)]
     pub upgrade_version: Option<String>,
     #[api(omit_empty)]

@@ -51,7 +51,7 @@ pub struct PluginInfo {
 
 #[derive(Response)]
 pub struct DoctorReport {
-    // An answer without the list must not pass for that of a healthy cluster.
+    // This is an `Option`, so that a response without the list is not mistaken for that of a healthy cluster.
     #[api(omit_empty)]
     pub findings: Option<Vec<DoctorFinding>>,
     #[api(omit_empty)]

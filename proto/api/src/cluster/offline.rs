@@ -1,4 +1,5 @@
-//! What the server's code reports to the commands that work on a node's files. No request is involved.
+//! The reports that the server's code gives to the commands that work on a node's files. No request is
+//! involved.
 
 use std::collections::BTreeMap;
 

@@ -116,7 +116,7 @@ pub struct RootKeyRotation {
     /// When the key shares were made.
     pub key_shares_time: Option<String>,
     pub batch_tokens_ended: bool,
-    // Earlier releases cannot replace the CA.
+    // Earlier releases do not send this field, because they cannot replace the CA.
     #[api(omit_empty)]
     pub ca: Option<ClusterCaStatus>,
 }

@@ -1,4 +1,4 @@
-//! Readers for fields that have one spelling: a value of another JSON type counts as absent.
+//! Functions that read fields which must have one JSON type. A value of another type counts as absent.
 
 use conclave_schema::{Invalid, Object, Value};
 

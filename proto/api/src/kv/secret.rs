@@ -20,7 +20,7 @@ pub struct WriteSecretRequest<'a> {
 }
 
 impl<'a> WriteSecretRequest<'a> {
-    /// An object, or `null`, which is kept as it is.
+    /// Returns `data` if it is an object or `null`, and refuses it otherwise. `null` is kept as it is.
     pub fn checked_data(&self) -> Result<&'a Value, Invalid> {
         match self.data {
             None => Err(Invalid::new("no data provided")),
@@ -48,7 +48,7 @@ impl WriteOptions {
     }
 }
 
-/// With Vault's message.
+/// Reads the option `cas`, and refuses an invalid one with Vault's error message.
 fn check_and_set(options: &Object, name: &str) -> Result<Option<i64>, Invalid> {
     lenient::integer(options, name).map_err(|_| Invalid::new("error parsing check-and-set parameter"))
 }

@@ -156,14 +156,14 @@ pub struct Constraints {
     pub excluded_uri_domains: Vec<String>,
 }
 
-/// Here `null` counts as absent, since 0 is a limit.
+/// Reads `max_path_length`. `null` counts as absent instead of as 0, because 0 is a real limit.
 fn path_length(body: &Object, name: &str) -> Result<Option<i64>, Invalid> {
     if body.get(name).is_some_and(Value::is_null) { Ok(None) } else { lenient::integer(body, name) }
 }
 
 pub struct IpRange {
     pub network: IpNet,
-    /// [`Encode`] can only lend text.
+    /// The network as a string. It is stored because [`Encode`] can only lend text, not build it.
     text: String,
 }
 

@@ -85,7 +85,7 @@ pub struct UsageFields {
 }
 
 impl UsageFields {
-    /// The defaults for a certificate that is no authority's.
+    /// Returns the defaults for a leaf certificate.
     pub fn of_leaf() -> Self {
         let key_usage = ["DigitalSignature", "KeyAgreement", "KeyEncipherment"].map(str::to_owned).into();
         Self { key_usage, ..Self::default() }
@@ -120,7 +120,7 @@ pub struct NewKey {
 }
 
 impl NewKey {
-    /// Whether the request has one of the fields, with any value.
+    /// Whether the request has `key_type` or `key_bits`, even with an invalid value.
     pub fn is_given(&self) -> bool {
         self.key_type.get() != Ok(None) || self.key_bits.get() != Ok(None)
     }

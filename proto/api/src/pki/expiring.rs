@@ -1,4 +1,5 @@
-//! What ends soon in a PKI mount. Times are in RFC 3339.
+//! The certificates, issuers and roles of a PKI mount that soon expire or stop working. Times are in RFC
+//! 3339.
 
 use conclave_schema::{Deferred, Request, Response};
 

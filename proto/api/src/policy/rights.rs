@@ -34,7 +34,7 @@ pub struct AccessorCapabilitiesRequest {
     pub question: CapabilitiesRequest,
 }
 
-/// Those of a single path are also under the name `capabilities`.
+/// The capabilities at each path. If there is only one path, they are repeated under the key `capabilities`.
 pub type CapabilitiesByPath = BTreeMap<String, Vec<String>>;
 
 #[derive(Response)]

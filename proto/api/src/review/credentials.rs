@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use conclave_schema::Response;
 
-/// By the name of their type.
+/// The number of credentials, by the name of their type.
 pub type CredentialCounts = BTreeMap<String, u64>;
 
 #[derive(Default, Response)]

@@ -1,7 +1,8 @@
 //! Which secrets to rotate after a person has left.
 //!
-//! The server applies these rules for `to_rotate`. The command line applies them itself: it searches the audit logs only when
-//! the person is gone, and it also talks to servers without that field.
+//! The server applies these rules for `to_rotate`. The command line also applies them itself, because it
+//! searches the audit logs only after the person is offboarded, and because it also talks to servers without
+//! that field.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use super::offboard::{Exposure, ExposureReads, OffboardReport, PersonSummary};
 use crate::system::{AUDIT_ROWS_MAX, AuditQueryRequest, AuditSummaryRow};
 
 impl PersonSummary {
-    /// The searches that find what the person has read. Their results may overlap. `name` is for a person without an entity.
+    /// Returns the audit log searches that find what the person has read. Their results may overlap. `name`
+    /// is searched for if the person has no entity.
     pub fn read_queries(&self, name: &str) -> Vec<AuditQueryRequest> {
         let own = self.entity_id.as_deref().unwrap_or(name);
         let callers = std::iter::once(own).chain(self.merged_entity_ids.iter().map(String::as_str));
@@ -25,7 +27,8 @@ impl PersonSummary {
 }
 
 impl OffboardReport {
-    /// The most urgent first: what the person has read, what they know otherwise, and what they could have read.
+    /// Returns the secrets to rotate, the most urgent first: those that the person has read, then those that
+    /// they know in another way, then those that they could have read.
     pub fn exposures(&self, rows: &[AuditSummaryRow]) -> Vec<Exposure> {
         let advice = self.advice_by_path(rows);
         let exposure = |path: &str, reason: &str| Exposure {
@@ -34,6 +37,7 @@ impl OffboardReport {
             reads: None,
             advice: advice.get(path).copied().cloned(),
         };
+
         let mut exposures = Vec::new();
         let mut listed = BTreeSet::new();
         for (path, mut reads) in reads_by_path(self, rows) {
@@ -43,11 +47,13 @@ impl OffboardReport {
             exposures.push(read);
             listed.insert(path);
         }
+
         for (path, reason) in self.knows.iter().flatten() {
             if listed.insert(path) {
                 exposures.push(exposure(path, reason));
             }
         }
+
         let outside_kv = self.could_read_other.iter().map(|secret| &secret.path);
         for path in self.could_read.iter().chain(outside_kv) {
             if !listed.contains(path.as_str()) {
@@ -57,7 +63,8 @@ impl OffboardReport {
         exposures
     }
 
-    /// A path stays as it is if another secret was moved away from it, since a read may have been of either.
+    /// Returns a secret's current path after a project or an environment was renamed. If another secret was
+    /// moved away from `path`, it is returned unchanged, since a read may have been of either secret.
     fn present_path<'a>(&'a self, path: &'a str) -> &'a str {
         let moved = self.moved.as_ref().and_then(|moved| moved.get(path));
         let present = self.renamed.as_ref().and_then(|renamed| renamed.get(path));
@@ -66,7 +73,8 @@ impl OffboardReport {
             .map_or(path, String::as_str)
     }
 
-    /// The audit logs name no keys, and the person may have had the whole secret earlier. So the secret stays in the list.
+    /// Advises to rotate only some keys, if only these were shared with the person. The secret stays in the
+    /// list, because the audit logs name no keys, and the person may have had access to all of it earlier.
     fn shared_keys_advice(&self, path: &str) -> Option<String> {
         let keys = Vec::from_iter(
             self.could_read.iter().filter_map(|one| one.strip_prefix(path)?.strip_prefix('#')),
@@ -75,7 +83,7 @@ impl OffboardReport {
             .then(|| format!("rotate only {}, unless this person had more access earlier", keys.join(", ")))
     }
 
-    /// How to rotate the secrets outside KV.
+    /// Returns the advice on how to rotate each secret outside KV, by its path.
     fn advice_by_path<'a>(&'a self, rows: &'a [AuditSummaryRow]) -> BTreeMap<&'a str, &'a String> {
         let read = rows.iter().map(|row| (&row.access.path, &row.access.advice));
         let readable = self.could_read_other.iter().map(|secret| (&secret.path, &secret.advice));
@@ -83,7 +91,8 @@ impl OffboardReport {
     }
 }
 
-/// The audit logs have a row for each version and caller.
+/// Merges the audit logs' rows, of which there is one for each version and caller, into one entry for each
+/// secret.
 fn reads_by_path<'a>(
     report: &'a OffboardReport,
     rows: &'a [AuditSummaryRow],

@@ -15,12 +15,12 @@ pub struct AuditDeviceRequest<'a> {
     pub options: Option<&'a Object>,
     /// What the device is for.
     pub description: String,
-    // It has no effect: in Vault it keeps a device from other clusters, not from other nodes.
+    // This field has no effect. In Vault it keeps a device from other clusters, not from other nodes.
     #[api(hidden)]
     pub local: bool,
 }
 
-/// What a file device can write to in place of a file.
+/// A standard stream that a file device can write to instead of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuditStream {
     Stdout,
@@ -28,7 +28,8 @@ pub enum AuditStream {
 }
 
 impl AuditStream {
-    /// The stream that a path stands for. The path is never opened: a container's pipe belongs to root.
+    /// Returns the stream that a path stands for. Such a path is never opened, because a container's pipe
+    /// belongs to root.
     pub fn named(path: &str) -> Option<Self> {
         match path {
             "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1" | "/proc/1/fd/1" => Some(Self::Stdout),
@@ -37,13 +38,13 @@ impl AuditStream {
         }
     }
 
-    /// The same for the option `file_path`, which also takes Vault's word `stdout`.
+    /// Like `named`, for the option `file_path`, which also accepts Vault's word `stdout`.
     pub fn of_file_path(path: &str) -> Option<Self> {
         if path == "stdout" { Some(Self::Stdout) } else { Self::named(path) }
     }
 }
 
-/// By path.
+/// The audit devices, by path.
 pub type AuditDevices = BTreeMap<String, AuditDevice>;
 
 #[derive(Response)]

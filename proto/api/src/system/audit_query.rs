@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_schema::{Invalid, Object, Request, Response};
 use serde::Deserialize as _;
 
-/// The largest `limit`: so many rows fit into a message between nodes.
+/// The largest `limit`. This many rows fit into a message between nodes.
 pub const AUDIT_ROWS_MAX: u64 = 50_000;
 
 #[derive(Default, Request)]

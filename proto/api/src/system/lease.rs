@@ -53,7 +53,8 @@ pub struct LeaseInfo {
     pub last_renewal: Option<String>,
     /// Where it was issued.
     pub path: String,
-    // The agent takes `false` for a pending revocation, so a missing member must not read as that.
+    // This is an `Option` because the agent takes `false` for a pending revocation, so a missing member must
+    // not read as `false`.
     #[api(omit_empty)]
     pub renewable: Option<bool>,
     /// The seconds that are left.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use conclave_schema::Response;
 
-/// By path.
+/// The mounts, by path.
 pub type Mounts = BTreeMap<String, MountInfo>;
 
 #[derive(Response)]
@@ -27,7 +27,7 @@ pub struct MountInfo {
 }
 
 impl MountInfo {
-    /// The option `version`, which KV mounts have.
+    /// Returns the option `version`, which KV mounts have.
     pub fn version(&self) -> Option<&str> {
         self.options.as_ref()?.get("version").map(String::as_str)
     }

@@ -95,7 +95,7 @@ pub struct RemountRequest {
     pub to: String,
 }
 
-/// Lets a request be a field of another.
+/// Implements the traits that let a request type be a field of another request.
 macro_rules! nested {
     ($request:ty) => {
         impl Input<'_> for $request {
@@ -127,7 +127,7 @@ fn max_lease_s(body: &Object, name: &str) -> Result<Deferred<Option<u64>>, Inval
     lease_s(body.get(name), "unable to parse max TTL").map(Deferred::from)
 }
 
-/// Seconds; `system` and 0 both mean the system's.
+/// Parses a TTL into seconds. `system` and 0 both mean the system's default.
 fn lease_s(given: Option<&Value>, message: &str) -> Result<Option<u64>, Invalid> {
     let seconds = match given {
         None | Some(Value::Null) => return Ok(None),

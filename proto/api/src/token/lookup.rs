@@ -39,7 +39,7 @@ pub struct TokenLookup {
     /// Null: never.
     pub expire_time: Option<String>,
     /// The seconds that are left.
-    // Vault's is negative between a token's expiry and its revocation.
+    // The type is signed, because Vault's value is negative between a token's expiry and its revocation.
     pub ttl: i64,
     /// In seconds. 0: none.
     pub explicit_max_ttl: u64,

@@ -45,13 +45,13 @@ pub struct TokenCreateRequest {
     pub id: Option<Zeroizing<String>>,
 }
 
-/// Refuses a negative number in Vault's words.
+/// Reads `num_uses`, and refuses a negative number with Vault's error message.
 fn uses(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
     let uses = lenient::integer(body, name)?.map(u64::try_from);
     uses.transpose().map_err(|_| Invalid::new("number of uses cannot be negative"))
 }
 
-/// Unlike other maps of strings, it cannot come as a list.
+/// Reads a token's metadata. Unlike other maps of strings, it cannot be sent as a list.
 fn meta(body: &Object, name: &str) -> Result<BTreeMap<String, String>, Invalid> {
     let refuse = || Invalid::new("the metadata of a token must be an object of strings");
     let mut meta = BTreeMap::new();
