@@ -73,8 +73,8 @@ pub struct Single {
     members: Vec<String>,
     here: String,
     passwords: String,
-    /// Whether an import has removed the item before a restore. If it is missing then, no operator has
-    /// deleted it.
+    /// Whether an import has removed the item, and a restore has brought this entry back. If the item is then
+    /// missing, no operator has deleted it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     was_removed: bool,
 }
