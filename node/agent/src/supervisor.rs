@@ -20,7 +20,8 @@ use crate::{delivery, proxy};
 /// The maximum age of answers in memory, if the configuration has no `cache` block.
 const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Returns an exit code. `environment`: with the flags.
+/// Runs the login, the proxy and the deliveries, and returns an exit code. `environment` already includes the
+/// command line's flags.
 pub async fn run(
     mut config: Config,
     environment: Environment,
@@ -34,6 +35,8 @@ pub async fn run(
     let has_login = config.method.is_some() || fixed_token.is_some();
     let environment = with_connection(&config, environment);
     let upstream = Upstream::new(connect(environment.clone())?, fixed_token);
+
+    // Decide where the login and the answers are stored for the next start.
     let mut proxy = std::mem::take(&mut config.proxy);
     let rules = proxy.cache.take().map(Arc::new);
     let folder = rules.as_ref().and_then(|rules| rules.folder.as_ref());
@@ -51,6 +54,7 @@ pub async fn run(
     if let Some(sync) = &sync {
         sync.keep_state(&mut persistence, &identity.unwrap_or_default());
     }
+
     let login = config
         .method
         .as_ref()
@@ -60,6 +64,8 @@ pub async fn run(
                 .map(|login| login.with_proof(proof))
         })
         .transpose()?;
+
+    // With response wrapping the agent has no token itself, so it only writes the sinks.
     let ttl = config.method.as_ref().and_then(|method| method.wrap_ttl.as_ref());
     let login = match (login, ttl) {
         (Some(login), Some(ttl)) => {
@@ -68,6 +74,7 @@ pub async fn run(
         }
         (login, _) => login,
     };
+
     let limits = rules.clone();
     let settings = Settings {
         purpose: Purpose::Delivery,
@@ -78,6 +85,7 @@ pub async fn run(
         scope: String::new(),
     };
     let secrets = Secrets::new(upstream.clone(), persistence, settings.clone());
+
     let login = async {
         match login {
             Some(login) => login.keep_logged_in().await,
@@ -94,6 +102,7 @@ pub async fn run(
         let caches = rules.map(|rules| Caches::new(&upstream, &rules, settings, disk, on_disk.reads));
         proxy::serve(proxy, upstream.clone(), caches, has_login, undelivered.clone()).await
     };
+
     tokio::select! {
         ended = login => ended.map(|never| match never {}),
         ended = serving => ended.map(|()| 0),
@@ -101,7 +110,8 @@ pub async fn run(
     }
 }
 
-/// How to reach the cluster, without a token. The environment comes first, as in Vault Agent.
+/// Returns the connection settings, without a token. As in Vault Agent, the environment overrides the
+/// configuration.
 fn with_connection(config: &Config, mut environment: Environment) -> Environment {
     let connection = &config.connection;
     environment.token = None;
@@ -110,15 +120,17 @@ fn with_connection(config: &Config, mut environment: Environment) -> Environment
         environment.addresses =
             addresses.map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect();
     }
+
     if environment.ca_cert_pem.is_none() {
         environment.ca_cert = environment.ca_cert.or_else(|| connection.ca_cert.clone());
     }
     environment.ca_path = environment.ca_path.or_else(|| connection.ca_path.clone());
     if environment.ca_cert.is_none() && environment.ca_cert_pem.is_none() && environment.ca_path.is_none() {
-        // The method `cert` may be the only place that names the authority.
+        // The method `cert` may be the only place that names the CA certificate.
         let of_login = config.method.as_ref().and_then(|method| method.options.get("ca_cert")?.as_str());
         environment.ca_cert = of_login.filter(|path| !path.is_empty()).map(Into::into);
     }
+
     environment.client_cert = environment.client_cert.or_else(|| connection.client_cert.clone());
     environment.client_key = environment.client_key.or_else(|| connection.client_key.clone());
     environment.server_name = environment.server_name.or_else(|| connection.server_name.clone());

@@ -1,4 +1,4 @@
-//! Names the files, sinks and Secrets that the agent has failed to bring up to date, for its health.
+//! Tracks the files, sinks and Secrets that the agent has failed to bring up to date, for its health report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -19,10 +19,10 @@ const FIELD: &str = "absent.field";
 const REFUSE: &str = "absent.refuse";
 const AS_NIL: &str = "absent.nil";
 
-/// Functions that choose among their arguments, or keep them as they are.
+/// Functions that choose among their arguments or pass them on unchanged, and so may receive an absent field.
 const SELECTORS: &str =
     "and or not sprig_default sprig_coalesce sprig_ternary scratch.Set scratch.SetX executeTemplate";
-/// Functions that answer with true or false, to which an absent field is `nil`.
+/// Functions that return true or false. They receive an absent field as `nil`.
 const PREDICATES: &str = "eq ne in contains containsAll containsAny containsNone containsNotAll sprig_empty sprig_all sprig_any \
     sprig_kindIs";
 
@@ -33,12 +33,13 @@ type Fields = Arc<BTreeMap<Arc<str>, Value>>;
 struct Absent(Mutex<BTreeMap<String, Fields>>);
 
 impl Absent {
+    /// Returns the name of the absent field, if `value` is a placeholder.
     fn name_of(&self, value: &Value) -> Option<String> {
         let Value::Map(fields) = value else { return None };
         self.0.lock().iter().find(|(_, absent)| Arc::ptr_eq(absent, fields)).map(|(name, _)| name.clone())
     }
 
-    /// `VALUE NAME...`
+    /// Looks up a chain of fields, given as `VALUE NAME...`. A field that a map lacks yields a placeholder.
     fn field(&self, args: &[Value]) -> FuncResult {
         let (first, names) = args.split_first().ok_or_else(|| exec_error("a value is needed"))?;
         let mut value = first.clone();
@@ -78,6 +79,8 @@ pub fn add_functions(functions: &mut FuncMap) {
     }
 }
 
+/// Inserts the calls that create placeholders for absent fields, and that check arguments and printed values
+/// for them.
 pub fn add_calls(pipe: &mut PipeNode, is_printed: bool) {
     for mut command in std::mem::take(&mut pipe.commands) {
         command.args.iter_mut().for_each(look_up_fields);
@@ -96,13 +99,14 @@ pub fn add_calls(pipe: &mut PipeNode, is_printed: bool) {
     }
 }
 
-/// The function that the arguments of this call must pass through.
+/// Returns the function that the arguments of a call to `function` must pass through, if any.
 fn guard_of(function: &Expr) -> Option<&'static str> {
     let Expr::Identifier(_, name) = function else { return None };
     let is_among = |names: &str| names.split(' ').any(|known| known == name.as_str());
     (!is_among(SELECTORS)).then(|| if is_among(PREDICATES) { AS_NIL } else { REFUSE })
 }
 
+/// Rewrites a field access into a call of the function `FIELD`.
 fn look_up_fields(expression: &mut Expr) {
     let at = expression.pos();
     let (first, names) = match &*expression {
@@ -113,6 +117,7 @@ fn look_up_fields(expression: &mut Expr) {
         Expr::Chain(_, inner, names) => ((**inner).clone(), names),
         _ => return,
     };
+
     let names = names.iter().map(|name| Expr::String(at, name.as_str().into()));
     *expression = value_of(call(at, FIELD, std::iter::once(first).chain(names)));
 }

@@ -30,16 +30,18 @@ fn slice(args: &[Value]) -> FuncResult {
     let (value, limits) = args.split_first().ok_or_else(|| exec_error("slice needs a text or a list"))?;
     let (from, to) = (limits.first().map(integer).transpose()?, limits.get(1).map(integer).transpose()?);
     let Some(all) = value.as_str().map(bytes::of_text) else { return value.slice(from, to) };
+
     let index =
         |limit: Option<i64>, default| limit.map_or(Some(default), |index| usize::try_from(index).ok());
     let part = index(from, 0).zip(index(to, all.len())).and_then(|(from, to)| all.get(from..to));
     part.map(|part| text(bytes::to_text(part))).ok_or_else(|| exec_error("a text has no such part"))
 }
 
-/// The library's `printf`, after binary arguments of `%x` have been encoded.
+/// Calls the library's `printf`, after encoding any binary arguments of `%x` and `%X` itself.
 fn printf(args: &[Value]) -> FuncResult {
     static VERB: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("%[^a-zA-Z%]*[a-zA-Z%]").expect("it is valid"));
+
     let mut args = args.to_vec();
     if let Some((Value::String(form), values)) = args.split_first_mut()
         && values.iter().any(is_binary)
@@ -61,6 +63,8 @@ fn printf(args: &[Value]) -> FuncResult {
             return Err(exec_error("printf takes bytes that are no text only for %s, %v, %x and %X"));
         }
     }
+
+    // This function shadows the library's `printf`, so it reaches that through a separate template.
     let arguments: String = (0..args.len()).map(|index| format!(" (index . {index})")).collect();
     let call = Template::new("printf").parse(&format!("{{{{ printf{arguments} }}}}"))?;
     call.execute_to_string(&Value::List(args.into())).map(text)

@@ -14,6 +14,7 @@ pub fn has_placeholders(text: &str) -> bool {
     text.chars().any(|character| original_byte(character).is_some())
 }
 
+/// Converts bytes to a template string, with placeholders for the bytes that are not valid UTF-8.
 pub fn to_text(bytes: &[u8]) -> String {
     let placeholder = |byte: &u8| char::from_u32(PLACEHOLDER_BASE + u32::from(*byte));
     let mut text = String::with_capacity(bytes.len());
@@ -29,6 +30,7 @@ pub fn to_text(bytes: &[u8]) -> String {
     text
 }
 
+/// Converts a template string back to bytes.
 pub fn of_text(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     for character in text.chars() {

@@ -1,4 +1,4 @@
-//! The functions of Vault Agent's templates: here those that read secrets, or write them.
+//! Assembles the functions of Vault Agent's templates, and defines those that read secrets or write them out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::file::Destination;
 /// Writes a value as text.
 type Encoder = fn(&Json) -> Result<String, TemplateError>;
 
-/// A secret as templates see it.
+/// Converts the body of a response to the secret that templates see.
 pub fn secret(body: &Json) -> TemplateData {
     let auth = Some(&body["auth"]).filter(|auth| auth.is_object()).map(|auth| {
         json!({
@@ -28,6 +28,7 @@ pub fn secret(body: &Json) -> TemplateData {
             "Metadata": auth["metadata"], "LeaseDuration": auth["lease_duration"], "Renewable": auth["renewable"],
         })
     });
+
     TemplateData::of(&json!({
         "RequestID": body["request_id"], "LeaseID": body["lease_id"], "LeaseDuration": body["lease_duration"],
         "Renewable": body["renewable"], "Data": body["data"], "Warnings": body["warnings"], "Auth": auth,
@@ -35,10 +36,11 @@ pub fn secret(body: &Json) -> TemplateData {
     }))
 }
 
-/// The error message for a function that is not there.
+/// Returns the error message for a function that does not exist.
 pub fn unknown_function(name: &str) -> String {
     const OF_CONSUL: &str = "byKey byMeta byPort byTag caLeaf caRoots connect datacenters explode exportedServices \
         importedServices key keyExists keyOrDefault ls node nodes partitions peerings safeLs safeTree service services tree";
+
     let reason = match name {
         "plugin" => "templates run no programs: use the template's command",
         "scratch" => "call one of its methods, such as scratch.Get",
@@ -54,7 +56,7 @@ pub fn unknown_function(name: &str) -> String {
     format!("there is no function {name}: {reason}")
 }
 
-/// All functions, for one rendering.
+/// Builds all template functions for one rendering.
 pub fn all(
     content: &Content,
     known: &Arc<SecretMap>,
@@ -62,6 +64,8 @@ pub fn all(
     nested: &Arc<Nested>,
 ) -> FuncMap {
     let mut functions = FuncMap::new();
+
+    // Encoders need to know which strings were numbers in the secrets.
     let numbers = Arc::new(Numbers::of(known.values().flatten()));
     let encoders: [(&str, Encoder); 6] = [
         ("toJSON", |value| Ok(escaped(&value.to_string()))),
@@ -81,6 +85,7 @@ pub fn all(
         };
         functions.insert(name.into(), Arc::new(function));
     }
+
     let written = Arc::clone(effects);
     functions.insert(
         "writeToFile".into(),
@@ -89,6 +94,8 @@ pub fn all(
             Ok(text(""))
         }),
     );
+
+    // Functions that need a secret record their query. A secret that is not known yet is `nil` in this round.
     let resolve = {
         let known = Arc::clone(known);
         let effects = Arc::clone(effects);
@@ -98,6 +105,7 @@ pub fn all(
             found.map_or(Value::Nil, |found| found.value.clone())
         }
     };
+
     let list = resolve.clone();
     functions.insert(
         "secrets".into(),
@@ -106,6 +114,7 @@ pub fn all(
             Ok(list(Query::List { path }))
         }),
     );
+
     let issue = resolve.clone();
     let file = content.file.clone();
     functions.insert(
@@ -115,6 +124,7 @@ pub fn all(
             Ok(issue(Query::Certificate { path, fields, file: file.clone() }))
         }),
     );
+
     functions.insert(
         "secret".into(),
         Arc::new(move |args| {
@@ -126,18 +136,22 @@ pub fn all(
             }))
         }),
     );
+
     let sandbox = content.sandbox.clone();
     let effects = Arc::clone(effects);
     functions.insert("file".into(), Arc::new(move |args| included::read(args, sandbox.as_deref(), &effects)));
     let nested = Arc::clone(nested);
     functions.insert("executeTemplate".into(), Arc::new(move |args| nested.execute(args)));
     scratch::add_methods(&mut functions);
+
     let others = PLAIN.into_iter().chain(SPRIG);
     functions.extend(others.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
     for (name, own) in ALIASES {
         let function = Arc::clone(&functions[own]);
         functions.insert(name.into(), function);
     }
+
+    // Denied functions are replaced before the built-ins are added, so those cannot be denied.
     for (name, function) in &mut functions {
         // Denying `scratch` denies all its methods.
         let name = name.split('.').next().unwrap_or_default();
@@ -145,12 +159,14 @@ pub fn all(
             *function = Arc::new(|_| Err(exec_error("it calls a function of its function_denylist")));
         }
     }
+
     functions.extend(BUILTINS.map(|(name, function)| (name.into(), Arc::new(function) as gotmpl::ValueFunc)));
     absent::add_functions(&mut functions);
     functions
 }
 
-/// `PATH NAME=VALUE...`. An empty field is skipped: `secret PATH ""` writes without fields.
+/// Parses the arguments `PATH NAME=VALUE...`. An empty field is skipped, so `secret PATH ""` writes without
+/// fields.
 fn path_and_fields(args: &[Value]) -> Result<(String, BTreeMap<String, String>), TemplateError> {
     let mut texts = args.iter().map(|value| bytes::to_lossy(&value.to_string()));
     let path = texts.next().ok_or_else(|| exec_error("a path is needed"))?;
@@ -171,7 +187,7 @@ fn escaped(json: &str) -> String {
     json.chars().map(character).collect()
 }
 
-/// `writeToFile PATH USER GROUP MODE [FLAGS] CONTENT`
+/// Parses the arguments of `writeToFile PATH USER GROUP MODE [FLAGS] CONTENT`.
 fn to_write(args: &[Value]) -> Result<ExtraFile, TemplateError> {
     let texts: Vec<String> = args.iter().map(ToString::to_string).collect();
     let (path, user, group, mode, flags, content) = match &texts[..] {
@@ -181,6 +197,7 @@ fn to_write(args: &[Value]) -> Result<ExtraFile, TemplateError> {
     };
     let mode =
         u32::from_str_radix(mode, 8).map_err(|_| exec_error("the mode of writeToFile must be like 0644"))?;
+
     let named = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
     let end = if flags.contains("newline") { "\n" } else { "" };
     let destination = Destination {

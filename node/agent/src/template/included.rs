@@ -1,4 +1,4 @@
-//! `file PATH`: the content of a file of this machine, and whether that has changed since.
+//! The function `file PATH`, which includes a local file, and the check whether that file has changed since.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ pub struct Included {
     stamp: Option<Stamp>,
 }
 
-/// The inode, the size, and the time of the last change.
+/// A file's inode, its size, and the time of its last change in seconds and nanoseconds.
 type Stamp = (u64, u64, i64, i64);
 
 impl Included {
@@ -32,12 +32,15 @@ pub fn read(args: &[Value], sandbox: Option<&Path>, effects: &Mutex<SideEffects>
     if path.is_empty() {
         return Ok(text(""));
     }
+
     let path = PathBuf::from(path.trim());
     let unreadable = |error: std::io::Error| {
         // The message omits the path, which may come from a secret.
         effects.lock().unreadable = Some(format!("a file that it includes cannot be read: {error}"));
         exec_error("a file cannot be read")
     };
+
+    // The stamp is taken first, so that a change during the read is noticed later.
     let stamp = stamp(&path);
     let real = path.canonicalize().map_err(unreadable)?;
     if sandbox.is_some_and(|sandbox| !sandbox.canonicalize().is_ok_and(|sandbox| real.starts_with(sandbox))) {

@@ -33,26 +33,26 @@ use crate::file::Destination;
 
 /// Largest output of a template, in bytes.
 const OUTPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Loop iterations in one template.
+/// The most loop iterations in one template.
 const ITERATIONS_MAX: u64 = 1_000_000;
 
 /// What a template asks the cluster for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Query {
-    /// The path may have a query, such as `?version=2`.
+    /// A read. The path may have a query string, such as `?version=2`.
     Read {
         path: String,
     },
     List {
         path: String,
     },
-    /// A request that makes something, such as a token.
+    /// A request that creates something, such as a token.
     Write {
         path: String,
         /// A JSON object.
         body: String,
     },
-    /// `file` may hold a certificate from before the restart.
+    /// A call of `pkiCert`. `file` may hold a certificate from before the restart.
     Certificate {
         path: String,
         fields: BTreeMap<String, String>,
@@ -66,13 +66,13 @@ impl Query {
     }
 }
 
-/// The secrets that are known; `None`: there is no such secret.
+/// The secrets that are known. A value of `None` means that there is no such secret.
 pub type SecretMap = BTreeMap<Query, Option<TemplateData>>;
 
 /// The output of a call to `writeToFile`.
 pub struct ExtraFile {
     pub destination: Destination,
-    /// Append to earlier output of this rendering for the same file.
+    /// Whether to append to this rendering's earlier output for the same file.
     pub appends: bool,
     pub content: Vec<u8>,
 }
@@ -80,7 +80,7 @@ pub struct ExtraFile {
 pub struct Rendering {
     pub content: Vec<u8>,
     pub written: Vec<ExtraFile>,
-    /// The secrets that it has used.
+    /// The secrets that the template has used.
     pub queries: BTreeSet<Query>,
     pub included: Vec<Included>,
 }
@@ -98,17 +98,18 @@ pub enum RenderResult {
     Done(Rendering),
     /// An included file cannot be read, and may appear later.
     Unreadable(String),
-    /// These must be read first.
+    /// These secrets must be read first.
     Missing(BTreeSet<Query>),
-    /// The error message names no value.
+    /// The template is faulty. The error message quotes no value.
     Failed(String),
 }
 
-/// Stops at the first byte beyond the limit.
+/// The output of a template. A write beyond `OUTPUT_BYTES_MAX` fails.
 struct Output(Vec<u8>);
 
 impl std::io::Write for Output {
-    /// The library writes whole texts.
+    /// Converts the text to bytes and appends it. The library writes whole strings, so each call has valid
+    /// UTF-8.
     fn write(&mut self, text: &[u8]) -> std::io::Result<usize> {
         let bytes = bytes::of_text(std::str::from_utf8(text).map_err(std::io::Error::other)?);
         if self.0.len() + bytes.len() > OUTPUT_BYTES_MAX {
@@ -131,6 +132,7 @@ pub fn check(content: &Content) -> Result<(), String> {
     }
 }
 
+/// Renders a template with the secrets that are known, and reports those that are still missing.
 pub fn render(content: &Content, known: &Arc<SecretMap>) -> RenderResult {
     let effects = Arc::new(Mutex::new(SideEffects::default()));
     let nested = Arc::new(Nested::default());
@@ -141,12 +143,14 @@ pub fn render(content: &Content, known: &Arc<SecretMap>) -> RenderResult {
         .max_range_iters(ITERATIONS_MAX)
         .missing_key(if is_strict { MissingKey::Error } else { MissingKey::ZeroValue })
         .funcs(functions::all(content, known, &effects, &nested));
+
     let mut output = Output(Vec::new());
     let done = template.parse(&bytes::to_text(&content.text)).and_then(|template| {
         let mut template = tree::change(template, scratch::rename_calls);
         if content.absent_fields == AbsentFields::Unprinted {
             template = tree::change(template, absent::add_calls);
         }
+
         let template = Arc::new(template);
         nested.within(&template);
         // The library does not register a template that consists only of white space.
@@ -155,10 +159,11 @@ pub fn render(content: &Content, known: &Arc<SecretMap>) -> RenderResult {
             None => template.execute(&mut output, &Value::Nil),
         }
     });
+
     let SideEffects { queries, written, included, unreadable } = std::mem::take(&mut *effects.lock());
     let missing: BTreeSet<_> = queries.iter().filter(|query| !known.contains_key(query)).cloned().collect();
     match done {
-        // An error may be due to a missing secret, so it does not count until all are there.
+        // An error may be due to a missing secret, so it does not count until all secrets are known.
         _ if !missing.is_empty() => RenderResult::Missing(missing),
         Ok(()) => RenderResult::Done(Rendering { content: output.0, written, queries, included }),
         Err(error) => {
@@ -170,7 +175,8 @@ pub fn render(content: &Content, known: &Arc<SecretMap>) -> RenderResult {
 /// Marks the error messages of the agent's own functions, which are safe to log.
 const ERROR_PREFIX: &str = "agent: ";
 
-/// An error message that is safe to log: the library's functions may quote their arguments, which may be secrets.
+/// Returns an error message that is safe to log. The library's functions may quote their arguments, which may
+/// be secrets.
 fn describe(error: &TemplateError) -> String {
     match error {
         TemplateError::Exec(text) => {

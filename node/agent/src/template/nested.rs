@@ -1,4 +1,5 @@
-//! `executeTemplate NAME [DATA]`: the output of a template that is defined in the same one, as a value.
+//! `executeTemplate NAME [DATA]` returns the output of a template that is defined in the same text, as a
+//! value.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -8,15 +9,17 @@ use gotmpl::{Template, Value};
 use super::plain::{FuncResult, exec_error, text};
 use super::{Output, bytes};
 
-/// The depth of nested calls. It is small, because each call may use the library's whole recursion limit.
+/// The maximum depth of nested calls. It is small, because each call may use the library's whole recursion
+/// limit.
 const DEPTH_MAX: usize = 5;
-/// Calls in one rendering.
+/// The most calls in one rendering.
 const CALLS_MAX: usize = 100_000;
 
-/// The calls of one rendering.
+/// The state of `executeTemplate` during one rendering.
 #[derive(Default)]
 pub struct Nested {
-    /// Weak, to avoid a reference cycle: the template's functions hold this struct.
+    /// The template being rendered. The reference is weak to avoid a cycle: the template's functions hold
+    /// this struct.
     template: OnceLock<Weak<Template>>,
     depth: AtomicUsize,
     calls: AtomicUsize,
@@ -35,12 +38,14 @@ impl Nested {
             _ => return Err(exec_error("executeTemplate needs a name, and takes one value")),
         };
         let template = self.template.get().and_then(Weak::upgrade).expect("only its template calls this");
+
         // An error ends the whole rendering, so the depth is not restored on that path.
         if self.depth.fetch_add(1, Ordering::Relaxed) >= DEPTH_MAX
             || self.calls.fetch_add(1, Ordering::Relaxed) >= CALLS_MAX
         {
             return Err(exec_error("executeTemplate is nested too deeply, or called too often"));
         }
+
         let mut output = Output(Vec::new());
         template.execute_template(&mut output, &name.to_string(), data)?;
         self.depth.fetch_sub(1, Ordering::Relaxed);

@@ -20,7 +20,7 @@ use super::{ERROR_PREFIX, bytes};
 pub type FuncResult = Result<Value, TemplateError>;
 pub type Function = fn(&[Value]) -> FuncResult;
 
-/// Numbers that `loop` gives at most.
+/// The most numbers that `loop` returns.
 pub const LOOP_MAX: i64 = 1_000_000;
 
 pub const PLAIN: [(&str, Function); 49] = [
@@ -178,7 +178,8 @@ pub const PLAIN: [(&str, Function); 49] = [
         }
         Ok(Value::List((from..to).map(Value::Int).collect()))
     }),
-    // The value that is piped in comes first here: 6 | divide 2 is 3.
+    // The piped value is the left operand: `6
+    // divide 2` is 3.
     ("add", |args| arithmetic(args, |by, value| value.checked_add(by), |by, value| value + by)),
     ("subtract", |args| arithmetic(args, |by, value| value.checked_sub(by), |by, value| value - by)),
     ("multiply", |args| arithmetic(args, |by, value| value.checked_mul(by), |by, value| value * by)),
@@ -188,7 +189,7 @@ pub const PLAIN: [(&str, Function); 49] = [
     ("maximum", |args| arithmetic(args, |by, value| Some(value.max(by)), |by, value| value.max(by))),
 ];
 
-/// `what` is logged, so it must not contain a value.
+/// Returns an error whose message is logged, so `what` must not contain a value.
 pub fn exec_error(what: &'static str) -> TemplateError {
     TemplateError::Exec(format!("{ERROR_PREFIX}{what}"))
 }
@@ -197,18 +198,18 @@ pub fn text(value: impl Into<String>) -> Value {
     Value::String(value.into().into())
 }
 
-/// The arguments as strings. There must be exactly `COUNT`.
+/// Returns the arguments as strings. There must be exactly `COUNT`.
 pub fn texts<const COUNT: usize>(arguments: &[Value]) -> Result<[String; COUNT], TemplateError> {
     let texts: Vec<String> = arguments.iter().map(ToString::to_string).collect();
     texts.try_into().map_err(|_| exec_error("the number of arguments is wrong"))
 }
 
-/// As [`texts`], for functions that work on bytes.
+/// Like [`texts`], for functions that work on bytes.
 pub fn raw<const COUNT: usize>(arguments: &[Value]) -> Result<[Vec<u8>; COUNT], TemplateError> {
     texts(arguments).map(|texts: [String; COUNT]| texts.map(|text| bytes::of_text(&text)))
 }
 
-/// An empty text, such as a variable that is not set, is 0.
+/// Parses an integer. An empty string, such as a variable that is not set, is 0.
 fn parse_integer(args: &[Value]) -> FuncResult {
     let value = one(args)?;
     if value.as_str() == Some("") { Ok(Value::Int(0)) } else { integer(value).map(Value::Int) }
@@ -228,7 +229,7 @@ pub fn one(args: &[Value]) -> Result<&Value, TemplateError> {
     Ok(value)
 }
 
-/// The input may have line breaks, as `base64` prints it.
+/// Decodes Base64. The input may have line breaks, as the command `base64` prints it.
 fn decoded(args: &[Value], alphabet: &Alphabet) -> FuncResult {
     let [value] = texts(args)?;
     let forgiving = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
@@ -264,7 +265,7 @@ fn count_contained(args: &[Value], holds: fn(usize, usize) -> bool) -> FuncResul
     Ok(Value::Bool(holds(found, wanted.len())))
 }
 
-/// Integer arithmetic, unless an operand is a float.
+/// Applies an operation to two integers, or to two floats if either operand is a float.
 fn arithmetic(args: &[Value], exact: fn(i64, i64) -> Option<i64>, real: fn(f64, f64) -> f64) -> FuncResult {
     let [by, value] = args else { return Err(exec_error("two numbers are needed")) };
     if matches!(by, Value::Float(_)) || matches!(value, Value::Float(_)) {

@@ -1,6 +1,7 @@
 //! The functions of the Sprig library that Vault Agent's templates have as `sprig_NAME`. Arguments come in Sprig's order.
 //!
-//! Vault Agent leaves out those whose results differ each time, and that read the environment. Maps cannot be changed in place here.
+//! Vault Agent leaves out the functions whose results differ each time, and those that read the environment.
+//! Maps cannot be changed in place here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,7 +65,7 @@ pub const SPRIG: [(&str, Function); 68] = [
         };
         Ok(Value::Bool(kind.as_str() == Some(found)))
     }),
-    // Texts.
+    // Strings.
     ("sprig_nospace", |args| texts(args).map(|[value]| text(value.split_whitespace().collect::<String>()))),
     ("sprig_contains", |args| texts(args).map(|[part, value]| Value::Bool(value.contains(&part)))),
     ("sprig_hasPrefix", |args| texts(args).map(|[part, value]| Value::Bool(value.starts_with(&part)))),
@@ -265,7 +266,7 @@ fn two(args: &[Value]) -> Result<[&Value; 2], TemplateError> {
     Ok([one, other])
 }
 
-/// A count below 0 sets no limit.
+/// Parses a maximum count. A negative count means no limit.
 fn at_most(count: &str) -> usize {
     count.parse().unwrap_or(usize::MAX)
 }
@@ -288,7 +289,7 @@ fn chosen(args: &[Value], are_kept: bool) -> FuncResult {
     Ok(map(kept.map(|(name, value)| (Arc::clone(name), value.clone()))))
 }
 
-/// Fractions are cut off.
+/// Converts a value to an integer. Fractions are truncated.
 fn integer(value: &Value) -> Result<i64, TemplateError> {
     match value {
         Value::Float(number) => Ok(*number as i64),
@@ -322,7 +323,7 @@ fn joined(args: &[Value], shown: fn(String) -> String) -> String {
     there.map(|value| shown(value.to_string())).collect::<Vec<_>>().join(" ")
 }
 
-/// A Go string literal.
+/// Formats a value as a Go string literal.
 fn quoted(value: &str) -> String {
     let mut quoted = String::from('"');
     for character in value.chars() {

@@ -1,4 +1,4 @@
-//! `timestamp`: the present time in UTC, in a layout of Go.
+//! The function `timestamp`, which formats the current time in UTC with a Go layout.
 
 use conclave_proto::time_layout::format;
 use gotmpl::Value;

@@ -3,7 +3,8 @@
 use gotmpl::Template;
 use gotmpl::parse::{Expr, ListNode, Node, PipeNode};
 
-/// Called for each pipeline, innermost first, with whether its value is printed.
+/// A function that is called for each pipeline, innermost first, and is told whether the pipeline's value is
+/// printed.
 pub type Change = fn(&mut PipeNode, bool);
 
 pub fn change(mut template: Template, change: Change) -> Template {

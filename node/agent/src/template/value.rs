@@ -1,4 +1,4 @@
-//! From JSON to the values of templates, and back.
+//! Converts between JSON and the values of templates.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl TemplateData {
         Self { value: of_json(json, &mut numbers), numbers }
     }
 
-    /// A part of `value` as text: a string as it is, anything else as JSON.
+    /// Returns a part of `self.value` as text. A string is returned as it is, and anything else as JSON.
     pub fn text(&self, value: &Value) -> String {
         match value {
             Value::String(text) => bytes::to_lossy(text),
@@ -70,7 +70,7 @@ impl Numbers {
     }
 }
 
-/// `numbers` gets the texts that are numbers.
+/// Converts JSON to a template value in which numbers are strings. Those strings are also added to `numbers`.
 fn of_json(json: &Json, numbers: &mut Vec<Arc<str>>) -> Value {
     convert(json, &mut |number| {
         let text: Arc<str> = number.to_string().into();
@@ -79,7 +79,7 @@ fn of_json(json: &Json, numbers: &mut Vec<Arc<str>>) -> Value {
     })
 }
 
-/// Numbers are floating-point ones, as Go parses them.
+/// Converts JSON that a template has parsed. Numbers become floats, as in Go.
 pub fn of_parsed(json: &Json) -> Value {
     convert(json, &mut |number| number.as_f64().map_or(Value::Nil, Value::Float))
 }
