@@ -9,22 +9,23 @@ use conclave_client::{Client, Request};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Reports are repeated, because the cluster forgets silent consumers.
+/// How often a report is repeated, because the cluster forgets silent consumers.
 const INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a shutdown waits for the last reports.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct UsageReports {
-    /// Names this agent.
+    /// The name of this agent in its reports.
     consumer: String,
-    /// By the path that takes the reports.
+    /// The last report to each report path.
     sent: Mutex<BTreeMap<String, LastReport>>,
 }
 
 struct LastReport {
     version: u64,
     at: Instant,
-    /// The client that sent it; `None`: the report was refused, so there is nothing to withdraw.
+    /// The client that sent the report, or `None` if the report was refused, so that there is nothing to
+    /// withdraw.
     client: Option<Client>,
 }
 
@@ -45,6 +46,7 @@ impl UsageReports {
             let sent = self.sent.lock();
             sent.get(path).is_none_or(|sent| sent.version != *version || sent.at.elapsed() >= INTERVAL)
         };
+
         for (path, version) in used.into_iter().filter(is_new) {
             let body = ConsumerReport { consumer: self.consumer.clone(), version: Some(version) }.to_body();
             let client = match client.send(Request::post(&path, body)).await {
@@ -64,6 +66,7 @@ impl UsageReports {
             let body = ConsumerReport { consumer: self.consumer.clone(), version: Some(0) }.to_body();
             Some(async move { client.send(Request::post(&path, body)).await.map(drop) })
         });
+
         // If this fails, the cluster forgets the consumer later by itself.
         let _timed_out = tokio::time::timeout(END_TIMEOUT, futures::future::join_all(ends)).await;
     }

@@ -16,9 +16,9 @@ use crate::failure::Failure;
 const SERVICE: &str = "sts";
 const FORM: &str = "application/x-www-form-urlencoded; charset=utf-8";
 const BODY: &str = "Action=GetCallerIdentity&Version=2011-06-15";
-/// Names the server that the request is for, so that no other server can replay it.
+/// The header that names the server that the request is for, so that no other server can replay it.
 const SERVER_ID: &str = "x-vault-aws-iam-server-id";
-/// As a value of `region`: take the region from the environment.
+/// The value of `region` that takes the region from the environment.
 const AUTO: &str = "auto";
 
 /// The settings of a login. It has no `Debug`, since it may hold a key.
@@ -32,7 +32,7 @@ pub struct Options {
     pub session_token: Option<String>,
 }
 
-/// The request that logs in. Without a key in `options`, it is signed with the credentials that this machine has.
+/// Builds the login request. Without a key in `options`, it is signed with this machine's credentials.
 pub async fn request(mount: &str, options: Options) -> Result<Request, Failure> {
     request_in(mount, options, Variables::of_process()).await
 }
@@ -45,12 +45,14 @@ async fn request_in(mount: &str, mut options: Options, variables: Variables) -> 
         Some(region) if region == AUTO => chain.region().await,
         region => region,
     })?;
+
     let server = options.header_value.take();
     if server.as_ref().is_some_and(|server| !server.bytes().all(|byte| byte.is_ascii_graphic())) {
         return Err(Failure::usage(
             "header_value must consist of printable ASCII characters, without spaces",
         ));
     }
+
     let signed = signed_request(&chain.credentials().await?, &region, server);
     let login = AwsLogin { role: Some(options.role.unwrap_or_default()), signed };
     Ok(Request::put(format!("auth/{mount}/login"), login.to_body()))
@@ -71,7 +73,7 @@ fn own_keys(options: &mut Options) -> Result<Option<Credentials>, Failure> {
     }
 }
 
-/// The signed request as the fields of a login.
+/// Signs a `GetCallerIdentity` request, and returns it as the fields of a login.
 fn signed_request(credentials: &Credentials, region: &str, server: Option<String>) -> AwsSignedRequest {
     let host = aws::sts_host(region);
     let server = server.as_deref().map(|server| (SERVER_ID, server));
@@ -81,6 +83,7 @@ fn signed_request(credentials: &Credentials, region: &str, server: Option<String
     let headers = credentials.sign(Scope { service: SERVICE, region, host: &host }, request);
     let headers: Map<String, Value> =
         headers.into_iter().map(|(name, value)| (name, value.as_str().into())).collect();
+
     AwsSignedRequest {
         iam_http_request_method: "POST".to_owned(),
         iam_request_url: STANDARD.encode(format!("https://{host}/")),

@@ -19,24 +19,24 @@ use crate::failure::Failure;
 use crate::json::variable_text;
 use crate::text_file;
 
-/// It has no `Debug`, since it may hold passwords.
+/// A parsed file. It has no `Debug`, because it may hold passwords.
 #[derive(Default)]
 pub struct EnvFile {
     pub values: Map<String, Value>,
-    /// Names whose value is empty on purpose: `NAME=""`, where `NAME=` has none.
+    /// Names whose value is empty on purpose, as in `NAME=""`. By contrast, `NAME=` gives no value.
     pub optional: BTreeSet<String>,
     pub(crate) definitions: BTreeMap<String, Definition>,
 }
 
-/// Where and how a name has got its value.
+/// Where and how a name was assigned its value.
 pub(crate) struct Definition {
     pub(crate) line: usize,
-    /// The value is in single quotes or backticks, or has an escaped `${`.
+    /// Whether the value is in single quotes or backticks, or has an escaped `${`.
     pub(crate) is_literal: bool,
 }
 
 impl EnvFile {
-    /// Names whose value has a `${OTHER}` that other programs expand.
+    /// Returns the names whose value has a `${OTHER}` that other programs expand.
     fn unexpanded(&self) -> impl Iterator<Item = &String> {
         let names =
             self.definitions.iter().filter(|(_, definition)| !definition.is_literal).map(|(name, _)| name);
@@ -44,7 +44,7 @@ impl EnvFile {
     }
 }
 
-/// Reads such a file, and warns of what other programs would read differently.
+/// Reads a `.env` file, and warns of values that other programs would read differently.
 pub fn read(path: &Path) -> Result<EnvFile, Failure> {
     let fault = |reason: String| Failure::usage(format!("{}: {reason}", path.display()));
     let file = parse(&text_file::read(path).map_err(fault)?).map_err(|failure| fault(failure.to_string()))?;
@@ -57,7 +57,7 @@ pub fn read(path: &Path) -> Result<EnvFile, Failure> {
     Ok(file)
 }
 
-/// Parses such a text. If a name is given twice, the last value counts, as in a shell.
+/// Parses the text of a `.env` file. If a name is given twice, the last value counts, as in a shell.
 pub fn parse(text: &str) -> Result<EnvFile, Failure> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n").replace('\r', "\n");
     let mut rest = text.as_str();
@@ -71,6 +71,7 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
             rest = after;
             continue;
         }
+
         let (name, _) = line.split_once('=').ok_or_else(|| refuse("is not NAME=value"))?;
         let given = &rest[name.len() + 1..];
         let begun = given.trim_start_matches([' ', '\t']);
@@ -81,7 +82,9 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
         if !is_name(name) {
             return Err(refuse("does not begin with a name (letters, digits, _, . and -) and '='"));
         }
-        // A password may begin with a backtick.
+
+        // A password may begin with a backtick, so a backtick counts as a quote only if the value also ends
+        // with one.
         let is_closed = || quoted(&begun[1..], '`').is_some_and(|(_, behind)| ends_line(behind));
         let quote = begun
             .chars()
@@ -100,10 +103,12 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
             None => {
                 rest = after;
                 let line = begun.split_once('\n').map_or(begun, |(line, _)| line);
-                // An empty value leaves `begun` on the next line: only spaces of its own line were skipped.
+                // Only the spaces of this line were skipped, so an empty value does not take the next line.
+                // After a space, `#` begins a comment.
                 if is_spaced && line.starts_with('#') { String::new() } else { plain(line).to_owned() }
             }
         };
+
         let written = &begun[..begun.len() - rest.len()];
         let is_literal = matches!(quote, Some('\'' | '`')) || written.contains("\\${");
         file.definitions.insert(name.to_owned(), Definition { line: number, is_literal });
@@ -114,7 +119,7 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
     Ok(file)
 }
 
-/// Whether the line that this text is the rest of has at most a comment left.
+/// Whether the first line of `rest` has nothing but white space and a comment.
 fn ends_line(rest: &str) -> bool {
     matches!(
         rest.trim_start_matches(|character: char| character != '\n' && character.is_whitespace())
@@ -124,7 +129,7 @@ fn ends_line(rest: &str) -> bool {
     )
 }
 
-/// Whether a shell reads a line with this name as an assignment, and executes nothing.
+/// Whether this is a valid name. It has no character that would let a shell expand or chain commands.
 fn is_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && name.chars().all(is_allowed)
@@ -136,7 +141,7 @@ fn plain(line: &str) -> &str {
     line[..end].trim_end()
 }
 
-/// The value up to the closing quote, and the rest of the text.
+/// Returns the value up to the closing quote, and the rest of the text.
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut characters = text.char_indices();
@@ -156,8 +161,8 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     None
 }
 
-/// Prints fields so that [`parse`] and a shell read them unchanged. Values other than texts become JSON. Fails on a
-/// name that is not valid in such a file.
+/// Prints fields so that [`parse`] and a shell read them unchanged. Values other than strings become JSON.
+/// Fails on a name that is not valid in a `.env` file.
 pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
     let mut text = String::new();
     for (name, value) in fields {
@@ -171,7 +176,8 @@ pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// Names the fields that shells and `.env` loaders read differently from the output of [`print()`].
+/// Returns a warning that names the fields which shells and `.env` loaders read differently in the output of
+/// [`print()`].
 pub fn portability_warning(fields: &Map<String, Value>) -> Option<String> {
     let misread = fields.iter().filter(|(_, value)| !is_portable(&variable_text(value)));
     let names = Vec::from_iter(misread.map(|(name, _)| name.as_str())).join(", ");
@@ -188,6 +194,7 @@ fn is_portable(value: &str) -> bool {
         // In double quotes, each of these needs an escape that some loader or shell lacks.
         return !value.contains(['"', '\\', '$', '`', '\r']);
     }
+
     // python-dotenv interprets these even in single quotes.
     !(value.contains("${") || value.contains(r"\\") || value.ends_with('\\'))
 }

@@ -4,9 +4,9 @@ use std::fmt;
 
 use conclave_client::{Error, Refusal, UNTRUSTED};
 
-/// A usage error or a local error. These are Vault's codes, and scripts rely on them.
+/// The exit code for a usage error or a local error. The exit codes are Vault's, and scripts rely on them.
 pub const CODE_LOCAL: u8 = 1;
-/// The server refused the request or did not respond.
+/// The exit code when the server refused the request or did not respond.
 pub const CODE_REFUSED: u8 = 2;
 
 const TRUST_HINT: &str = "Set VAULT_CACERT or -ca-cert to that authority's certificate: tls/ca.pem in a node's data \
@@ -16,7 +16,7 @@ const TRUST_HINT: &str = "Set VAULT_CACERT or -ca-cert to that authority's certi
 pub struct Failure {
     message: String,
     code: u8,
-    /// What the format `json` prints instead of the message.
+    /// The text that the format `json` prints instead of the message.
     json: Option<&'static str>,
     cause: Cause,
 }
@@ -25,23 +25,23 @@ pub struct Failure {
 enum Cause {
     /// A node has refused the request.
     Refusal,
-    /// No node could answer: another time it may be different.
+    /// No node could answer, so a retry may succeed.
     Outage,
     Other,
 }
 
 impl Failure {
-    /// The command line is invalid.
+    /// Returns the failure for an invalid command line.
     pub fn usage(message: impl Into<String>) -> Self {
         Self { message: message.into(), code: CODE_LOCAL, json: None, cause: Cause::Other }
     }
 
-    /// A local error, of a file, a terminal or a process.
+    /// Returns the failure for a local error, such as one of a file, a terminal or a process.
     pub fn local(message: impl Into<String>) -> Self {
         Self { message: message.into(), code: CODE_LOCAL, json: None, cause: Cause::Other }
     }
 
-    /// Changes the exit code, where [`CODE_REFUSED`] has another meaning.
+    /// Changes the exit code to `CODE_LOCAL`, for commands in which [`CODE_REFUSED`] has another meaning.
     #[must_use]
     pub fn into_local(self) -> Self {
         Self { code: CODE_LOCAL, ..self }
@@ -53,7 +53,7 @@ impl Failure {
         Self { message: format!("{}\n  {hint}", self.message), ..self }
     }
 
-    /// The server refused the request.
+    /// Returns the failure for a request that the server refused.
     pub fn refused(message: impl Into<String>) -> Self {
         Self { message: message.into(), code: CODE_REFUSED, json: None, cause: Cause::Other }
     }
@@ -72,12 +72,12 @@ impl Failure {
         self.code
     }
 
-    /// What the format `json` prints to standard output.
+    /// Returns the text that the format `json` prints to standard output, if any.
     pub fn json(&self) -> Option<&'static str> {
         self.json
     }
 
-    /// The server's error message, with a hint if permission was denied to a token that is valid.
+    /// Converts the server's error, and adds `hint` if permission was denied to a valid token.
     pub fn with_permission_hint(error: Error, hint: &str) -> Self {
         let is_of_token =
             |text: &String| ["invalid token", "has no token"].iter().any(|reason| text.contains(reason));
@@ -88,13 +88,14 @@ impl Failure {
         if is_forbidden { failure.with_hint(hint) } else { failure }
     }
 
-    /// As [`Failure::at`], for a list: the format `json` prints an empty one.
+    /// Like [`Failure::at`], but for a list. If nothing was found, the format `json` prints an empty result.
     pub fn of_list(path: &str, error: Error) -> Self {
         let is_empty = not_found(&error).is_some();
         Self { json: is_empty.then_some("{}"), ..Self::at(path, error) }
     }
 
-    /// "No value found" if nothing is stored at `path`, else the server's error message.
+    /// Converts the error of a request for `path`. The message is "No value found" if nothing is stored
+    /// there, and otherwise the server's.
     pub fn at(path: &str, error: Error) -> Self {
         match not_found(&error) {
             None => error.into(),
@@ -109,7 +110,7 @@ impl Failure {
     }
 }
 
-/// The server's refusal, if its reason is that nothing is stored there.
+/// Returns the server's refusal if its reason is that nothing is stored at the path.
 fn not_found(error: &Error) -> Option<&Refusal> {
     error.refusal().filter(|refusal| refusal.status() == 404 && refusal.errors().is_empty())
 }
@@ -120,7 +121,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// A failure that may pass counts as a refusal, so that an agent tries again.
+/// A failure that may be temporary counts as a refusal, so that an agent tries again.
 impl From<conclave_cloud::Error> for Failure {
     fn from(error: conclave_cloud::Error) -> Self {
         match error.kind {
@@ -153,6 +154,7 @@ impl From<Error> for Failure {
                 _ => failure,
             };
         };
+
         let reasons: Vec<&str> = refusal.errors().iter().map(|text| unwrap_list(text)).collect();
         let reasons = if reasons.is_empty() { "the server refused".to_owned() } else { reasons.join(": ") };
         let mut message = format!("Error: {}", with_flags(&reasons));
@@ -160,19 +162,21 @@ impl From<Error> for Failure {
         for warning in refusal.answer().warnings() {
             message.push_str(&format!("\n  {}", warning.trim()));
         }
+
         let cause = if error.is_outage() { Cause::Outage } else { Cause::Refusal };
         Self { cause, ..Self::refused(message) }
     }
 }
 
-/// A message of the server with the flags that stand for the headers it names.
+/// Replaces the headers that a server's message names with the equivalent command line flags.
 pub fn with_flags(message: &str) -> String {
     message
         .replace("'X-Conclave-Consistency: stale'", "the flag -stale=any")
         .replace("X-Conclave-Max-Stale", "-stale")
 }
 
-/// Vault formats some errors as a list of one: "1 error occurred:\n\t* permission denied\n\n".
+/// Unwraps an error that Vault has formatted as a list of one: "1 error occurred:\n\t* permission
+/// denied\n\n".
 fn unwrap_list(text: &str) -> &str {
     let text = text.trim();
     text.strip_prefix("1 error occurred:").map_or(text, |rest| rest.trim().trim_start_matches("* "))

@@ -14,23 +14,24 @@ const DEFINED_LATER: &str = "the variable is defined on that line or below: defi
 const EMPTY: &str = "dotenv libraries disagree on whether a default replaces an empty variable";
 const OTHER_FORM: &str = "only ${NAME} and ${NAME:-text} mean the same to all dotenv libraries";
 
-/// It has no `Debug`, since it may hold passwords.
+/// The result of a conversion. It has no `Debug`, because it may hold passwords.
 #[derive(Default)]
 pub struct Converted {
-    /// To be written with references.
+    /// The converted values, which must be written with references enabled.
     pub values: Map<String, Value>,
     /// The keys in which a `${...}` was replaced.
     pub changed: Vec<String>,
-    /// The keys that stay text although a library may expand them, by the reason.
+    /// The keys that stay plain text although a library may expand them, grouped by the reason.
     pub kept: BTreeMap<&'static str, Vec<String>>,
 }
 
-/// A value is converted whole or not at all.
+/// Converts all values of a file. Each value is converted completely or not at all.
 pub fn convert(file: &EnvFile) -> Converted {
     let mut converted = Converted::default();
     let mut empty = BTreeSet::new();
     let mut lines = Vec::from_iter(&file.values);
     lines.sort_by_key(|(name, _)| file.definitions.get(*name).map(|definition| definition.line));
+
     for (name, value) in lines {
         let line = value.as_str().zip(file.definitions.get(name));
         let mut value = value.clone();
@@ -43,6 +44,8 @@ pub fn convert(file: &EnvFile) -> Converted {
             Some(Err(reason)) => converted.kept.entry(reason).or_default().push(name.clone()),
             _ => {}
         }
+
+        // A value that is empty, or refers only to empty keys, expands to nothing.
         let is_empty = |piece| matches!(piece, Piece::Reference(other) if empty.contains(other.field));
         if value.as_str().is_some_and(|text| pieces(text).all(is_empty)) {
             empty.insert(name.as_str());
@@ -52,7 +55,8 @@ pub fn convert(file: &EnvFile) -> Converted {
     converted
 }
 
-/// `empty`: the keys above whose values expand to nothing.
+/// Converts one value, or returns the reason why it cannot be. `empty` holds the keys on earlier lines whose
+/// values expand to nothing.
 fn convert_text(
     file: &EnvFile,
     empty: &BTreeSet<&str>,
@@ -63,7 +67,7 @@ fn convert_text(
     while let Some((before, after)) = rest.split_once('$') {
         converted += before;
         let Some(braced) = after.strip_prefix('{') else {
-            // Any other word is more likely a part of a password.
+            // A word that is no key of the file is more likely part of a password.
             if file.values.contains_key(split_name(after).0) {
                 return Err(NO_BRACES);
             }
@@ -71,6 +75,7 @@ fn convert_text(
             rest = after;
             continue;
         };
+
         if own.is_literal || converted.ends_with('$') {
             return Err(QUOTED);
         }
@@ -81,7 +86,7 @@ fn convert_text(
     Ok(converted + rest)
 }
 
-/// `expression`: what is between the braces.
+/// Converts one `${...}`. `expression` is the text between the braces.
 fn convert_expression(
     file: &EnvFile,
     empty: &BTreeSet<&str>,
@@ -94,6 +99,7 @@ fn convert_expression(
     if !is_name || (default.is_none() && !operation.is_empty()) {
         return Err(OTHER_FORM);
     }
+
     match file.definitions.get(name) {
         None => default.map(str::to_owned).ok_or(UNDEFINED),
         Some(other) if other.line >= own.line => Err(DEFINED_LATER),

@@ -3,13 +3,13 @@
 use conclave_schema::Response;
 use serde_json::{Map, Value, json};
 
-/// The fields of an object; none for anything else.
+/// Returns the fields of an object, or an empty map for any other value.
 pub fn object(value: &Value) -> &Map<String, Value> {
     static NONE: std::sync::LazyLock<Map<String, Value>> = std::sync::LazyLock::new(Map::new);
     value.as_object().unwrap_or(&NONE)
 }
 
-/// A field as an environment variable has it.
+/// Formats a field as the value of an environment variable.
 pub fn variable_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -18,7 +18,7 @@ pub fn variable_text(value: &Value) -> String {
     }
 }
 
-/// As [`Response::from_json`], but a member or an item of an unexpected type counts as absent.
+/// Like [`Response::from_json`], but a member or an item of an unexpected type counts as absent.
 ///
 /// Vault, OpenBao and their plugins differ in details, and one odd member must not cost a token or a renewal.
 pub fn lenient<T: Response>(json: &Value) -> T {
@@ -28,7 +28,8 @@ pub fn lenient<T: Response>(json: &Value) -> T {
     })
 }
 
-/// The parts of `json` that fit. Each is tried alone, at its place in an otherwise empty response.
+/// Returns the parts of `json` that `fits` accepts. Each part is tried alone, at its place in an otherwise
+/// empty response.
 fn prune(json: &Value, fits: &dyn Fn(Value) -> bool) -> Option<Value> {
     match json {
         _ if fits(json.clone()) => Some(json.clone()),

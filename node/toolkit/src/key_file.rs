@@ -15,7 +15,8 @@ use crate::env_file::{self, EnvFile};
 const ENCRYPTED: &str =
     "it is encrypted by sops. In place of the file, give its decrypted text: <(sops --decrypt FILE)";
 
-/// Read as text, YAML's scalars stay as they are written: `0123`, `1.10`, `yes`.
+/// A map of YAML scalars. They are read as strings, so that they stay as they are written: `0123`, `1.10`,
+/// `yes`.
 type Scalars = BTreeMap<String, Option<String>>;
 
 #[derive(Deserialize)]
@@ -30,6 +31,7 @@ pub fn parse(text: &str) -> Result<EnvFile, String> {
     if is_structured(text) {
         return Ok(EnvFile { values: structured(text)?, ..EnvFile::default() });
     }
+
     let file = env_file::parse(text).map_err(|failure| failure.to_string())?;
     if file.values.contains_key("sops_mac") {
         return Err(ENCRYPTED.to_owned());
@@ -37,7 +39,7 @@ pub fn parse(text: &str) -> Result<EnvFile, String> {
     Ok(file)
 }
 
-/// Whether the first line that is no comment begins as JSON or YAML does.
+/// Whether the first line that is not a comment begins like JSON or YAML.
 fn is_structured(text: &str) -> bool {
     let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
     let name = first.and_then(|line| line.split('=').next()).unwrap_or_default();
@@ -59,8 +61,9 @@ fn structured(text: &str) -> Result<Map<String, Value>, String> {
     if !is_json(text) {
         return Ok(texts(deserialize(text)?));
     }
+
     let mut values: Map<String, Value> = deserialize(text)?;
-    // In a change, null would remove the key.
+    // In a change, null would remove the key, so it becomes an empty string.
     values.values_mut().filter(|value| value.is_null()).for_each(|value| *value = "".into());
     Ok(values)
 }
@@ -77,6 +80,7 @@ fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, String> {
             )
         });
     }
+
     yaml_serde::from_str(text).map_err(|error| match error.location() {
         Some(location) => format!(
             "line {} is not NAME: value, and YAML must be flat. To keep the whole file in one key, pipe it to: conclave set KEY",
@@ -94,6 +98,7 @@ fn kubernetes_secret(manifest: Manifest) -> Result<Map<String, Value>, String> {
     if manifest.kind != "Secret" {
         return Err("it is a Kubernetes manifest, but not one Secret. Import the output of: kubectl get secret NAME -o yaml".to_owned());
     }
+
     let mut values = Map::new();
     for (name, encoded) in manifest.data.unwrap_or_default() {
         let bytes = STANDARD.decode(encoded.unwrap_or_default().replace(['\r', '\n'], ""));
@@ -102,6 +107,7 @@ fn kubernetes_secret(manifest: Manifest) -> Result<Map<String, Value>, String> {
         })?;
         values.insert(name, text.into());
     }
+
     values.extend(texts(manifest.string_data.unwrap_or_default()));
     Ok(values)
 }

@@ -17,13 +17,13 @@ pub mod service_manager;
 pub mod text_file;
 pub mod yaml;
 
-/// `vault` or `bao`, if the program was started by a link of that name.
+/// Returns `vault` or `bao` if the program was started through a link of that name.
 pub fn called_as() -> Option<&'static str> {
     let program = std::path::PathBuf::from(std::env::args_os().next()?);
     ["vault", "bao"].into_iter().find(|name| program.file_name().is_some_and(|own| own == *name))
 }
 
-/// Such as "1 secret" and "2 secrets".
+/// Formats a count with its noun, such as "1 secret" or "2 secrets".
 pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

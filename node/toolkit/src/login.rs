@@ -6,9 +6,10 @@ use conclave_client::{Answer, Secret};
 use crate::failure::Failure;
 use crate::json::lenient;
 
-/// The token of a completed login. While MFA is pending, the field is empty.
+/// Returns the token of a completed login. Fails while MFA is pending, because the token is then empty.
 pub fn token_of(answer: &Answer) -> Result<Secret<String>, Failure> {
-    // A failure over another member would leave a valid token behind at each attempt.
+    // Parsing is lenient, because a failure over another field would leave a valid token behind at each
+    // attempt.
     let token = lenient::<Envelope>(answer.body()).auth.unwrap_or_default().client_token;
     if token.is_empty() {
         return Err(Failure::refused("the server accepted the login, but returned no token"));

@@ -21,7 +21,7 @@ pub enum Version {
 pub struct Location {
     mount: String,
     version: Version,
-    /// Below the mount; empty for the mount itself.
+    /// The path below the mount, which is empty for the mount itself.
     key: String,
 }
 
@@ -50,13 +50,15 @@ impl Kind {
 }
 
 impl Location {
-    /// `mount`: what `--mount` says; without it, `path` begins with the mount.
+    /// Asks the server for the mount of a path. `mount` is the value of `--mount`. Without it, `path` begins
+    /// with the mount.
     pub async fn find(client: &Client, mount: Option<&str>, path: &str) -> Result<Self, Failure> {
         let path = trimmed(path);
         let requested = mount.map_or(path, trimmed);
         if requested.is_empty() {
             return Err(Failure::usage("the path is empty: give a mount and a key, such as secret/payment"));
         }
+
         let request = Request::get(format!("sys/internal/ui/mounts/{requested}")).unwrapped();
         let answer = client.send(request).await;
         let answer = answer.map_err(|error| match error.refusal() {
@@ -74,10 +76,12 @@ impl Location {
         let Some(below) = below.filter(|_| !mount.is_empty()) else {
             return Err(Failure::refused("the server did not report the mount of the path"));
         };
+
         let version = match serving.mount.version() {
             Some("2") => Version::Two,
             _ => Version::One,
         };
+
         // The path in --mount may be longer than the mount's; the rest belongs to the key.
         let parts = [trimmed(below), below_mount.unwrap_or_default()];
         let key = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");
@@ -88,7 +92,7 @@ impl Location {
         self.version
     }
 
-    /// Refuses the mount itself: a value needs a key.
+    /// Fails if the location is the mount itself, because a value needs a key.
     pub fn with_key(self) -> Result<Self, Failure> {
         if self.key.is_empty() {
             return Err(Failure::usage(format!(
@@ -111,23 +115,23 @@ impl Location {
         }
     }
 
-    /// The key, below the mount.
+    /// Returns the key's path below the mount.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// Another key of the same mount.
+    /// Returns the location of another key in the same mount.
     #[must_use]
     pub fn at(&self, key: &str) -> Self {
         Self { key: key.to_owned(), ..self.clone() }
     }
 
-    /// The path as people type it.
+    /// Returns the path as users type it.
     pub fn shown(&self) -> String {
         trimmed(&format!("{}/{}", self.mount, self.key)).to_owned()
     }
 
-    /// The API path of the key.
+    /// Returns the API path of the key.
     pub fn path(&self, kind: Kind) -> String {
         let middle = match self.version {
             Version::One => "",
@@ -142,7 +146,8 @@ fn trimmed(path: &str) -> &str {
     path.trim_matches('/')
 }
 
-/// The server does not tell a caller without rights whether a mount exists, so the hint covers both cases.
+/// Returns the hint for a denied lookup. The server does not tell a caller without rights whether a mount
+/// exists, so the denial may also mean that there is none.
 fn no_engine(requested: &str) -> String {
     let mount = requested.split('/').next().unwrap_or_default();
     format!("If no engine is mounted at {mount}/, enable one: conclave secrets enable -path={mount} kv-v2")

@@ -6,14 +6,14 @@ use conclave_cloud::{Variables, azure, google};
 
 use crate::failure::Failure;
 
-/// The default of Vault's roles, in seconds.
+/// The default lifetime of a JWT in Vault's roles, in seconds.
 const JWT_LIFETIME_S: u64 = 900;
 const AZURE_RESOURCE: &str = "https://management.azure.com/";
 
-/// It has no `Debug`, since it may hold a key.
+/// The settings of a Google Cloud login. It has no `Debug`, because it may hold a key.
 pub struct Gcp {
     pub role: String,
-    /// `iam` or `gce`. Without one: `iam` if an account or its credentials are at hand.
+    /// `iam` or `gce`. The default is `iam` if an account or its credentials are available.
     pub kind: Option<String>,
     pub service_account: Option<String>,
     /// The path of a credentials file, or its JSON.
@@ -32,6 +32,7 @@ impl Gcp {
             None | Some("iam") => chain.account_identity(account, &audience, lifetime_s).await?,
             Some(_) => return Err(Failure::usage("the type of a gcp login must be iam or gce")),
         };
+
         let login = GcpLogin { role: Some(self.role), jwt: Some(jwt.expose().clone().into()) };
         Ok(Request::put(format!("auth/{mount}/login"), login.to_body()))
     }
@@ -39,11 +40,12 @@ impl Gcp {
 
 pub struct Azure {
     pub role: String,
-    /// As in the mount's settings.
+    /// The resource that the token is for, which must match the mount's settings.
     pub resource: Option<String>,
     pub client_id: Option<String>,
     pub object_id: Option<String>,
-    /// Also a client secret or a workload identity, by their variables. Else a managed identity only.
+    /// Whether a client secret or a workload identity from environment variables may be used. Otherwise only
+    /// a managed identity is used.
     pub from_environment: bool,
 }
 
@@ -52,6 +54,7 @@ impl Azure {
         if self.client_id.is_some() && self.object_id.is_some() {
             return Err(Failure::usage("only one of object_id and client_id can be given"));
         }
+
         let options = azure::Options {
             cloud: azure::Cloud::PUBLIC,
             resource: self.resource.unwrap_or_else(|| AZURE_RESOURCE.to_owned()),
@@ -63,6 +66,7 @@ impl Azure {
         };
         let chain = azure::Chain::new(options, Variables::of_process()).with_object_id(self.object_id);
         let jwt = chain.token().await?;
+
         let login = AzureLogin { role: Some(self.role), jwt: Some(jwt.expose().clone().into()) };
         Ok(Request::put(format!("auth/{mount}/login"), login.to_body()))
     }

@@ -1,6 +1,7 @@
 //! `.conclave.toml`, which says for a folder of code where its secrets are.
 //!
-//! It comes with a clone, so it is a stranger's text. It can name no file, command or variable, and cannot turn a check off.
+//! The file comes with a cloned repository, so it is untrusted. It can name no file, command or variable, and
+//! cannot turn a check off.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ pub const SECRET_DEFAULT: &str = "app";
 /// Stands for a secret at the path of the environment itself.
 pub const SECRET_ITSELF: &str = ".";
 const BYTES_MAX: u64 = 512 * 1024;
-/// Of addresses, and of secrets.
+/// The most addresses, and the most secrets, that a file may list.
 const ITEMS_MAX: usize = 32;
 const STICKY: u32 = 0o1000;
 
@@ -46,23 +47,23 @@ pub struct Cluster {
     pub login_path: Option<String>,
     pub login_role: Option<String>,
     pub tls_server_name: Option<String>,
-    /// PEM.
+    /// The CA certificate, in PEM.
     pub ca_cert: Option<String>,
 }
 
-/// Each table of the nearest file that has it, after the path of that file.
+/// Each table from the nearest file that has it, together with the path of that file.
 #[derive(Default)]
 pub struct Nearest {
     pub project: Option<(PathBuf, Project)>,
     pub cluster: Option<(PathBuf, Cluster)>,
 }
 
-/// `folder` and those above it, up to the top of its git repository.
+/// Returns `folder` and its ancestors, up to the top of its git repository.
 pub fn folders(folder: &Path) -> impl Iterator<Item = &Path> {
     std::iter::successors(Some(folder), |folder| folder.parent().filter(|_| !folder.join(".git").exists()))
 }
 
-/// `CONCLAVE_ENV`, which takes precedence over the file.
+/// Returns `CONCLAVE_ENV`, which takes precedence over the file.
 pub fn environment_variable() -> Option<String> {
     std::env::var("CONCLAVE_ENV").ok().filter(|name| !name.is_empty())
 }
@@ -88,7 +89,8 @@ impl Nearest {
     }
 }
 
-/// Whether there is a file to obey. That of another user in a folder such as `/tmp` does not count.
+/// Whether there is a project file to use at `path`. Another user's file in a sticky folder such as `/tmp` is
+/// ignored.
 pub fn is_present(path: &Path) -> Result<bool, String> {
     let Ok(file) = path.symlink_metadata() else { return Ok(false) };
     let folder = path.parent().and_then(|folder| folder.metadata().ok());
@@ -97,6 +99,7 @@ pub fn is_present(path: &Path) -> Result<bool, String> {
     {
         return Ok(false);
     }
+
     if !file.is_file() || file.len() > BYTES_MAX {
         return Err(format!("it must be a file of at most {BYTES_MAX} bytes, and not a link"));
     }
@@ -113,6 +116,7 @@ impl ProjectFile {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             format!("line {}: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
         })?;
+
         file.project.iter().try_for_each(|project| project.paths(&project.environment).map(drop))?;
         file.cluster.iter().try_for_each(Cluster::check)?;
         Ok(file)
@@ -136,7 +140,7 @@ impl Default for Project {
 }
 
 impl Project {
-    /// What a service reads without a project file.
+    /// Returns the project settings that a service uses without a project file.
     pub fn of_service(service: &ServiceEnvironment) -> Self {
         let folder = format!("/{}/{}", service.project, service.environment);
         let (mount, secret) = match service.path.strip_suffix(&format!("{folder}/{SECRET_DEFAULT}")) {
@@ -151,12 +155,12 @@ impl Project {
         }
     }
 
-    /// Where its environments are.
+    /// Returns the folder that holds the project's environments.
     pub fn folder(&self) -> String {
         format!("{}/{}", self.mount.trim_matches('/'), self.name)
     }
 
-    /// Those of its secrets in an environment, as `kv get` takes them.
+    /// Returns the paths of the project's secrets in an environment, in the form that `kv get` takes.
     pub fn paths(&self, environment: &str) -> Result<Vec<String>, String> {
         let is_name = |name: &str| !name.is_empty() && consists_of(name, "-_");
         if !is_name(&self.name) || !is_name(environment) {
@@ -165,6 +169,7 @@ impl Project {
         if !(1..=ITEMS_MAX).contains(&self.secrets.len()) {
             return Err(format!("name 1 to {ITEMS_MAX} secrets"));
         }
+
         let folder = format!("{}/{environment}", self.folder());
         let path = |secret: &String| {
             let path = if secret == SECRET_ITSELF { folder.clone() } else { format!("{folder}/{secret}") };
@@ -181,7 +186,8 @@ impl Cluster {
     }
 
     fn check(&self) -> Result<(), String> {
-        // A person decides by reading it, so nothing in it may make one host look like another.
+        // A user decides whether to trust an address by reading it, so no character may make one host look
+        // like another.
         let is_plain = |address: &String| {
             let rest = address.strip_prefix("https://").or_else(|| address.strip_prefix("http://"));
             rest.is_some_and(|rest| (1..256).contains(&rest.len()) && consists_of(rest, "-_.:[]/"))
@@ -191,6 +197,7 @@ impl Cluster {
                 "addresses must be 1 to {ITEMS_MAX} URLs in ASCII, such as \"https://n1.example:8200\""
             ));
         }
+
         if self.login_method.as_deref().is_some_and(|method| !LOGIN_METHODS.contains(&method)) {
             return Err(format!("login_method must be one of {}", LOGIN_METHODS.join(", ")));
         }

@@ -1,5 +1,5 @@
-//! The messages of a node or an agent to the service manager that started it (systemd's `sd_notify`): that it is ready, that it
-//! reloads, and that it stops. Without `NOTIFY_SOCKET` there is none.
+//! Notifies the service manager (systemd's `sd_notify`) that a node or an agent is ready, reloads or stops.
+//! Without `NOTIFY_SOCKET` there is no service manager.
 
 use std::env;
 use std::ffi::OsStr;
@@ -15,7 +15,7 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// Also after a reload.
+    /// Sent after the start, and again after each reload.
     Ready,
     Reloading,
     Stopping,
@@ -39,7 +39,7 @@ fn message(state: State) -> String {
     match state {
         State::Ready => "READY=1".to_owned(),
         State::Stopping => "STOPPING=1".to_owned(),
-        // Of the moment, so that the "ready" that follows is known to be the answer to it.
+        // The timestamp lets the service manager match the following "ready" to this reload.
         State::Reloading => {
             let now = clock_gettime(ClockId::Monotonic);
             format!("RELOADING=1\nMONOTONIC_USEC={}", now.tv_sec * 1_000_000 + now.tv_nsec / 1_000)

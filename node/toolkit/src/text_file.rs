@@ -15,7 +15,8 @@ pub fn read(path: &Path) -> Result<String, String> {
     decode(&bytes)
 }
 
-/// The byte order, if this is UTF-16. Without a byte order mark, it is detected by a first character in ASCII.
+/// Returns the decoder for the byte order, if the bytes are UTF-16. Without a byte order mark, UTF-16 is
+/// detected by a first character in ASCII.
 fn byte_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(u16::from_le_bytes),
@@ -24,7 +25,7 @@ fn byte_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     }
 }
 
-/// As [`read`], of bytes that were read already.
+/// Like [`read`], but for bytes that were read already.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match byte_order(bytes) {
         Some(number) => {
@@ -40,6 +41,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
             format!("line {line} is not UTF-8: save the file as UTF-8")
         })?,
     };
+
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 

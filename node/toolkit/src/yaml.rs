@@ -2,26 +2,27 @@
 
 use serde_json::Value as Json;
 
-/// Words that YAML 1.1 reads as something else than a text.
+/// Words that YAML 1.1 reads as something other than a string.
 const WORDS: [&str; 17] = [
     "", "~", "=", "null", "true", "false", "yes", "no", "on", "off", "y", "n", "<<", ".inf", "-.inf",
     "+.inf", ".nan",
 ];
 
-/// YAML 1.1 ends a line at these too.
+/// Further characters at which YAML 1.1 ends a line.
 const OTHER_LINE_BREAKS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
-/// Longer keys must be marked as keys: readers look only so far for the colon. The limit is that of Go's library.
+/// Longer keys must be marked with `?`, because parsers look only so far for the colon. The limit is that of
+/// Go's library.
 const SIMPLE_KEY_BYTES_MAX: usize = 128;
 
-/// Without the newline at its end.
+/// Formats a value as YAML, without a final newline.
 pub fn write(value: &Json) -> String {
     let mut out = String::new();
     node(value, 0, &mut out);
-    // Other white space belongs to a text.
+    // Any other white space is part of a string.
     out.trim_matches([' ', '\n']).to_owned()
 }
 
-/// Follows `key:` or `-`, or begins the text.
+/// Writes a value that follows `key:` or `-`, or that begins the document.
 fn node(value: &Json, depth: usize, out: &mut String) {
     match value {
         Json::Object(fields) if !fields.is_empty() => {
@@ -36,7 +37,7 @@ fn node(value: &Json, depth: usize, out: &mut String) {
                 }
                 out.push(':');
                 let is_list = matches!(value, Json::Array(items) if !items.is_empty());
-                // Lists stand below their name, not further in.
+                // A list is not indented further than its key.
                 inner(value, if is_list { depth } else { depth + 1 }, out);
             }
         }
@@ -81,7 +82,7 @@ fn start_line(depth: usize, out: &mut String) {
     }
 }
 
-/// A text: plain, quoted, or in lines of its own.
+/// Formats a string as a plain scalar, a quoted scalar or a block scalar.
 fn scalar(text: &str, depth: usize) -> String {
     if needs_quotes(text) {
         return format!("\"{text}\"");
@@ -91,6 +92,7 @@ fn scalar(text: &str, depth: usize) -> String {
         // As a block scalar, its white space would depend on the surrounding text.
         return escaped(text);
     }
+
     let written = yaml_serde::to_string(text).unwrap_or_default();
     let mut lines = written.trim_end_matches('\n').split('\n');
     let first = lines.next().unwrap_or_default().to_owned();
@@ -99,7 +101,8 @@ fn scalar(text: &str, depth: usize) -> String {
     lines.fold(first, |text, line| if line.is_empty() { text + "\n" } else { text + "\n" + &indent + line })
 }
 
-/// In double quotes, on one line. YAML has JSON's escapes, and needs them for more characters.
+/// Formats a string in double quotes, on one line. YAML has JSON's escapes, but needs them for more
+/// characters.
 fn escaped(text: &str) -> String {
     let needs_escape =
         |c: char| c.is_control() || OTHER_LINE_BREAKS.contains(&c) || "\u{feff}\u{fffe}\u{ffff}".contains(c);
@@ -112,18 +115,21 @@ fn needs_quotes(text: &str) -> bool {
     let digits = text.replace('_', "");
     let is_time = text.len() >= 8 && text.as_bytes()[4] == b'-' && text.parse::<jiff::civil::Date>().is_ok()
         || text.parse::<jiff::Timestamp>().is_ok();
+
     // 1:30 is a number in base 60.
     let is_sexagesimal = digits.rsplit_once(':').is_some_and(|(whole, last)| {
         let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
         whole.trim_start_matches(['+', '-']).split(':').all(is_digits)
             && is_digits(&last.replacen('.', "", 1))
     });
+
     let is_number = digits.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first))
         && (digits.parse::<f64>().is_ok()
             || ["0x", "0o", "0b"].iter().any(|prefix| {
                 let rest = digits.trim_start_matches(['+', '-']).strip_prefix(prefix);
                 rest.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
             }));
+
     WORDS.contains(&text.to_lowercase().as_str()) || is_number || is_sexagesimal || is_time
 }
 
