@@ -1,5 +1,5 @@
-//! A connection that breaks when the other side sends more than any answer has. Drivers collect a message as long as its sender
-//! says, which may be gigabytes.
+//! A connection that fails when the other side sends more than any valid response has. Database libraries
+//! buffer a message up to the length that its sender announces, which may be gigabytes.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, ToSocketAddrs};
 
-/// Bytes of the answers to one change at most. A list of all users is the longest.
+/// The most bytes in the responses to one change. The longest response is a list of all users.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The bytes that the other side may still send.
@@ -18,7 +18,7 @@ const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub struct Allowance(Arc<AtomicUsize>);
 
 impl Allowance {
-    /// Resets the allowance, before each change.
+    /// Resets the allowance. Call this before each change.
     pub fn renew(&self) {
         self.0.store(ANSWER_BYTES_MAX, Ordering::Relaxed);
     }

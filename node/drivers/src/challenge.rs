@@ -1,7 +1,8 @@
 //! Fetches the proofs of ACME challenges: a document, TXT records, or the certificate of a TLS handshake.
 //!
-//! A stranger names the host. So each address is checked after its name is resolved, at each redirect, and the connection
-//! goes to that very address. No error names a host or an address, or repeats an answer.
+//! An untrusted client names the host. So each address is checked after its name is resolved, again at each
+//! redirect, and the connection goes to exactly that address. No error names a host or an address, or repeats
+//! a response.
 
 mod guard;
 
@@ -31,18 +32,19 @@ use tokio_rustls::TlsConnector;
 const HTTP_PORT: u16 = 80;
 const TLS_PORT: u16 = 443;
 const ALPN: &[u8] = b"acme-tls/1";
-/// Probes under way at most: for strangers, and as many for other accounts.
+/// The most concurrent probes for strangers, which are ACME accounts without a binding or a certificate.
+/// Other accounts have a separate limit of the same size.
 const AT_ONCE_MAX: usize = 64;
 const REDIRECTS_MAX: usize = 10;
-/// Of a host's addresses, for each family.
+/// The most addresses of a host that are tried, for each address family.
 const ADDRESSES_MAX: usize = 4;
-/// A key authorization has 87.
+/// The largest document that is read. A key authorization has 87 bytes.
 const DOCUMENT_BYTES_MAX: usize = 1_024;
 const LOOKUP_LIMIT: Duration = Duration::from_secs(2);
 const CONNECT_LIMIT: Duration = Duration::from_secs(6);
 
 pub struct Prober {
-    /// Strangers whose hosts never answer hold up no other account.
+    /// Strangers have their own permits, so that their unresponsive hosts cannot hold up other accounts.
     of_strangers: Semaphore,
     of_others: Semaphore,
 }
@@ -54,13 +56,14 @@ impl Default for Prober {
 }
 
 impl Prober {
-    /// [`ChallengeType`] says what `target` is.
+    /// Fetches the proof of a challenge within `limit`. [`ChallengeType`] says what `target` is.
     pub async fn fetch(&self, target: &str, probe: &Probe, limit: Duration) -> ExternalResult {
         let deadline = Instant::now() + limit;
         let queue = if probe.is_for_stranger { &self.of_strangers } else { &self.of_others };
         let Ok(_permit) = timeout_at(deadline - limit / 2, queue.acquire()).await else {
             return Err("too many challenges are being validated: try again later".to_owned());
         };
+
         let fetched = async {
             let resolver = resolver(probe)?;
             match probe.challenge_type {
@@ -71,14 +74,15 @@ impl Prober {
                 }
             }
         };
-        // With its own type, the resolver's future is nested too deeply for the compiler to see that the server's are `Send`.
+        // The future is boxed, because the resolver's own type is nested too deeply for the compiler to prove
+        // that the server's futures are `Send`.
         let fetched: std::pin::Pin<Box<dyn Future<Output = _> + Send + '_>> = Box::pin(fetched);
         let fetched = timeout_at(deadline, fetched).await.unwrap_or(Err("the server did not answer in time"));
         fetched.map_err(str::to_owned)
     }
 }
 
-/// A new one each time, so that no earlier answer is remembered.
+/// Builds a new resolver for each probe, so that no earlier answer is cached.
 fn resolver(probe: &Probe) -> Result<TokioResolver, &'static str> {
     const UNUSABLE: &str = "the leader's system has no name server: set dns_resolver in config/acme";
     let mut builder = match probe.resolver {
@@ -92,13 +96,14 @@ fn resolver(probe: &Probe) -> Result<TokioResolver, &'static str> {
         }
         None => Resolver::builder_tokio().map_err(|_| UNUSABLE)?,
     };
+
     let options = builder.options_mut();
     (options.cache_size, options.timeout, options.ip_strategy) =
         (0, LOOKUP_LIMIT, LookupIpStrategy::Ipv4AndIpv6);
     builder.build().map_err(|_| UNUSABLE)
 }
 
-/// With a last dot, so that no search domain is added.
+/// Returns the name with a final dot, so that no search domain is appended.
 fn absolute(name: &str) -> String {
     format!("{}.", name.trim_end_matches('.'))
 }
@@ -109,6 +114,7 @@ async fn texts(resolver: &TokioResolver, name: &str) -> Result<Vec<u8>, &'static
             true => "_acme-challenge has no TXT record",
             false => "the name server did not answer",
         })?;
+
     let values = found.answers().iter().filter_map(|record| match &record.data {
         RData::TXT(text) => Some(text.txt_data.concat()).filter(|value| !value.contains(&b'\n')),
         _ => None,
@@ -116,7 +122,7 @@ async fn texts(resolver: &TokioResolver, name: &str) -> Result<Vec<u8>, &'static
     Ok(values.collect::<Vec<_>>().join(&b'\n'))
 }
 
-/// The addresses of a host that may be connected to.
+/// Resolves a host, and returns those of its addresses that the guard allows.
 async fn addresses(
     resolver: &TokioResolver,
     probe: &Probe,
@@ -132,6 +138,7 @@ async fn addresses(
             .iter()
             .collect(),
     };
+
     let allowed = all
         .into_iter()
         .map(|address| address.to_canonical())
@@ -147,7 +154,8 @@ async fn addresses(
     Ok(chosen)
 }
 
-/// Answers with the addresses that were checked, whatever it is asked: a second lookup could give others.
+/// A resolver that returns the checked addresses for any name, because a second lookup could return other
+/// addresses.
 struct Checked(Vec<SocketAddr>);
 
 impl Resolve for Checked {
@@ -177,6 +185,7 @@ async fn document(
                 "after a redirect to https, the connection or the handshake failed: TLS 1.3 is needed, or 1.2 with an AEAD cipher"
             }
         };
+
         let checked = Checked(addresses(resolver, probe, without_brackets(host), port).await?);
         let client = Client::builder()
             .use_preconfigured_tls(tls())
@@ -188,17 +197,20 @@ async fn document(
             .no_proxy();
         let request = client.build().map_err(|_| unanswered)?.get(url.clone());
         let mut response = request.send().await.map_err(|_| unanswered)?;
+
         let status = response.status().as_u16();
         if let (301..=303 | 307 | 308, Some(location)) = (status, response.headers().get(LOCATION)) {
             url = location.to_str().ok().and_then(|location| url.join(location).ok()).ok_or(BAD_URL)?;
             continue;
         }
+
         let mut body = Vec::new();
-        // Simple servers end a document by closing the connection, which TLS takes for an error.
+        // Simple servers end a document by closing the connection, which TLS reports as an error, so errors
+        // only end the loop.
         while status == 200
             && let Ok(Some(chunk)) = response.chunk().await
         {
-            // The beginning of a longer document is no proof, whatever it is.
+            // A longer document is refused and not truncated, because its beginning is no proof.
             if body.len() + chunk.len() > DOCUMENT_BYTES_MAX {
                 return Err("the document is too long to be the key authorization");
             }
@@ -209,7 +221,8 @@ async fn document(
     Err("there are too many redirects")
 }
 
-/// The name that a handshake asks for: an address goes by its reverse name (RFC 8738, 6).
+/// Returns the server name for the handshake. An IP address is represented by its reverse DNS name (RFC 8738,
+/// section 6).
 fn server_name(host: &str) -> String {
     match host.parse() {
         Ok(IpAddr::V4(address)) => {
@@ -233,17 +246,20 @@ async fn certificate(resolver: &TokioResolver, probe: &Probe, host: &str) -> Res
         .into_iter()
         .map(|address| Box::pin(TcpStream::connect(address)));
     let (stream, _) = select_ok(attempts).await.map_err(|_| "the connection to port 443 failed")?;
+
     let mut config = tls();
     config.alpn_protocols = vec![ALPN.to_vec()];
     let name = ServerName::try_from(server_name(host)).map_err(|_| NO_HANDSHAKE)?;
     let stream =
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|_| NO_HANDSHAKE)?;
+
     let (_, connection) = stream.get_ref();
     let shown = connection.peer_certificates().filter(|_| connection.alpn_protocol() == Some(ALPN));
     shown.and_then(<[_]>::first).map(|own| own.to_vec()).ok_or(NO_HANDSHAKE)
 }
 
-/// A host that asks for a certificate has none yet: the proof is what it serves.
+/// Returns a TLS configuration without verification. A host that asks for a certificate has no valid one yet,
+/// and the proof is what it serves.
 fn tls() -> ClientConfig {
     conclave_tls::client_config(conclave_tls::Verify::Nothing, None)
 }

@@ -1,6 +1,7 @@
-//! How the server has a change made in another system.
+//! The interface by which the server makes changes in other systems.
 //!
-//! A change has a time limit, and nothing of it may take effect after that: by then the cluster revokes whatever it was about.
+//! A change has a time limit, and no part of it may take effect after that, because the cluster then revokes
+//! whatever the change concerned.
 
 use std::time::Duration;
 
@@ -14,19 +15,21 @@ use zeroize::Zeroizing;
 /// How long one change may take.
 pub const CHANGE_MAX: Duration = Duration::from_millis(CHANGE_MS_MAX);
 
-/// The answers to the statements that were carried out so far. They outlast a change that is cut off.
+/// The responses to the statements that were executed so far. They remain available if the change is
+/// cancelled.
 pub type Answers = Mutex<Vec<Zeroizing<String>>>;
 
 /// Makes changes in other systems: over the network, or in a simulation.
 pub trait ExternalExecutor: Send + Sync {
-    /// Makes the change, or answers why that has failed. After `deadline` nothing of it takes effect.
+    /// Makes the change, or returns why it has failed. No part of it takes effect after `deadline`.
     fn change<'a>(
         &'a self,
         change: &'a ExternalChange,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>>;
 
-    /// As [`ExternalExecutor::change`], for a system that makes secrets itself, and so answers each statement.
+    /// Like [`ExternalExecutor::change`], but for a system that generates secrets itself, and so responds to
+    /// each statement.
     fn call<'a>(
         &'a self,
         change: &'a ExternalChange,
@@ -36,18 +39,18 @@ pub trait ExternalExecutor: Send + Sync {
         self.change(change, deadline)
     }
 
-    /// The users that the system of a question has, one more than `USERS_MAX` at most.
+    /// Lists the users of the system that `question` names, up to `USERS_MAX + 1`.
     fn users<'a>(
         &'a self,
         question: &'a ExternalChange,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<ExternalUser>, String>>;
 
-    /// Closes connections: those that are not used, or all.
+    /// Closes the connections that have been idle too long, or all connections if `all` is set.
     fn release(&self, all: bool);
 }
 
-/// Makes a change, and returns what the next decision has to know of it.
+/// Makes a change, and returns the result that the next decision needs.
 pub async fn execute(
     executor: &dyn ExternalExecutor,
     change: &ExternalChange,
@@ -56,11 +59,13 @@ pub async fn execute(
     if change.lists_users {
         return ChangeResult::of_users(executor.users(change, deadline).await);
     }
+
     let answers = Answers::default();
     let result = match change.system.protocol {
         Protocol::Aws | Protocol::Kubernetes => executor.call(change, &answers, deadline).await,
         _ => executor.change(change, deadline).await,
     };
+
     let is_unanswered = result.as_ref().is_err_and(|error| error.is_unanswered);
     let is_login_refused = result.as_ref().is_err_and(|error| error.is_login_refused);
     ChangeResult {
@@ -86,11 +91,11 @@ pub async fn send_before(
 #[derive(Debug)]
 pub struct ChangeError {
     pub message: String,
-    /// The change may have reached the system, which may still be making it.
+    /// Whether the change may have reached the system, which may still be making it.
     pub is_unanswered: bool,
-    /// The system has judged the change itself, and would refuse it again.
+    /// Whether the system has rejected the change itself, and would reject it again.
     pub is_refused: bool,
-    /// The system answered, and refused the user's login.
+    /// Whether the system responded, and refused the user's login.
     pub is_login_refused: bool,
 }
 
@@ -99,9 +104,9 @@ impl ChangeError {
         Self { message: message.to_string(), is_unanswered, is_refused: false, is_login_refused: false }
     }
 
-    /// For an answer by HTTP that is not the expected one.
+    /// Classifies an HTTP response that is not the expected one.
     pub fn from_answer(message: String, answer: &Answer) -> Self {
-        // A gateway may have given up on a system that goes on.
+        // After a server error, a gateway may have given up while the system continues with the change.
         let is_unanswered = answer.follows_unknown || answer.is_success() || answer.status >= 500;
         // After a 401, the next session may have a newer token.
         let is_refused = !is_unanswered && !answer.is_transient() && answer.status != 401;
@@ -109,14 +114,14 @@ impl ChangeError {
     }
 }
 
-/// The system refused the change, or never received it.
+/// Converts a message to the error of a change that the system refused or never received.
 impl<T: Into<String>> From<T> for ChangeError {
     fn from(message: T) -> Self {
         Self::new(Into::<String>::into(message), false)
     }
 }
 
-/// The failure of a revocation that has ended the access of its user all the same.
+/// Returns the error of a revocation that has ended the user's access, but has not dropped the user.
 pub fn not_dropped(reason: &str) -> ChangeError {
     format!("the user can no longer log in, but is not dropped yet: {reason}").into()
 }

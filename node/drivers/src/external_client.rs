@@ -25,42 +25,48 @@ use tokio::time::Instant;
 use crate::challenge::Prober;
 use crate::ldap::Directories;
 
-/// Concurrent requests at most: in all, and to one server, so that one that hangs cannot take all permits.
+/// The most concurrent requests in total.
 const AT_ONCE_MAX: usize = 64;
+/// The most concurrent requests to one server, so that a server that hangs cannot take all permits.
 const AT_ONCE_OF_ONE_MAX: usize = 16;
-/// Requests that wait until fewer are: machines that start together log in together.
+/// The most requests that wait for a permit. The queue is long because machines that start together log in
+/// together.
 const WAITING_MAX: usize = 512;
 /// How long another server may take.
 const LIMIT: Duration = Duration::from_secs(10);
-/// How long it may take to give a document of which there is a copy that will do.
+/// How long a server may take to return a document of which a usable copy is cached.
 const LIMIT_BESIDE_COPY: Duration = Duration::from_secs(2);
 /// The part of a request's time that external requests must leave over: the request must still be decided and
 /// committed.
 const TIME_LEFT: Duration = Duration::from_secs(1);
-/// With a deadline that is this far away, the other server gets all of its time.
+/// The time before a deadline that a request needs for the other server to get all of `LIMIT`.
 pub const OWN_TIME: Duration = LIMIT.saturating_add(TIME_LEFT);
-/// How long a document is not read again.
+/// How long a cached document is used without being read again.
 const FRESH: Duration = Duration::from_secs(5 * 60);
 /// How long a cached document is used while its server does not answer. It limits how long a key is trusted
 /// that the server no longer publishes.
 const USABLE: Duration = Duration::from_secs(60 * 60);
-/// How soon a document is read again because it lacks something: a client that makes up ids of keys causes no more reads than
-/// that.
+/// The shortest time between two reads of a document that lacks something, such as a key. It bounds the reads
+/// that a client can cause by making up key IDs.
 const ANEW_PAUSE: Duration = Duration::from_secs(10);
-/// How soon a server that did not answer is asked again: requests that wait for the same answer need not wait in turn.
+/// How soon a server that did not answer is asked again. The pause spares requests that wait for the same
+/// answer from each waiting for a timeout in turn.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
-/// How soon another failure is logged: strangers can cause them by logging in.
+/// The shortest time between two logged failures, because unauthenticated clients can cause failures by
+/// logging in.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
-/// Documents that are kept at most, answers to questions, and sets of connections.
+/// The most documents that are cached.
 const DOCUMENTS_MAX: usize = 1_024;
+/// The most answers to questions that are cached.
 const ANSWERS_MAX: usize = 4_096;
+/// The most HTTP clients that are kept, each with its own connections.
 const CLIENTS_MAX: usize = 64;
-/// Bytes of an answer to a question: there are many of them.
+/// The largest answer to a question. The limit is small because many answers are cached.
 const ANSWER_TO_QUESTION_BYTES_MAX: usize = 16 * 1024;
-/// Redirects that are followed for a document. Nothing secret is sent for one.
+/// The most redirects that are followed for a document. Such a request carries nothing secret.
 const REDIRECTS_MAX: usize = 3;
 
-/// The request was not sent.
+/// The request was not sent, because too many are in progress.
 #[derive(Debug, thiserror::Error)]
 #[error("too many requests to other servers are in progress: try again in a moment")]
 pub struct Overloaded;
@@ -70,10 +76,11 @@ pub struct ExternalClient {
     /// The directory of the pod's service account, if this node runs in a pod.
     pod_dir: PathBuf,
     concurrency: ConcurrencyLimit,
-    /// By the authorities that they trust, and whether they follow redirects.
+    /// The HTTP clients, by the CA certificates that they trust and whether they follow redirects.
     clients: Mutex<BTreeMap<(String, bool), Client>>,
     documents: Mutex<Cache>,
-    /// To questions, as if each were a document. A client that causes many of them pushes no document out.
+    /// The answers to questions, each cached like a document. They are kept apart, so that a client that
+    /// causes many of them evicts no document.
     answers: Mutex<Cache>,
     prober: Prober,
     directories: Directories,
@@ -81,34 +88,35 @@ pub struct ExternalClient {
     warned: Mutex<Option<Instant>>,
 }
 
-/// By the question and the server: see [`cache_key`].
+/// Cached responses, by a hash of the server and the question: see [`cache_key`].
 type Cache = BTreeMap<[u8; 32], Arc<Document>>;
 
 #[derive(Default)]
 struct Document {
     copies: Mutex<Copies>,
-    /// Held by the request that reads it; the others find it read.
+    /// Held by the one request that fetches the document. Others wait, and then find it in the cache.
     reader: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct Copies {
+    /// The last valid response, with its time.
     kept: Option<(Instant, Arc<ExternalResult>)>,
-    /// The last time that the server did not give it.
+    /// The last failure to fetch the document, with its time.
     failed: Option<(Instant, Arc<ExternalResult>)>,
-    /// The last time that it was read because it lacked something.
+    /// When the document was last read again because it lacked something.
     read_anew: Option<Instant>,
 }
 
 impl Copies {
-    /// The cached copy, if it is fresh enough to be used without a request.
+    /// Returns the cached copy, if it is fresh enough to be used without a request.
     fn fresh(&self, anew: bool, now: Instant) -> Option<Arc<ExternalResult>> {
         let (at, kept) = self.kept.as_ref()?;
         let is_paused = self.read_anew.is_some_and(|at| is_within(at, ANEW_PAUSE, now));
         (is_within(*at, FRESH, now) && (!anew || is_paused)).then(|| Arc::clone(kept))
     }
 
-    /// The cached copy, if it may be used while its server does not answer.
+    /// Returns the cached copy, if it may be used while its server does not answer.
     fn usable(&self, now: Instant) -> Option<Arc<ExternalResult>> {
         let kept = self.kept.as_ref().filter(|(at, _)| is_within(*at, USABLE, now));
         kept.map(|(_, outcome)| Arc::clone(outcome))
@@ -129,10 +137,10 @@ impl ExternalClient {
         Self { pod_dir, ..Self::default() }
     }
 
-    /// Runs an external request. That the other server does not answer is an outcome too.
+    /// Runs an external request. If the other server does not answer, that is an outcome and not an error.
     ///
     /// # Errors
-    /// [`Overloaded`]: too many are under way.
+    /// [`Overloaded`]: too many requests are in progress.
     pub async fn run(
         &self,
         external: &ExternalRequest,
@@ -141,7 +149,7 @@ impl ExternalClient {
         let left = deadline.saturating_duration_since(Instant::now()).saturating_sub(TIME_LEFT);
         match external.task {
             Task::Document { anew } => self.document(external, anew, left, Instant::now()).await,
-            // Half of the time, so that there is some for another server that may say the same.
+            // A question gets half of the time, so that some is left to ask another server.
             Task::Question { anew, .. } => self.document(external, anew, left / 2, Instant::now()).await,
             Task::GetEach(ref urls) => Box::pin(self.ask_each(external, urls, left)).await.map(Arc::new),
             Task::Get | Task::Post(_) | Task::Query(_) | Task::Ldap(_) => {
@@ -152,7 +160,8 @@ impl ExternalClient {
         }
     }
 
-    /// Read each time: Kubernetes replaces a token long before it ends.
+    /// Reads a file of the pod's service account. It is not cached, because Kubernetes replaces a token long
+    /// before it expires.
     async fn read_pod_file(&self, file: PodFile) -> ExternalResult {
         let name = match file {
             PodFile::Authorities => "ca.crt",
@@ -166,7 +175,8 @@ impl ExternalClient {
         Ok(ExternalResponse::of_file(content))
     }
 
-    /// `left`: how long it may take.
+    /// Returns a document or the answer to a question, from the cache or from its server, within the time
+    /// `left`.
     async fn document(
         &self,
         external: &ExternalRequest,
@@ -176,6 +186,8 @@ impl ExternalClient {
     ) -> Result<Arc<ExternalResult>, Overloaded> {
         let began = Instant::now();
         let document = self.cache_entry(external);
+
+        // Only one request fetches at a time. Meanwhile the others take a usable copy, or wait.
         let reader = {
             let copies = document.copies.lock();
             if let Some(fresh) = copies.fresh(anew, now) {
@@ -197,6 +209,8 @@ impl ExternalClient {
                 Err(_) => return Ok(document.copies.lock().usable(now).unwrap_or_else(unanswered)),
             },
         };
+
+        // Check again, because another request may have fetched the document, or failed to, during the wait.
         let now = now + began.elapsed();
         let usable = {
             let copies = document.copies.lock();
@@ -209,10 +223,11 @@ impl ExternalClient {
             }
             usable
         };
+
         let left = left.saturating_sub(began.elapsed());
         let limit = if usable.is_some() { left.min(LIMIT_BESIDE_COPY) } else { left };
         let is_document = matches!(external.task, Task::Document { .. });
-        // Nobody should wait for retries who has a copy, or another server for their question.
+        // There are no retries if a copy is cached, or for a question, which another server may answer.
         let retries = if is_document && usable.is_none() { RETRIES } else { 0 };
         let asked = Instant::now();
         let outcome = match (self.ask(external, limit, retries).await, usable.as_ref()) {
@@ -225,10 +240,12 @@ impl ExternalClient {
             }
             (Err(overloaded), None) => return Err(overloaded),
         };
-        // As of when it was answered, so that requests that have waited meanwhile do not ask again at once.
+
+        // The outcome is dated when it arrived, so that requests that have waited meanwhile do not ask again
+        // at once.
         let now = now + asked.elapsed();
         let mut copies = document.copies.lock();
-        // The first copy lacks nothing yet.
+        // The first fetch does not count as reading anew, because there was no copy that could lack anything.
         if anew && copies.kept.is_some() {
             copies.read_anew = Some(now);
         }
@@ -237,8 +254,9 @@ impl ExternalClient {
             copies.failed = None;
             return Ok(outcome);
         }
+
         copies.failed = Some((now, Arc::clone(&outcome)));
-        // This is no outage: the document was withdrawn, such as the keys of a deleted account.
+        // These statuses are no outage. The document was withdrawn, as the keys of a deleted account are.
         if is_document && matches!(*outcome, Ok(ExternalResponse { status: 404 | 410, .. })) {
             copies.kept = None;
             return Ok(outcome);
@@ -252,6 +270,7 @@ impl ExternalClient {
             _ => (&self.documents, DOCUMENTS_MAX),
         };
         let (mut documents, key) = (cache.lock(), cache_key(external));
+
         if documents.len() >= entries_max && !documents.contains_key(&key) {
             let read_at = |document: &Document| document.copies.lock().kept.as_ref().map(|(at, _)| *at);
             let oldest = documents.iter().min_by_key(|(_, document)| read_at(document));
@@ -262,6 +281,8 @@ impl ExternalClient {
         Arc::clone(documents.entry(key).or_default())
     }
 
+    /// Fetches all URLs concurrently, and returns their JSON objects by URL. If one fails, returns its
+    /// outcome.
     async fn ask_each(
         &self,
         external: &ExternalRequest,
@@ -274,6 +295,7 @@ impl ExternalClient {
             ..external.clone()
         }));
         let outcomes = try_join_all(requests.iter().map(|request| self.ask(request, limit, RETRIES))).await?;
+
         let mut objects = Map::new();
         for (url, outcome) in urls.iter().zip(outcomes) {
             let success = outcome.as_ref().ok().filter(|response| response.status == 200);
@@ -302,10 +324,11 @@ impl ExternalClient {
 
     async fn send(&self, external: &ExternalRequest, limit: Duration, retries: u32) -> ExternalResult {
         if let Task::Ldap(session) = &external.task {
-            // It has its mount's timeouts.
+            // An LDAP session uses the timeouts of its mount.
             let outcome = self.directories.ask(external, session).await;
             return outcome.inspect_err(|error| self.warn(&external.url, error));
         }
+
         let url = parse_url(&external.url)?;
         let new =
             |method| Request::new("the server", method, url.clone()).answer_bytes_max(DOCUMENT_BYTES_MAX);
@@ -319,6 +342,7 @@ impl ExternalClient {
         };
         let request =
             external.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
+
         let outcome = self.client(external)?.send(&request.limit(limit).retries(retries)).await;
         let answer = match outcome.inspect_err(|error| self.warn(authority(&url), error)) {
             Err(error) if error.is_outcome_unknown() && matches!(external.task, Task::Post(_)) => {
@@ -326,11 +350,13 @@ impl ExternalClient {
             }
             other => other?,
         };
+
         let content_type = answer.header("content-type").unwrap_or_default().to_owned();
         Ok(ExternalResponse { status: answer.status, content_type, body: answer.body })
     }
 
-    /// A login may tell its client no more than "permission denied".
+    /// Logs a failure, at most once in `WARNING_PAUSE`. The log matters because a login may tell its client
+    /// no more than "permission denied".
     fn warn(&self, server: &str, error: &dyn std::fmt::Display) {
         let mut warned = self.warned.lock();
         if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
@@ -346,6 +372,7 @@ impl ExternalClient {
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
+
         let redirects_max = if follows { REDIRECTS_MAX } else { 0 };
         let client =
             Client::trusting(&external.authorities, Settings { redirects_max, ..Settings::default() })?;
@@ -357,7 +384,7 @@ impl ExternalClient {
     }
 }
 
-/// Equal for all requests that may share a response.
+/// Returns a key that is equal for all requests that may share a response.
 fn cache_key(external: &ExternalRequest) -> [u8; 32] {
     let question = if let Task::Question { body, .. } = &external.task { body.as_slice() } else { &[] };
     let mut hash = Sha256::new();
@@ -399,15 +426,16 @@ struct Permit<'t> {
 }
 
 impl ConcurrencyLimit {
-    /// `None`: too many wait already, or it took too long.
+    /// Waits for a permit. Returns `None` if too many requests wait already, or if the deadline passes.
     async fn wait(&self, url: &str, deadline: Instant) -> Option<Permit<'_>> {
         if let Some(permit) = self.take(url) {
             return Some(permit);
         }
+
         let _queue_slot = self.queue.try_acquire().ok()?;
         loop {
             let mut freed = pin!(self.freed.notified());
-            // Enabled before the check, so that no release of a permit is missed.
+            // The notification is enabled before the check, so that no release of a permit is missed.
             freed.as_mut().enable();
             if let Some(permit) = self.take(url) {
                 return Some(permit);
@@ -444,7 +472,7 @@ impl Drop for Permit<'_> {
     }
 }
 
-/// A URL as far as its path.
+/// Returns the part of a URL before its path.
 fn server_of(url: &str) -> &str {
     let host = url.find("://").map_or(0, |at| at + 3);
     let path = url[host..].find(['/', '?', '#']);

@@ -1,7 +1,8 @@
 //! A session with the API server of a Kubernetes cluster. Each statement is one request: method, path and body. It is answered with
 //! the object, or with `null` if a GET finds none. A DELETE may have several paths, and ends when all of them are gone.
 //!
-//! The system's password is the token. If it has a user name, what is missing is taken from the pod that the node runs in.
+//! The system's password is the token. If the system has a user name, a missing token or CA certificate is
+//! taken from the pod that the node runs in.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::executor::{ChangeError, send_before};
 use crate::login::LoginError;
 use crate::session::Session;
 
-/// How often an object is deleted before it counts as staying, as with a finalizer.
+/// How often an object is deleted before it counts as stuck, as with a finalizer.
 const DELETIONS_MAX: usize = 4;
 const PAUSE: Duration = Duration::from_millis(100);
 const MESSAGE_CHARS_MAX: usize = 500;
@@ -40,6 +41,7 @@ impl Kubernetes {
                 .ok_or("kubernetes_host must be set, since the node does not run in a pod")?,
             given => given.to_owned(),
         };
+
         let (has_tls, uses_pod) = (url.starts_with("https:"), !system.username.is_empty());
         let (mut token, mut authorities) =
             (system.password.clone(), Zeroizing::new(system.tls.authorities.clone()));
@@ -57,14 +59,16 @@ impl Kubernetes {
         } else if authorities.is_empty() && uses_pod {
             authorities = pod_file(pod_dir, "ca.crt").await.unwrap_or_default();
         }
+
         let client = Client::trusting(if has_tls { &authorities } else { "" }, Settings::default());
         let client = client.map_err(|error| format!("kubernetes_ca_cert: {error}"))?;
-        // Any answer will do. Without one, it is certain that nothing was changed.
+        // Any response shows that the server is reachable. If it is not, failing here makes it certain that
+        // nothing was changed.
         client.send(&Request::get("the server", parse_url(&format!("{url}/version"))?).probe()).await?;
         Ok(Self { client, url, token })
     }
 
-    /// The answer; `None`: there is no such object.
+    /// Sends one request and returns the response body, or `None` if there is no such object.
     async fn send(
         &self,
         method: Method,
@@ -78,12 +82,14 @@ impl Kubernetes {
         if answer.is_success() {
             return Ok(Some(Zeroizing::new(answer.plain().unwrap_or_default().to_owned())));
         }
+
         let refusal = answer.json().unwrap_or_default();
         // The 404 of a proxy, or of another server, says nothing about the object.
         if method != Method::POST && refusal["reason"] == "NotFound" && refusal["details"]["name"].is_string()
         {
             return Ok(None);
         }
+
         let reason = refusal["message"].as_str().unwrap_or("it gives no reason");
         let reason: String = reason.chars().take(MESSAGE_CHARS_MAX).collect();
         Err(ChangeError::from_answer(
@@ -92,7 +98,7 @@ impl Kubernetes {
         ))
     }
 
-    /// Reads back by deleting again, which needs no further right.
+    /// Deletes an object, and confirms that it is gone by deleting it again, which needs no further right.
     async fn delete(&self, path: &str, deadline: Instant) -> Result<(), ChangeError> {
         for attempt in 0..DELETIONS_MAX {
             if self.send(Method::DELETE, path, "", deadline).await?.is_none() {
@@ -112,13 +118,14 @@ impl Kubernetes {
     ) -> Result<Option<Zeroizing<String>>, ChangeError> {
         let (method, rest) = statement.split_once(' ').ok_or("a request has no path")?;
         if method == "DELETE" {
-            // Each of them takes access away, so a failure does not stop the others.
+            // Each deletion takes access away, so a failure does not stop the others.
             let mut deleted = Ok(());
             for path in rest.split(' ') {
                 deleted = deleted.and(self.delete(path, deadline).await);
             }
             return deleted.map(|()| None);
         }
+
         let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
         let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
         self.send(method, path, body, deadline).await

@@ -35,26 +35,29 @@ const GONE: &str = "NoSuchEntity";
 const DENIED: &str = "AccessDenied";
 /// The codes for a key that AWS does not know, or not yet.
 const KEY_REFUSED: [&str; 2] = ["InvalidClientTokenId", "SignatureDoesNotMatch"];
-/// Pause before something is asked again: IAM takes seconds until a change is seen everywhere.
+/// The pause before a request is repeated. IAM takes seconds until a change is visible everywhere.
 const PAUSE: Duration = Duration::from_millis(500);
-/// What is left of the time when waiting ends, so that the last answer is told and not a timeout.
+/// The time that is still left when waiting ends, so that the last response is reported instead of a timeout.
 const TIME_KEPT: Duration = Duration::from_secs(3);
-/// The largest page of a list. IAM may end one sooner.
+/// The parameter that asks for the largest page of a list. IAM may end a page sooner.
 const PAGE_SIZE: (&str, &str) = ("MaxItems", "1000");
 const PAGES_MAX: usize = 100;
 const MESSAGE_CHARS_MAX: usize = 500;
 
-/// Something that a user has: the action that lists it, its element there, and the action that removes it with its parameter.
+/// A kind of thing that a user can have. The elements are the action that lists it, its XML element in that
+/// list, the action that removes it, and that action's parameter.
 type Possession = (&'static str, &'static str, &'static str, &'static str);
 
-/// All that gives a user access. Groups and policies that deny go after the keys.
+/// Everything that gives a user access. The keys are removed first, because groups and policies may also deny
+/// access.
 const ACCESS: &[Possession] = &[
     ("ListAccessKeys", "AccessKeyId", "DeleteAccessKey", "AccessKeyId"),
     ("ListAttachedUserPolicies", "PolicyArn", "DetachUserPolicy", "PolicyArn"),
     ("ListUserPolicies", "member", "DeleteUserPolicy", "PolicyName"),
     ("ListGroupsForUser", "GroupName", "RemoveUserFromGroup", "GroupName"),
 ];
-/// What users may have given themselves. It needs more rights, so it is only looked for if it keeps the user from being deleted.
+/// Credentials that users may have created for themselves. Removing them needs more rights, so they are
+/// looked for only if they keep the user from being deleted.
 const OTHER_CREDENTIALS: &[Possession] = &[
     ("ListMFADevices", "SerialNumber", "DeactivateMFADevice", "SerialNumber"),
     ("ListSSHPublicKeys", "SSHPublicKeyId", "DeleteSSHPublicKey", "SSHPublicKeyId"),
@@ -79,7 +82,7 @@ pub struct Aws {
 
 /// A request that failed.
 struct Fault {
-    /// AWS's; empty if it gave none.
+    /// AWS's error code, or empty if the response had none.
     code: String,
     error: ChangeError,
 }
@@ -90,7 +93,7 @@ impl<T: Into<String>> From<T> for Fault {
     }
 }
 
-/// The endpoint of a service, and the region that requests to it are signed for.
+/// Returns the endpoint of a service, and the region that requests to it are signed for.
 fn place(service: &str, region: String, given: Option<String>, variables: &Variables) -> (String, String) {
     let usual = format!("https://{}", aws::host(service, &region, variables));
     match given {
@@ -103,7 +106,7 @@ fn texts<'l>(leaves: &'l Leaves, name: &str) -> impl Iterator<Item = &'l str> + 
     leaves.get(name).into_iter().flatten().map(|text| text.as_str())
 }
 
-/// Whether there is time for a pause and another request, after which the pause is over.
+/// Pauses and returns true if there is time for a pause and another request. Otherwise returns false at once.
 async fn paused(deadline: Instant) -> bool {
     let has_time = Instant::now() + PAUSE + TIME_KEPT < deadline;
     if has_time {
@@ -121,10 +124,13 @@ impl Aws {
         let given = setting("endpoint").or_else(|| aws::endpoint(&service.to_uppercase(), &variables));
         let (endpoint, region) = place(&service, region?, given, &variables);
         let url = Url::parse(&endpoint).map_err(|_| format!("the endpoint of {service} is not a URL"))?;
+
         let client = Client::trusting("", Settings::default())?;
-        // Any answer will do. Without one, it is certain that nothing was changed.
+        // Any response shows that the server is reachable. If it is not, failing here makes it certain that
+        // nothing was changed.
         let reached = client.send(&Request::new("the server", Method::HEAD, url.clone()).probe()).await;
         reached.map_err(|error| format!("{service} at {}: {error}", authority(&url)))?;
+
         let keys = (!system.username.is_empty())
             .then(|| Credentials::new(system.username.clone(), system.password.to_string(), None));
         let chain = Chain::new(Options { keys, ..Options::default() }, variables);
@@ -134,29 +140,34 @@ impl Aws {
         Ok(Self { client, chain, service, region, url, retries })
     }
 
-    /// `form` begins with the action.
+    /// Signs and sends one request. `form` begins with the action.
     async fn send(&self, form: &str, deadline: Instant) -> Result<Leaves, Fault> {
         let action = form.split('&').next().unwrap_or_default().trim_start_matches("Action=");
         let version = if self.service == "sts" { "2011-06-15" } else { "2010-05-08" };
-        // As AWS's own libraries write a space in a form.
+        // AWS's own libraries encode a space in a form as `+`.
         let form = format!("{form}&Version={version}").replace("%20", "+");
-        // A second key would be nobody's, and an MFA code is spent. Nothing else gives access by arriving twice or late.
+
+        // Two requests must not be repeated: a second access key would belong to nobody, and an MFA code is
+        // valid only once. No other request gives access by arriving twice or late.
         let is_once_only = action == "CreateAccessKey" || form.contains("&TokenCode=");
         let request =
             Request::post("the server", self.url.clone(), "application/x-www-form-urlencoded", form)
                 .answer_bytes_max(DOCUMENT_BYTES_MAX)
                 .retries(self.retries);
         let request = if is_once_only { request } else { request.idempotent() };
+
         let request = self.chain.credentials().await?.signed(&self.service, &self.region, request);
         let answer = send_before(&self.client, request, deadline).await.map_err(|error| Fault {
             code: String::new(),
             error: ChangeError { message: format!("{action}: {}", error.message), ..error },
         })?;
+
         let (status, body) = (answer.status, answer.plain().unwrap_or_default());
         let leaves = xml::leaves(body);
         if answer.is_success() && body.contains(&format!("<{action}Response")) {
             return Ok(leaves);
         }
+
         let first = |name| texts(&leaves, name).next().unwrap_or_default().chars().take(MESSAGE_CHARS_MAX);
         let code: String = first("Code").collect();
         let is_login_refused = KEY_REFUSED.contains(&code.as_str());
@@ -167,12 +178,13 @@ impl Aws {
             _ => format!("{action}: {code}: {}", first("Message").collect::<String>()),
         };
         let error = ChangeError::from_answer(message, &answer);
-        // A key may be too new to be known, and an answer without a code is a gateway's.
+        // The refusal is not final if the key may be too new to be known, or if the response has no code and
+        // so comes from a gateway.
         let is_refused = error.is_refused && !is_login_refused && !code.is_empty();
         Err(Fault { code, error: ChangeError { is_refused, is_login_refused, ..error } })
     }
 
-    /// The answer to an action. That to a list has all its pages.
+    /// Sends an action and returns its response. For a list, all pages are fetched and merged.
     async fn ask(
         &self,
         action: &str,
@@ -186,6 +198,7 @@ impl Aws {
             let page = self
                 .send(&format!("Action={action}&{}", aws_signature::query(&parameters)), deadline)
                 .await?;
+
             let is_truncated = texts(&page, "IsTruncated").any(|text| text == "true");
             marker = texts(&page, "Marker").next().map(str::to_owned);
             for (name, items) in page {
@@ -198,7 +211,8 @@ impl Aws {
         Err(format!("{action}: the list has no last page").into())
     }
 
-    /// As [`Aws::ask`], with a key that may be too new to be known.
+    /// Like [`Aws::ask`], but retries while the session's key is refused, because it may be too new to be
+    /// known.
     async fn ask_patiently(
         &self,
         action: &str,
@@ -243,16 +257,18 @@ impl Aws {
         for possession in ACCESS {
             self.remove(name, possession, deadline).await?;
         }
+
         match self.ask("DeleteUser", &user, deadline).await {
             Err(fault) if fault.code == "DeleteConflict" => {
-                // What fails here shows in the second attempt.
+                // A failure here shows when the second `DeleteUser` fails.
                 let _tried = self.ask("DeleteLoginProfile", &user, deadline).await;
                 for possession in OTHER_CREDENTIALS {
                     let _tried = self.remove(name, possession, deadline).await;
                 }
                 self.ask("DeleteUser", &user, deadline).await?;
             }
-            // An earlier attempt may have deleted them: then the list that was just allowed is denied too.
+            // An earlier attempt may have deleted the user. Then the list, which was just allowed, now fails
+            // too.
             Err(fault) if fault.error.is_unanswered => {
                 let listed = self.ask("ListAccessKeys", &user, deadline).await;
                 let is_gone = listed.is_err_and(|fault| [GONE, DENIED].contains(&fault.code.as_str()));
@@ -260,8 +276,10 @@ impl Aws {
             }
             deleted => drop(deleted?),
         }
-        // IAM has confirmed the deletion, and only an answer that shows the user says otherwise. A later attempt might
-        // not find out: a user who is gone has no path, so a policy that names the path denies all questions about them.
+
+        // IAM has confirmed the deletion, so only a response that still shows the user counts against it. A
+        // later attempt might not find out: a deleted user has no path, so a policy that is limited to a path
+        // denies all requests about them.
         while self.ask("ListAccessKeys", &user, deadline - PAUSE).await.is_ok() {
             if !paused(deadline).await {
                 return Err("the user was deleted, and IAM still shows them".into());
@@ -270,7 +288,7 @@ impl Aws {
         Ok(())
     }
 
-    /// Whether IAM's list of all users can be read, and lacks this one.
+    /// Whether IAM's list of all users can be read, and lacks this user.
     async fn is_unlisted(&self, name: &str, deadline: Instant) -> bool {
         let listed = self.ask("ListUsers", &[PAGE_SIZE], deadline).await;
         listed.is_ok_and(|users| !texts(&users, "UserName").any(|user| user.eq_ignore_ascii_case(name)))
@@ -281,6 +299,7 @@ impl Aws {
             Err(fault) if fault.code != GONE => return Err(fault),
             _ => {}
         }
+
         while texts(&self.ask_patiently("ListAccessKeys", PAGE_SIZE, deadline).await?, "AccessKeyId")
             .any(|key| key == id)
         {

@@ -1,4 +1,5 @@
-//! Reads the answers of AWS's query APIs. Only the elements with text matter, so nothing is nested and nothing recurses.
+//! Parses the responses of AWS's query APIs. Only the elements with text matter, so the result is flat and
+//! the parser does not recurse.
 
 use std::collections::BTreeMap;
 

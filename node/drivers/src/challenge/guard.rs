@@ -1,4 +1,5 @@
-//! The addresses that the validation of a challenge may connect to. Private ranges are open, since an internal CA serves them.
+//! Decides which addresses the validation of a challenge may connect to. Private ranges are allowed, because
+//! an internal CA serves them.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
@@ -6,7 +7,8 @@ use std::sync::LazyLock;
 use conclave_kernel::external_call::challenge::Probe;
 use ipnet::IpNet;
 
-/// This machine, its link, multicast, and the services that clouds keep for a machine outside the link-local range.
+/// The ranges that are closed by default: this machine, link-local and multicast addresses, and the clouds'
+/// metadata services outside the link-local range.
 static LOCAL: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
     "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 224.0.0.0/4 255.255.255.255/32 ::/96 fe80::/10 ff00::/8 \
      100.100.100.200/32 168.63.129.16/32 fd00:ec2::/32 fd20:ce::254/128"
@@ -22,10 +24,12 @@ pub fn allows(probe: &Probe, address: IpAddr) -> bool {
         IpAddr::V6(v6) if v6.to_bits() >> 32 == NAT64 => Ipv4Addr::from_bits(v6.to_bits() as u32).into(),
         address => address,
     };
+
     let has_it = |range: &&IpNet| range.contains(&address);
     let mut permitting = probe.permitted.iter().filter(has_it);
     let is_permitted = match LOCAL.iter().find(has_it) {
-        // Only on purpose: `0.0.0.0/0` does not mean this machine.
+        // A local address must be permitted by a range inside its local range, so `0.0.0.0/0` does not open
+        // this machine.
         Some(local) => permitting.any(|range| local.contains(range)),
         None => probe.permitted.is_empty() || permitting.next().is_some(),
     };

@@ -22,18 +22,18 @@ pub type Request = Zeroizing<Vec<u8>>;
 
 pub enum Response {
     Entry(Entry),
-    /// To another server. It is not followed: that server would get the passwords.
+    /// A referral to another server. It is not followed, because that server would get the passwords.
     Reference,
     Done {
         tag: u8,
         code: u32,
-        /// Asks for the next page; empty: there is none.
+        /// The cookie that requests the next page, or empty if there is none.
         cookie: Vec<u8>,
     },
 }
 
 fn integer(tag: u8, value: u32) -> Vec<u8> {
-    // With room for the sign bit.
+    // The length leaves room for the sign bit.
     let bytes = (u32::BITS - value.leading_zeros()) as usize / 8 + 1;
     element(tag, &[&u64::from(value).to_be_bytes()[8 - bytes..]])
 }
@@ -76,6 +76,7 @@ pub fn search(id: u32, search: &Search, dereference: u8, cookie: &[u8]) -> Reque
             &element(SEQUENCE, &[&attributes]),
         ],
     );
+
     if search.page_size == 0 {
         return request(id, &operation, &[]);
     }
@@ -83,7 +84,7 @@ pub fn search(id: u32, search: &Search, dereference: u8, cookie: &[u8]) -> Reque
     request(id, &operation, &element(CONTROLS, &[&element(SEQUENCE, &[&octets(PAGING), &octets(&page)])]))
 }
 
-/// How many bytes of a length follow its first one. Active Directory always takes four.
+/// Returns how many bytes of a BER length follow its first byte. Active Directory always uses four.
 pub fn further_length_bytes(first: u8) -> Option<usize> {
     match first {
         0..=0x7f => Some(0),
@@ -125,7 +126,7 @@ impl Reader<'_> {
     }
 }
 
-/// The ID and the response in the content of a message. `None`: it is malformed.
+/// Parses the content of a message into its ID and its response. Returns `None` if it is malformed.
 pub fn response(content: &[u8]) -> Option<(u32, Response)> {
     let mut message = Reader(content);
     let id = message.number(INTEGER)?;
@@ -153,6 +154,8 @@ fn entry(mut fields: Reader<'_>) -> Option<Entry> {
     Some(entry)
 }
 
+/// Returns the cookie of the paging control, which is empty without one. Returns `None` if the controls are
+/// malformed.
 fn cookie(mut rest: Reader<'_>) -> Option<Vec<u8>> {
     let mut controls = if rest.0.first() == Some(&CONTROLS) { rest.take(CONTROLS)? } else { Reader(&[]) };
     while !controls.0.is_empty() {
