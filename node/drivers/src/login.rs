@@ -1,4 +1,5 @@
-//! Logins at other systems: with which password, at which of their hosts, and what a failure says of the password.
+//! Logs in at other systems: chooses the password and the host, and judges what a failure says about the
+//! password.
 
 use std::time::Duration;
 
@@ -9,22 +10,22 @@ use tokio::time::Instant;
 /// How long a new connection may take.
 pub const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// How long a host may take while there are others left to try, unless the URL says.
+/// How long a host may take while others are left to try, unless the URL sets a limit.
 const HOST_MAX: Duration = Duration::from_secs(3);
 
-/// Whose login it is.
+/// The credentials with which a login is made.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Login {
-    /// The cluster's own, as it is configured.
+    /// The cluster's own user, as it is configured.
     Own,
-    /// The cluster's own, with the password that was to replace the configured one.
+    /// The cluster's own user, with the password that was to replace the configured one.
     Next,
     /// See [`conclave_kernel::external_change::ExternalChange::is_trial`].
     Trial,
 }
 
 impl Login {
-    /// The password that overrides the one in the system's URL.
+    /// Returns the password that overrides the one in the system's URL.
     pub fn password(self, system: &ExternalSystem) -> Option<&str> {
         match self {
             Self::Own => None,
@@ -34,11 +35,11 @@ impl Login {
     }
 }
 
-/// What a login that failed says of the password.
+/// What a failed login says about the password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Unknown,
-    /// The user is not let in with it.
+    /// The system does not accept the password for this user.
     Refused,
     /// The password is right, and something else is wrong: the user has no rights on that database, or too
     /// many connections.
@@ -57,7 +58,8 @@ impl<T: Into<String>> From<T> for LoginError {
     }
 }
 
-/// Logs in at the first of `hosts` that lets it. One that hangs leaves the others their share of the time; `limit` is the URL's.
+/// Logs in at the first of `hosts` that accepts the login. Each host gets only its share of the time, so that
+/// one that hangs leaves time for the others. `limit` is the URL's limit for each host.
 pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
     system: &ExternalSystem,
     login: Login,
@@ -71,6 +73,8 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
         let left = u32::try_from(hosts.len() - index).unwrap_or(u32::MAX);
         let share = deadline.saturating_duration_since(Instant::now()) / left;
         let share = share.min(limit.unwrap_or(if left > 1 { HOST_MAX } else { CONNECT_MAX }));
+
+        // A rotation may have changed the password already, so a refusal is retried with the next password.
         let with_either = async {
             let refused = match log_in(host, login).await {
                 Err(error) if error.verdict == Verdict::Refused => error,
@@ -84,6 +88,7 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
             Ok(Err(error)) => error,
             Err(_) => "it did not answer in time".into(),
         };
+
         messages.push(if hosts.len() > 1 {
             format!("host {}: {}", index + 1, error.message)
         } else {
@@ -93,6 +98,7 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
             verdict = error.verdict;
         }
     }
+
     if messages.is_empty() {
         return Err("connection_url names no host".into());
     }

@@ -1,6 +1,7 @@
 //! A session with a MongoDB server or replica set.
 //!
-//! Its library finds the members and connects to them itself, and takes no verifier. So webpki's rules hold here unchanged.
+//! The MongoDB library finds the members and connects to them itself, and accepts no custom certificate
+//! verifier. So webpki's rules apply here unchanged.
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::PathBuf;
@@ -26,24 +27,24 @@ use crate::login::{Login, LoginError, Verdict};
 use crate::session::Session;
 use crate::tls_files;
 
-/// How long a server is looked for.
+/// How long the library looks for a server.
 const SELECTION: Duration = Duration::from_secs(5);
-/// How long the other members of a replica set are waited for at most.
+/// The longest wait for the other members of a replica set.
 const REPLICATION_MAX: Duration = Duration::from_secs(10);
-/// Codes of failures: a wrong password, a user who does not exist, and a command that is not allowed.
+/// The error codes for a wrong password, a user who does not exist, and a command that is not allowed.
 const AUTHENTICATION_FAILED: i32 = 18;
 const USER_NOT_FOUND: i32 = 11;
 const UNAUTHORIZED: i32 = 13;
 const ADMIN: &str = "admin";
-/// A field of a response: the primary has made the change, and may lose it in a failover.
+/// The response field which says that the primary has made the change, but may lose it in a failover.
 const NOT_REPLICATED: &str = "writeConcernError";
 
 pub struct MongoDb {
     client: Client,
     write_concern: Document,
-    /// The cluster's own user, and the database that has them.
+    /// The cluster's own user, and the database in which that user is defined.
     own: (String, String),
-    /// Where the users of static roles are looked for, in this order.
+    /// The databases in which the users of static roles are looked for, in this order.
     homes: Vec<String>,
 }
 
@@ -61,12 +62,14 @@ impl MongoDb {
         options.connect_timeout = Some(SELECTION);
         options.max_pool_size = Some(1);
         let _files = set_tls(&mut options, &system.tls)?;
+
         let configured = options.credential.clone().unwrap_or_default();
         let named = options.default_database.clone();
         let source = configured.source.or_else(|| named.clone()).unwrap_or_else(|| ADMIN.to_owned());
         let mut homes: Vec<String> = named.into_iter().chain([source.clone(), ADMIN.to_owned()]).collect();
         homes.retain(|home| home != "$external");
         homes.dedup();
+
         let write_concern = write_concern(options.write_concern.take().unwrap_or_default());
         let client = if login == Login::Trial {
             try_login(options, system, &homes).await?
@@ -79,13 +82,14 @@ impl MongoDb {
         Ok(Self { client, write_concern, own: (configured.username.unwrap_or_default(), source), homes })
     }
 
-    /// Sent before a change: a server that hangs would else make the change later, when nobody waits for it.
+    /// Checks that the server responds. Call this before a change, because a server that hangs would
+    /// otherwise make the change later, when nobody waits for it.
     async fn ping(&self) -> Result<(), ChangeError> {
         let answer = self.client.database(ADMIN).run_command(doc! { "ping": 1 }).await;
         answer.map(drop).map_err(|error| describe(&error).into())
     }
 
-    /// Has a user changed, on as many members as the settings ask for.
+    /// Runs a command that changes a user, and waits for as many members as the write concern asks for.
     async fn write(&self, database: &str, mut command: Document) -> Result<WriteOutcome, ChangeError> {
         command.insert("writeConcern", self.write_concern.clone());
         let not_replicated =
@@ -95,7 +99,7 @@ impl MongoDb {
                 Ok(error) => not_replicated(error.get_str("errmsg").unwrap_or_default()),
                 Err(_) => Ok(WriteOutcome::Made),
             },
-            // An earlier attempt may have made it at the primary alone.
+            // An earlier attempt may have made the change at the primary alone.
             Err(error)
                 if error
                     .server_response()
@@ -109,7 +113,7 @@ impl MongoDb {
         }
     }
 
-    /// The users in the answer to a `usersInfo`.
+    /// Runs a `usersInfo` command, and returns the users in its response.
     async fn find(&self, database: &str, question: Document) -> Result<Vec<ExternalUser>, Error> {
         let answer = self.client.database(database).run_command(question).await?;
         let user = |user: &Bson| {
@@ -120,9 +124,11 @@ impl MongoDb {
         Ok(answer.get_array("users").into_iter().flatten().filter_map(user).take(USERS_MAX + 1).collect())
     }
 
-    /// Drops the user from all databases that have one of this name. Its connections lose their rights with that.
+    /// Drops the user from all databases that have a user of this name. The user's connections lose their
+    /// rights with that.
     async fn revoke_user(&self, user: &RevokedUser) -> Result<(), ChangeError> {
         let name = user.name.as_str();
+        // If the server refuses to list all databases, fall back to those that the role names.
         let listed = match self
             .find(ADMIN, doc! { "usersInfo": { "forAllDBs": true }, "filter": { "user": name } })
             .await
@@ -136,14 +142,16 @@ impl MongoDb {
         if places.is_empty() {
             places = if user.places.is_empty() { vec![ADMIN.to_owned()] } else { user.places.clone() };
         }
+
         let (mut is_dropped, mut refusal) = (false, None);
         for place in &places {
-            // Running operations would survive the drop. Failures are ignored, since not every administrator
-            // may send these two.
+            // Running operations would survive the drop, so the user's roles and sessions are removed first.
+            // Failures are ignored, because not every administrator may send these two commands.
             let without_roles = doc! { "updateUser": name, "roles": [], "writeConcern": { "w": 1 } };
             let _taken = self.client.database(place).run_command(without_roles).await;
             let sessions = doc! { "killAllSessions": [{ "user": name, "db": place }] };
             let _ended = self.client.database(ADMIN).run_command(sessions).await;
+
             match self.write(place, doc! { "dropUser": name }).await? {
                 WriteOutcome::Made => is_dropped = true,
                 WriteOutcome::NoSuchUser => {}
@@ -153,6 +161,7 @@ impl MongoDb {
                 return Err(refusal.unwrap_or_else(|| "the user is still there after dropUser".into()));
             }
         }
+
         match refusal {
             Some(error) if is_certain || !is_dropped => Err(error),
             _ if is_certain || is_dropped => Ok(()),
@@ -177,7 +186,7 @@ async fn log_in(options: ClientOptions) -> Result<Client, LoginError> {
     Ok(client)
 }
 
-/// Logs in as another user, in the first of these databases that lets it.
+/// Logs in as another user, in the first of these databases that accepts the login.
 async fn try_login(
     mut options: ClientOptions,
     system: &ExternalSystem,
@@ -196,7 +205,8 @@ async fn try_login(
     Err(refused)
 }
 
-/// As commands have it: a majority, unless the settings say otherwise. A change that nobody answers is never asked for.
+/// Returns the write concern for commands, which is a majority unless the settings say otherwise. An
+/// unacknowledged write is never requested.
 fn write_concern(configured: WriteConcern) -> Document {
     let members = match configured.w {
         Some(Acknowledgment::Nodes(count)) => Bson::Int64(count.max(1).into()),
@@ -212,7 +222,8 @@ fn write_concern(configured: WriteConcern) -> Document {
     concern
 }
 
-/// The driver takes certificates from files only, once, as it is made: they are in memory, so that no key is on a disk.
+/// Applies the TLS settings. The library takes certificates only from files, which it reads once when the
+/// client is built. The returned files are in memory, so that no key is on a disk.
 fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<OwnedFd>, String> {
     let has_own = !settings.authorities.is_empty() || !settings.certificate.is_empty();
     let named = match &options.tls {
@@ -222,6 +233,7 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
     };
     let own_file = named.cert_key_file_path.as_deref();
     let settings = tls_files::completed(settings, named.ca_file_path.as_deref(), own_file.as_slice())?;
+
     let mut files = Vec::new();
     let mut file = |pem: &str| {
         if pem.is_empty() {
@@ -234,7 +246,8 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
         files.push(file);
         Ok::<_, String>(Some(path))
     };
-    // With certificates among the settings, nothing in the URL turns their check off.
+
+    // If the settings have certificates, no option in the URL can turn verification off.
     let mut tls = if has_own { TlsOptions::default() } else { named };
     tls.ca_file_path = file(&authorities(&settings)?)?;
     tls.cert_key_file_path = file(&settings.certificate)?;
@@ -242,13 +255,14 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
     Ok(files)
 }
 
-/// As PEM. Without the system's, the driver would know only a list of its own.
+/// Returns the trusted CA certificates as PEM. They default to the system's, because the library would
+/// otherwise use only its built-in list.
 fn authorities(settings: &TlsSettings) -> Result<String, String> {
     let roots = crate::trust::roots(settings)?;
     Ok(roots.certificates().unwrap_or_default().iter().map(|der| pem::write("CERTIFICATE", der)).collect())
 }
 
-/// Without the whole answer in hexadecimal digits, which the driver adds.
+/// Describes an error, without the hex dump of the whole response that the library appends.
 fn describe(error: &Error) -> String {
     // The driver keeps only the text of each member's error.
     const SENTENCES: [(&str, &str); 5] = [
@@ -281,7 +295,8 @@ fn is_code(error: &Error, code: i32) -> bool {
     false
 }
 
-/// Commands have only texts, lists and objects.
+/// Converts a command from JSON to BSON. Commands consist of strings, lists and objects, so only integers are
+/// supported as numbers.
 fn to_bson(value: &Value) -> Bson {
     match value {
         Value::Object(object) => {
@@ -315,7 +330,8 @@ impl Session for MongoDb {
                 else {
                     return Err(wrong().into());
                 };
-                // The name of a command is its first member.
+
+                // The name of a command must be its first member.
                 let is_name = |name: &str| name.ends_with("User");
                 let mut ordered = Document::new();
                 for wanted in [true, false] {
@@ -323,6 +339,7 @@ impl Session for MongoDb {
                         ordered.insert(name.clone(), to_bson(value));
                     }
                 }
+
                 match self.write(database, ordered).await? {
                     WriteOutcome::Made => {}
                     WriteOutcome::NoSuchUser => return Err("there is no such user".into()),
@@ -333,7 +350,7 @@ impl Session for MongoDb {
         })
     }
 
-    /// A user that cannot be revoked does not stop the others.
+    /// Revokes each user. A user that cannot be revoked does not stop the others.
     fn revoke<'a>(
         &'a mut self,
         users: &'a [RevokedUser],
@@ -359,6 +376,7 @@ impl Session for MongoDb {
             let (own, source) = &self.own;
             let homes =
                 if new.username == *own { std::slice::from_ref(source) } else { self.homes.as_slice() };
+
             let mut refusal = None;
             for home in homes {
                 match self
@@ -370,6 +388,7 @@ impl Session for MongoDb {
                     WriteOutcome::NotAllowed(error) => refusal = Some(error),
                 }
             }
+
             let (name, homes) = (&new.username, homes.join(" or "));
             Err(refusal.unwrap_or_else(|| {
                 format!("there is no user {name:?} in {homes}: name its database in connection_url").into()
@@ -377,7 +396,7 @@ impl Session for MongoDb {
         })
     }
 
-    /// The server puts them all into one answer, which has 16 MiB at most.
+    /// Lists the users of all databases. The server puts them all into one response of at most 16 MiB.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         Box::pin(async move {
             self.find(ADMIN, doc! { "usersInfo": { "forAllDBs": true } })

@@ -21,13 +21,13 @@ use crate::session::Session;
 use crate::trust::{Check, client_config, explain};
 
 const PORT: u16 = 3_306;
-/// Codes of logins that are refused: for the password, the host, a password that has expired, or an account that is locked.
+/// The error codes of refused logins: a wrong password or host, an expired password, or a locked account.
 const REFUSED: [u16; 7] = [1_045, 1_130, 1_698, 1_862, 3_118, 3_955, 4_151];
 /// Codes of logins that fail only after the password was accepted, because the user has too many connections.
 const AT_LIMIT: [u16; 2] = [1_203, 1_226];
-/// Bytes of a row or a change at most.
+/// The largest row or change, in bytes.
 const PACKET_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of a user's name or host at most, in any version.
+/// The longest user name or host in any server version, in bytes.
 const NAME_BYTES_MAX: usize = 1_024;
 
 pub struct MySql {
@@ -35,7 +35,7 @@ pub struct MySql {
     clock: ServerClock,
 }
 
-/// A data source name as Go's driver has it: `USER:PASSWORD@tcp(HOST:PORT)/DATABASE?tls=true`.
+/// A data source name in the format of Go's driver: `USER:PASSWORD@tcp(HOST:PORT)/DATABASE?tls=true`.
 #[derive(Debug, PartialEq, Eq)]
 struct Dsn<'a> {
     credentials: Option<(&'a str, &'a str)>,
@@ -53,6 +53,7 @@ impl<'a> Dsn<'a> {
         };
         let (server, rest) = place.rsplit_once('/').ok_or_else(wrong)?;
         let (database, parameters) = rest.split_once('?').unwrap_or((rest, ""));
+
         let hosts = match server {
             "" | "tcp" => "127.0.0.1",
             _ => server.strip_prefix("tcp(").and_then(|hosts| hosts.strip_suffix(')')).ok_or_else(wrong)?,
@@ -63,6 +64,7 @@ impl<'a> Dsn<'a> {
             }
             _ => Some((host.trim(), PORT)),
         };
+
         Ok(Self {
             credentials: credentials.map(|given| given.split_once(':').unwrap_or((given, ""))),
             hosts: hosts.split(',').map(host).collect::<Option<_>>().ok_or_else(wrong)?,
@@ -102,6 +104,7 @@ impl MySql {
             .db_name(Some(dsn.database).filter(|name| !name.is_empty() && login != Login::Trial))
             .prefer_socket(false)
             .max_allowed_packet(Some(PACKET_BYTES_MAX));
+
         let may_be_plain = dsn.tls == "preferred" && !has_own_tls(&system.tls);
         let connected = match tls_check(&system.tls, dsn.tls) {
             Some(check) => {
@@ -117,12 +120,14 @@ impl MySql {
             connected => connected,
         };
         let mut connection = connected.map_err(|error| login_error(&error))?;
+
         let time = connection.query_first("SELECT UNIX_TIMESTAMP()").await;
         let time: Option<String> = time.map_err(|error| login_error(&error))?;
         Ok(Self { connection, clock: ServerClock::read(&time.unwrap_or_default())? })
     }
 
-    /// Carries a statement out, unless the server refuses it: then the session goes on.
+    /// Executes a statement. The inner error is a refusal by the server, after which the session is still
+    /// usable.
     async fn execute(
         &mut self,
         statement: &str,
@@ -131,7 +136,9 @@ impl MySql {
         if deadline.saturating_duration_since(Instant::now()) < Duration::from_millis(1) {
             return Err("there was no time left for it".into());
         }
-        // A number that is too large is an error: then the statement behind it is not carried out.
+
+        // The guard overflows if the server's clock is past the deadline, and the error keeps the statement
+        // after it from being executed.
         let until_s = self.clock.at(deadline);
         let guarded = Zeroizing::new(format!(
             "SELECT EXP(IF(UNIX_TIMESTAMP() > {until_s:.0}, 10000, 0));\n{statement}"
@@ -165,7 +172,7 @@ fn failed(error: &Error) -> ChangeError {
 fn login_error(error: &Error) -> LoginError {
     let verdict = match error {
         Error::Server(error) if REFUSED.contains(&error.code) => Verdict::Refused,
-        // For an account that it does not have, MySQL asks for any of its ways to log in.
+        // For an unknown account, MySQL may ask for any of its authentication plugins.
         Error::Driver(DriverError::UnknownAuthPlugin { .. } | DriverError::CleartextPluginDisabled) => {
             Verdict::Refused
         }
@@ -179,7 +186,7 @@ fn has_own_tls(settings: &TlsSettings) -> bool {
     !settings.authorities.is_empty() || !settings.certificate.is_empty()
 }
 
-/// `None`: the connection is not encrypted.
+/// Returns how the server's certificate is checked, or `None` if the connection is not encrypted.
 fn tls_check(settings: &TlsSettings, mode: &str) -> Option<Check> {
     match mode {
         "" | "false" if !has_own_tls(settings) => None,
@@ -204,7 +211,7 @@ impl Session for MySql {
         })
     }
 
-    /// A user that cannot be revoked does not stop the others.
+    /// Revokes each user. A user that cannot be revoked does not stop the others.
     fn revoke<'a>(
         &'a mut self,
         users: &'a [RevokedUser],
@@ -228,7 +235,7 @@ impl Session for MySql {
         Box::pin(self.set_passwords(new, deadline))
     }
 
-    /// Without MariaDB's roles: these have no host.
+    /// Lists the accounts, without MariaDB's roles, which have no host.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         Box::pin(async move {
             let question =

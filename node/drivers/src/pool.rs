@@ -29,8 +29,8 @@ use crate::{aws, kubernetes, mongodb, mysql, postgresql, rabbitmq, redis};
 
 /// How long an unused connection stays open.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Pause before a system is asked again that could not be reached. Until then, changes fail at once: those that wait for a system
-/// that hangs would hold up the others.
+/// The pause before an unreachable system is tried again. Until then changes fail at once, because changes
+/// that wait for a system that hangs would hold up the others.
 const DOWN_PAUSE: Duration = Duration::from_secs(1);
 
 /// What a session is asked to do.
@@ -55,9 +55,9 @@ impl<'a> Task<'a> {
 }
 
 pub struct PooledExecutor {
-    /// By the ids of their systems.
+    /// The pools, by the IDs of their systems.
     pools: Mutex<BTreeMap<String, Arc<Pool>>>,
-    /// The turns of changes whose passwords are hashed here.
+    /// Limits how many passwords are hashed at once.
     hashing: Semaphore,
     /// The directory of the pod's service account, if this node runs in a pod.
     pod_dir: PathBuf,
@@ -72,7 +72,7 @@ struct Pool {
     pod_dir: PathBuf,
 }
 
-/// A system that could not be reached the last time.
+/// The state of a system that could not be reached at the last attempt.
 struct Down {
     message: String,
     try_again: Instant,
@@ -127,6 +127,7 @@ impl ExternalExecutor for PooledExecutor {
             self.pools.lock().clear();
             return;
         }
+
         self.pools.lock().retain(|_, pool| {
             let mut idle = pool.idle.lock();
             idle.retain(|idle| idle.used.elapsed() < IDLE_MAX);
@@ -151,6 +152,7 @@ impl PooledExecutor {
         let deadline = deadline.min(Instant::now() + CHANGE_MAX);
         let change = &*self.hashed(change).await;
         let pool = self.pool_of(change);
+
         hit(Point::ExternalChange);
         let making = async {
             match answers {
@@ -160,11 +162,12 @@ impl PooledExecutor {
         };
         let made = tokio::time::timeout_at(deadline, making).await;
         hit(Point::ExternalChanged);
+
         let made = made.unwrap_or_else(|_| Err(ChangeError::new("it did not answer in time", true)));
         made.map_err(|error| ChangeError { message: change.without_secrets(&error.message), ..error })
     }
 
-    /// The change with its password hashed, where the system is sent a hash.
+    /// Returns the change with its password hashed, if the system is to be sent a hash.
     async fn hashed<'a>(&self, change: &'a ExternalChange) -> Cow<'a, ExternalChange> {
         if change.unhashed.is_none() {
             return Cow::Borrowed(change);
@@ -173,13 +176,14 @@ impl PooledExecutor {
         Cow::Owned(run_blocking(|| change.clone().hashed()))
     }
 
-    /// The pool for a system's current settings; one with earlier settings is closed once nobody uses it. A
-    /// trial login only needs a permit, so any pool of that system will do.
+    /// Returns the pool for a system's current settings. A pool with earlier settings is closed once nobody
+    /// uses it. A trial login only needs a permit, so any pool of that system will do.
     fn pool_of(&self, change: &ExternalChange) -> Arc<Pool> {
         let (system, mut pools) = (&change.system, self.pools.lock());
         if let Some(pool) = pools.get(&system.id).filter(|pool| change.is_trial || pool.system == *system) {
             return Arc::clone(pool);
         }
+
         let pool = Arc::new(Pool {
             system: Arc::clone(system),
             permits: Semaphore::new(system.connections_max.max(1)),
@@ -204,7 +208,8 @@ impl Pool {
         }
     }
 
-    /// The connection is closed at once: it is one of those that the user may have.
+    /// Tests a user's password. The connection is closed at once, because it counts against the user's
+    /// connection limit.
     async fn try_login(&self, system: &ExternalSystem) -> Result<(), ChangeError> {
         let _permit =
             self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
@@ -222,13 +227,14 @@ impl Pool {
             self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         let idle = self.idle.lock().pop();
         let mut idle = match idle.filter(|idle| self.is_usable(idle)) {
-            // Only a new login proves anything of the settings.
+            // Only a new login proves that the settings work.
             Some(idle) if !matches!(task, Task::LogIn) => idle,
             _ => self.connect().await?,
         };
+
         match task {
             Task::LogIn => {}
-            // This machine has slept.
+            // The deadline can have passed unnoticed if this machine was suspended.
             _ if Instant::now() >= deadline => return Err("there was no time left for it".into()),
             Task::Run(statements) => idle.session.run(statements, deadline).await?,
             Task::Call(statements, answers) => {
@@ -240,6 +246,7 @@ impl Pool {
             Task::Revoke(users, statements) => idle.session.revoke(users, statements, deadline).await?,
             Task::SetPassword(new) => idle.session.set_password(new, deadline).await?,
         }
+
         idle.used = Instant::now();
         self.idle.lock().push(idle);
         Ok(())
@@ -253,6 +260,7 @@ impl Pool {
             Some(idle) => idle,
             None => self.connect().await?,
         };
+
         let users = idle.session.users().await?;
         idle.used = Instant::now();
         self.idle.lock().push(idle);
@@ -270,7 +278,7 @@ impl Pool {
         Ok(Idle { session, opened: Instant::now(), used: Instant::now() })
     }
 
-    /// Connects, unless that has just failed. Of those who wait, one at a time tries again.
+    /// Connects, unless a connection has just failed. After the pause, one caller at a time tries again.
     async fn connect_in_time(
         &self,
         system: &ExternalSystem,
@@ -282,7 +290,10 @@ impl Pool {
             }
             down.try_again = Instant::now() + CONNECT_MAX;
         }
+
         let connected = open(system, login, &self.pod_dir).await;
+        // A verdict on a trial password says nothing about the system, so it does not mark the system as
+        // down.
         let holds_for_all = |error: &&LoginError| login != Login::Trial || error.verdict == Verdict::Unknown;
         let down = |error: &LoginError| Down {
             message: error.message.clone(),

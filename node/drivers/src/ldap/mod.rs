@@ -28,11 +28,11 @@ use tokio_rustls::TlsConnector;
 pub use self::message::response;
 use self::message::{BIND_DONE, EXTENDED_DONE, Response, SEARCH_DONE};
 
-/// Bytes of all responses of one session at most.
+/// The most bytes in all responses of one session.
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
-/// Searches that are sent before their responses are read.
+/// The most searches that are sent before their responses are read.
 const SEARCHES_AT_ONCE_MAX: usize = 16;
-/// How long a server that has failed is tried after the others.
+/// How long a server that has failed is tried only after the others.
 const DEMOTED: Duration = Duration::from_secs(5 * 60);
 /// The result codes `busy` and `unavailable`: another server may do better.
 const OUT_OF_SERVICE: [u32; 2] = [51, 52];
@@ -44,12 +44,13 @@ const PRESENT: u8 = 0x87;
 
 #[derive(Default)]
 pub struct Directories {
-    /// When each server failed last.
+    /// When each server last failed.
     failed: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Directories {
-    /// Boxed, or the future of every request would be as large and as deeply nested as this one.
+    /// Runs a session at the first server that answers. The future is boxed, because otherwise the future of
+    /// every request would be as large and as deeply nested as this one.
     pub fn ask<'a>(
         &'a self,
         request: &'a ExternalRequest,
@@ -65,6 +66,7 @@ impl Directories {
             failed.retain(|_, at| at.elapsed() < DEMOTED);
             urls.sort_by_key(|url| failed.get(*url).copied());
         }
+
         let mut failures = Vec::new();
         for (tried, url) in urls.iter().enumerate() {
             let mut has_sent_password = false;
@@ -81,11 +83,14 @@ impl Directories {
                     }
                     Err(error) => error,
                 };
+
             let is_news = self.failed.lock().insert((*url).to_owned(), Instant::now()).is_none();
             let reason = match error.kind() {
                 io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
                 _ => crate::trust::explain(&error).unwrap_or_else(|| error.to_string()),
             };
+
+            // Once a server may have checked the user's password, no other server is tried.
             if has_sent_password && error.kind() != io::ErrorKind::ResourceBusy {
                 if is_news {
                     tracing::warn!(server = url, reason, "a directory failed during a login");
@@ -118,13 +123,15 @@ fn malformed() -> io::Error {
     io::Error::other("its answer is not valid LDAP")
 }
 
-/// `has_next`: another server can be tried. This one must then answer a search of its root entry, before it gets any password.
+/// Connects to a server. If `has_next` is set, another server can be tried, so this one must first prove that
+/// it is alive by answering a search of its root entry, before it gets any password.
 async fn connect(url: &str, authorities: &str, session: &Session, has_next: bool) -> io::Result<Connection> {
     let url = Url::parse(url).map_err(io::Error::other)?;
     let (host, is_tls) = (url.host_str().unwrap_or_default(), url.scheme() == "ldaps");
     let authority = format!("{host}:{}", url.port().unwrap_or(if is_tls { 636 } else { 389 }));
     let limit =
         limit_of(session.connect_timeout_s).min(if has_next { PROBE_TIMEOUT } else { DEFAULT_TIMEOUT });
+
     let connecting = async {
         let stream = OTHERS
             .connect(&authority, limit, |stream| secure(stream, host, is_tls, authorities, session))
@@ -155,7 +162,8 @@ async fn secure(
     authorities: &str,
     session: &Session,
 ) -> io::Result<Box<dyn Stream>> {
-    // Without a buffer: nothing that was sent in clear may be read as if it had come by TLS.
+    // This connection has no buffer, so that nothing that was sent in clear can be read as if it had come
+    // over TLS.
     let mut plain = Connection::new(Box::new(stream));
     if !is_tls {
         if !session.start_tls {
@@ -166,6 +174,7 @@ async fn secure(
             return Err(io::Error::other("it refused StartTLS"));
         }
     }
+
     let verify = match authorities {
         _ if session.skips_verification => Verify::Nothing,
         "" => Verify::Full(Roots::system()),
@@ -174,6 +183,7 @@ async fn secure(
     let pem = session.identity.as_bytes();
     let identity = (!pem.is_empty()).then(|| Identity::from_pem(pem, pem)).transpose();
     let config = conclave_tls::client_config(verify, identity.map_err(io::Error::other)?.as_ref());
+
     let name = ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, plain.stream).await?;
     if session.needs_tls13 && stream.get_ref().1.protocol_version() != Some(ProtocolVersion::TLSv1_3) {
@@ -194,6 +204,7 @@ impl Connection {
         Self { stream, last_id: 0, bytes_left: RESPONSE_BYTES_MAX, is_bound: false }
     }
 
+    /// Runs the session's operations, and stops after a bind that fails.
     async fn converse(mut self, session: &Session) -> io::Result<Vec<Outcome>> {
         let mut outcomes = Vec::new();
         let is_search = |operation: &Operation| matches!(operation, Operation::Search(_));
@@ -206,11 +217,12 @@ impl Connection {
             rest = if searches == 0 && done[0].code != 0 { &[] } else { later };
             outcomes.extend(done);
         }
+
         let _closed_anyway = self.send(message::unbind).await;
         Ok(outcomes)
     }
 
-    /// Returns the message's ID.
+    /// Sends a message, and returns its ID.
     async fn send(&mut self, encode: impl FnOnce(u32) -> message::Request) -> io::Result<u32> {
         self.last_id += 1;
         self.stream.write_all(&encode(self.last_id)).await?;
@@ -232,6 +244,7 @@ impl Connection {
         let further = &mut [0; 4][..count];
         self.stream.read_exact(further).await?;
         let length = message::length(first, further);
+
         let too_much = || io::Error::other(format!("it answered with more than {RESPONSE_BYTES_MAX} bytes"));
         self.bytes_left = self.bytes_left.checked_sub(length).ok_or_else(too_much)?;
         let mut content = vec![0; length];
@@ -239,21 +252,25 @@ impl Connection {
         response(&content).ok_or_else(malformed)
     }
 
-    /// Runs one bind, or some searches side by side.
+    /// Runs one bind, or several searches concurrently.
     async fn run(&mut self, batch: &[Operation], dereference: u8) -> io::Result<Vec<Outcome>> {
         let (mut outcomes, mut pending) = (Vec::new(), BTreeMap::new());
         for operation in batch {
             pending.insert(self.begin(operation, dereference, &[]).await?, outcomes.len());
             outcomes.push(Outcome::default());
         }
+
         while !pending.is_empty() {
             let (id, response) = self.receive().await?;
             if matches!(&response, Response::Done { code, .. } if id == 0 || OUT_OF_SERVICE.contains(code)) {
-                // A notice of disconnection does not say what has become of the operation. After a bind, the session has had an effect.
+                // Only `ResourceBusy` lets a login move on to another server. That is wrong after a notice of
+                // disconnection (ID 0), which does not say what has become of the operation, and after a
+                // bind, which has had an effect.
                 let kind =
                     if id == 0 || self.is_bound { io::ErrorKind::Other } else { io::ErrorKind::ResourceBusy };
                 return Err(io::Error::new(kind, "it is busy or shutting down"));
             }
+
             let index = *pending.get(&id).ok_or_else(malformed)?;
             match (&batch[index], response) {
                 (Operation::Search(_), Response::Entry(entry)) => outcomes[index].entries.push(entry),

@@ -1,11 +1,13 @@
-//! The accounts of a user of MySQL or MariaDB, who has one at each of their hosts: how they end, and get a password.
+//! Revokes the accounts of a MySQL or MariaDB user, and sets their passwords. A user has one account for each
+//! of their hosts.
 //!
 //! ```text
 //! ACCOUNT LOCK -> their sessions end -> their rights go -> DROP USER -> they are looked up
 //! ```
 //!
-//! The next step is tried even if one was refused. A role's own statements take the place of the last two changes, and find the user's
-//! rights as they were; if they fail, the rights go all the same.
+//! Each step is tried even if the previous one was refused. A role's own revocation statements replace the
+//! last two changes, and run while the user still has their rights. If they fail, the rights are revoked
+//! anyway.
 
 use conclave_kernel::external_change::{NewPassword, RevokedUser};
 use mysql_async::prelude::Queryable as _;
@@ -17,22 +19,24 @@ use super::{MySql, failed};
 use crate::executor::{ChangeError, not_dropped};
 
 const ANY_HOST: &str = "%";
-/// Codes of failures: there is no such account, as `ALTER USER` and `DROP USER` say it, and as the forms of `REVOKE` do.
+/// The error code of `ALTER USER` and `DROP USER` for an account that does not exist.
 const NO_ACCOUNT: u16 = 1_396;
+/// The error codes of the forms of `REVOKE` for an account or a grant that does not exist.
 const NO_GRANT: [u16; 3] = [1_141, 1_147, 1_269];
 const NO_SESSION: u16 = 1_094;
-/// Accounts of one name, and sessions that are ended at a time, at most.
+/// The most accounts of one name that are handled.
 const ACCOUNTS_MAX: usize = 1_000;
+/// The most sessions that are ended at a time.
 const SESSIONS_MAX: usize = 100_000;
 
 /// The accounts of a user that were found.
 #[derive(Default)]
 struct Accounts {
-    /// As statements name them.
+    /// The accounts, quoted as statements name them.
     names: Vec<String>,
-    /// The server has listed them: there are no others.
+    /// Whether the server has listed the accounts, so that there are no others.
     are_listed: bool,
-    /// Not all are locked.
+    /// Whether any account could not be locked.
     are_open: bool,
 }
 
@@ -49,6 +53,7 @@ impl MySql {
     ) -> Result<(), ChangeError> {
         let found = self.lock(user, deadline).await?;
         let ended = self.end_sessions(&user.name, deadline).await?;
+
         let mut made = self.execute_all(statements, deadline).await?;
         if statements.is_empty() || made.is_err() {
             for account in &found.names {
@@ -60,6 +65,8 @@ impl MySql {
         for account in found.names.iter().filter(|_| statements.is_empty()) {
             made = made.and(self.execute(&format!("DROP USER {account}"), deadline).await?);
         }
+
+        // Look the accounts up again, and judge the revocation by what is left.
         let left = self.lock(user, deadline).await?;
         if !found.are_listed && found.names.is_empty() && !user.are_places_certain {
             return Err("the user is at none of the hosts that its role names: grant SELECT on mysql.user to the cluster's user, so \
@@ -81,7 +88,8 @@ impl MySql {
         }
     }
 
-    /// Locks the accounts that there are.
+    /// Locks the user's existing accounts, and returns them. If the server does not list them, the role's
+    /// hosts and `%` are tried.
     async fn lock(&mut self, user: &RevokedUser, deadline: Instant) -> Result<Accounts, ChangeError> {
         let listed = self.hosts(&user.name).await?;
         let mut found = Accounts { are_listed: listed.is_some(), ..Accounts::default() };
@@ -93,6 +101,7 @@ impl MySql {
                 .chain([ANY_HOST.to_owned()])
                 .collect()
         };
+
         for host in listed.unwrap_or_else(likely) {
             let account = account(&user.name, &host);
             match self.execute(&format!("ALTER USER {account} ACCOUNT LOCK"), deadline).await? {
@@ -104,7 +113,7 @@ impl MySql {
         Ok(found)
     }
 
-    /// `None`: the cluster's user may not ask.
+    /// Returns the hosts of a user's accounts, or `None` if the cluster's user may not list them.
     async fn hosts(&mut self, name: &str) -> Result<Option<Vec<String>>, ChangeError> {
         let question =
             format!("SELECT host FROM mysql.user WHERE user = X'{}' AND host <> ''", hex::encode(name));
@@ -119,7 +128,8 @@ impl MySql {
         }
     }
 
-    /// A session keeps its rights on a database even after its user is dropped. Without `PROCESS`, those of others are not shown.
+    /// Ends the user's sessions, because a session keeps its rights on a database even after its user is
+    /// dropped. Without the privilege `PROCESS`, the sessions of other users are not visible.
     async fn end_sessions(
         &mut self,
         name: &str,
@@ -137,6 +147,7 @@ impl MySql {
             Err(error @ Error::Server(_)) => return Ok(Err(failed(&error))),
             Err(error) => return Err(failed(&error)),
         };
+
         let mut ended = Ok(());
         for id in ids {
             if let Err(error) = self.execute(&format!("KILL CONNECTION {id}"), deadline).await?
@@ -152,8 +163,8 @@ impl MySql {
         Ok(ended)
     }
 
-    /// Sets the password at all hosts of the user. For the cluster's own user, only where the cluster may log
-    /// in: `root@localhost` stays the operators'.
+    /// Sets the password at all hosts of the user. For the cluster's own user, it is set only at the hosts
+    /// from which the cluster may log in, so that `root@localhost` stays with the operators.
     pub(super) async fn set_passwords(
         &mut self,
         new: &NewPassword,
@@ -163,6 +174,7 @@ impl MySql {
         if new.password.contains(['\\', '\0']) {
             return Err("password must not have a backslash".into());
         }
+
         let own: Option<Row> =
             self.connection.query_first("SELECT CURRENT_USER()").await.map_err(|error| failed(&error))?;
         let own = own.and_then(|row| text(&row, 0)).unwrap_or_default();
@@ -171,6 +183,7 @@ impl MySql {
             _ => self.hosts(&new.username).await?.unwrap_or_else(|| vec![ANY_HOST.to_owned()]),
         };
         hosts.dedup();
+
         let password = Zeroizing::new(new.password.replace('\'', "''"));
         let mut made = Err(format!("there is no user {:?}", new.username).into());
         for host in hosts {

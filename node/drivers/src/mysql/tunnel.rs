@@ -32,7 +32,7 @@ const LOGIN_PACKET_BYTES_MAX: usize = 64 * 1024;
 const OK: u8 = 0x00;
 const ERROR: u8 = 0xff;
 
-/// Logs in at `address` over TLS. `name` is the one to ask for and to expect.
+/// Logs in at `address` over TLS. `name` is the server name to request, and to expect in the certificate.
 pub async fn connect(
     options: OptsBuilder,
     address: (&str, u16),
@@ -42,22 +42,24 @@ pub async fn connect(
     let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
     let server = TcpStream::connect(address).await?;
     server.set_nodelay(true)?;
+
     // An abstract socket needs no writable directory, and leaves no file.
     let path = format!("\0conclave-mysql-{:032x}", rand::random::<u128>());
     let mut tunnel = run(UnixListener::bind(&path)?, server, name, config).boxed().fuse();
     let connection = tokio::select! {
         biased;
         connection = Conn::new(options.socket(Some(path))) => connection?,
-        // The library would only see that its socket was closed.
+        // Report the tunnel's error, because the library would only see that its socket was closed.
         Err(error) = &mut tunnel => return Err(error),
     };
+
     if !tunnel.is_terminated() {
         tokio::spawn(tunnel);
     }
     Ok(connection)
 }
 
-/// Ends when either side closes its connection.
+/// Accepts the library's connection, negotiates TLS with the server, and relays until either side closes.
 async fn run(
     listener: UnixListener,
     mut server: TcpStream,
@@ -65,20 +67,23 @@ async fn run(
     config: ClientConfig,
 ) -> Result<(), Error> {
     let mut library = loop {
-        // Such a socket has no permissions, and no other process may use this node's client certificate.
+        // An abstract socket has no permissions, so the peer is checked: no other process may use this node's
+        // client certificate.
         let (stream, _) = listener.accept().await?;
         if stream.peer_cred()?.pid() == Some(std::process::id().cast_signed()) {
             break stream;
         }
     };
     drop(listener);
-    // If it is a refusal, the library reports that, and sends no login.
+
+    // If the greeting is a refusal, the library reports it and sends no login.
     let (_, greeting) = read_packet(&mut server).await?;
     write_packet(&mut library, 0, &greeting).await?;
     let (_, mut login) = read_packet(&mut library).await?;
     if !offers_tls(&greeting) || login.len() < TLS_REQUEST_BYTES {
         return Err(DriverError::NoClientSslFlagFromServer.into());
     }
+
     login[1] |= TLS_FLAG;
     write_packet(&mut server, 1, &login[..TLS_REQUEST_BYTES]).await?;
     let mut server = TlsConnector::from(Arc::new(config)).connect(name, server).await?;
@@ -107,6 +112,7 @@ async fn run(
             }
         }
     };
+
     let ended = tokio::select! {
         ended = requests => ended,
         ended = responses => ended,
@@ -114,13 +120,14 @@ async fn run(
     Ok(ended?)
 }
 
-/// After the server's version come the connection's ID (4 bytes), a nonce (8), a filler (1), and the capabilities.
+/// Whether the server's greeting offers TLS. After the server's version come the connection ID (4 bytes), a
+/// nonce (8), a filler (1), and the capabilities.
 fn offers_tls(greeting: &[u8]) -> bool {
     let after_version = greeting.splitn(2, |byte| *byte == 0).nth(1);
     after_version.and_then(|rest| rest.get(14)).is_some_and(|flags| flags & TLS_FLAG != 0)
 }
 
-/// Its sequence number, and its payload.
+/// Reads one packet of the login phase, and returns its sequence number and its payload.
 async fn read_packet(from: &mut (dyn AsyncRead + Unpin + Send)) -> io::Result<(u8, Zeroizing<Vec<u8>>)> {
     let header = from.read_u32_le().await?;
     let length = (header & 0xff_ffff) as usize;

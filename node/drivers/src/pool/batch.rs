@@ -1,7 +1,7 @@
 //! Changes that share transactions: thousands of users whose leases end at once are dropped in a few of them.
 //!
-//! The change that holds the lock runs all that are queued by then. If that transaction fails, each runs
-//! alone, so that one that fails or waits for a lock in the database holds up no others.
+//! The change that holds the lock runs all changes that are queued by then. If that transaction fails, each
+//! change runs alone, so that one that fails or waits for a lock in the database holds up no others.
 
 use std::time::Duration;
 
@@ -15,17 +15,18 @@ use zeroize::Zeroizing;
 use super::{Pool, Task};
 use crate::executor::ChangeError;
 
-/// Changes in one transaction: a server has a lock for each user and table that they are about.
+/// The most changes in one transaction. A server holds a lock for each user and table that they concern.
 const BATCH_MAX: usize = 64;
-/// How long it may take, also for a change that came alone: others may come meanwhile. Afterwards there is time left to make them one by
-/// one.
+/// How long a batch may take. The limit also applies to a batch of one, because other changes may arrive
+/// meanwhile. It leaves time to make the changes one by one afterwards.
 const TRANSACTION_MAX: Duration = Duration::from_secs(5);
 
 /// The changes that wait to be made together.
 #[derive(Default)]
 pub struct Batcher {
     waiting: Mutex<Vec<Waiting>>,
-    /// One at a time: two such transactions would be in each other's way, and the other connections are for new users.
+    /// Allows one batch at a time. Two such transactions would conflict, and the other connections are needed
+    /// for new users.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -50,40 +51,46 @@ impl Pool {
         self.run(Task::of(change), deadline).await
     }
 
+    /// Queues the change, and returns whether a batch has made it.
     async fn try_batch(&self, change: &ExternalChange, deadline: Instant) -> bool {
         let (done, mut made) = oneshot::channel();
         let (revokes, statements) = (change.revokes.clone(), change.statements.clone());
         self.batcher.waiting.lock().push(Waiting { revokes, statements, deadline, done });
+
         let _turn = tokio::select! {
             biased;
             made = &mut made => return made.unwrap_or(false),
             turn = self.batcher.turn.lock() => turn,
         };
+
         // Lets changes that were started together join this batch, even if no other is running.
         yield_now().await;
         loop {
             match made.try_recv() {
                 Ok(made) => return made,
-                // The one that had it has run out of time.
+                // The change that was running this batch has run out of time.
                 Err(TryRecvError::Closed) => return false,
                 Err(TryRecvError::Empty) => self.run_batch().await,
             }
         }
     }
 
-    /// Makes those that have waited longest.
+    /// Runs the changes that have waited longest as one batch.
     async fn run_batch(&self) {
         let changes: Vec<_> = {
             let mut waiting = self.batcher.waiting.lock();
-            // Nobody waits any more for those that ran out of time.
+            // Drop the changes that have run out of time, because nobody waits for them.
             waiting.retain(|waiting| !waiting.done.is_closed());
-            // Users are dropped by the statements of their roles, or else all by the driver's.
+            // In one batch, either all users are dropped by the statements of their roles, or all by the
+            // driver's.
             let kind = waiting.first().map(|first| first.statements.is_empty());
             waiting.extract_if(.., |one| Some(one.statements.is_empty()) == kind).take(BATCH_MAX).collect()
         };
-        // None of them may take effect after its time.
+
+        // No change may take effect after its own deadline, so the batch gets the earliest.
         let last = Instant::now() + TRANSACTION_MAX;
         let deadline = changes.iter().fold(last, |first, change| first.min(change.deadline));
+
         let all: Vec<_> = changes.iter().flat_map(|change| change.statements.iter().cloned()).collect();
         let users: Vec<_> = changes.iter().flat_map(|change| change.revokes.iter().cloned()).collect();
         let are_made = self.run(Task::Revoke(&users, &all), deadline).await.is_ok();
