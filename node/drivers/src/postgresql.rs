@@ -27,20 +27,21 @@ use crate::session::Session;
 use crate::trust::{client_config, explain};
 
 const PORT: u16 = 5_432;
-/// Pause before a transaction is repeated, in milliseconds: by chance, so that those that were in each other's way are not again.
+/// The pause before a transaction is repeated, in milliseconds. It is random, so that transactions that
+/// conflicted do not conflict again.
 const CONFLICT_PAUSE_MS: RangeInclusive<u64> = 5..=50;
-/// A server takes a TLS handshake that comes unannounced only if it names this protocol.
+/// A server accepts a direct TLS handshake only if the client names this ALPN protocol.
 const ALPN: &[u8] = b"postgresql";
 
 pub struct PostgreSql {
     client: Client,
     allowance: Allowance,
     clock: ServerClock,
-    /// Carries the session; ends with it.
+    /// The task that drives the connection. It is aborted when the session is dropped.
     _connection: AbortOnDropHandle<()>,
 }
 
-/// Why the server has not carried statements out. The session goes on.
+/// The reason why the server has not executed statements. The session is still usable.
 struct Refusal {
     code: SqlState,
     message: String,
@@ -55,6 +56,7 @@ impl PostgreSql {
             tls.alpn_protocols = vec![ALPN.to_vec()];
         }
         let tls = Channels::new(tls);
+
         let mut endpoints = endpoints(config)?;
         if config.get_load_balance_hosts() == LoadBalanceHosts::Random {
             endpoints.shuffle(&mut rand::rng());
@@ -80,6 +82,7 @@ impl PostgreSql {
         if login == Login::Trial {
             config.user(&system.username);
         }
+
         let connected = Bounded::connect((endpoint.address.as_str(), endpoint.port)).await;
         let (stream, allowance) =
             connected.map_err(|error| format!("error connecting to server: {error}"))?;
@@ -87,12 +90,14 @@ impl PostgreSql {
         let connected = config.connect_raw(stream, tls).await;
         let (client, connection) =
             connected.map_err(|error| LoginError { message: describe(&error), verdict: verdict(&error) })?;
+
         let connection = tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(error = %describe(&error), "a connection to a database has ended");
             }
         });
         let connection = AbortOnDropHandle::new(connection);
+
         let clock =
             ServerClock::read(&query_value(&client, "SELECT extract(epoch FROM clock_timestamp())").await?)?;
         if let Some(target) = settings.target
@@ -103,8 +108,11 @@ impl PostgreSql {
         Ok(Self { client, allowance, clock, _connection: connection })
     }
 
-    /// The statements between those that begin and end a transaction. The server gives it up at the deadline; and it does not begin
-    /// later, as it would if it hangs now and goes on when nobody waits any more: a text that is no number is an error.
+    /// Wraps the statements in a transaction that the server aborts at the deadline.
+    ///
+    /// The transaction also cannot begin after the deadline, as it would if the server hangs now and
+    /// continues when nobody waits any more. In that case the guard casts a string that is not a number,
+    /// which is an error.
     fn transaction(&self, statements: &[Zeroizing<String>], deadline: Instant) -> Zeroizing<String> {
         let left_ms = deadline.saturating_duration_since(Instant::now()).as_millis().max(1);
         let until_s = self.clock.at(deadline);
@@ -114,15 +122,15 @@ impl PostgreSql {
         ));
         for statement in statements {
             text.push_str(statement);
-            // A comment may end it, or no semicolon.
+            // The statement may end with a comment, or lack a semicolon.
             text.push_str("\n;");
         }
         text.push_str("COMMIT");
         text
     }
 
-    /// As one transaction, in one round trip. It is repeated if others were in its way, as when several users get or lose rights on
-    /// one table.
+    /// Executes the statements as one transaction, in one round trip. The transaction is repeated after a
+    /// conflict, as when several users get or lose rights on one table.
     async fn execute(
         &self,
         statements: &[Zeroizing<String>],
@@ -136,6 +144,7 @@ impl PostgreSql {
             let Some(code) = error.code().cloned() else {
                 return Err(ChangeError::new(describe(&error), true));
             };
+
             self.client.batch_execute("ROLLBACK").await.map_err(|_| describe(&error))?;
             let pause = Duration::from_millis(rand::random_range(CONFLICT_PAUSE_MS));
             if !is_conflict(&error) || Instant::now() + pause >= deadline {
@@ -180,17 +189,17 @@ impl Session for PostgreSql {
     }
 }
 
-/// A server that may be the one.
+/// One of the servers that a URL names.
 #[derive(Debug, PartialEq, Eq)]
 struct Endpoint {
     /// The address to connect to.
     address: String,
     port: u16,
-    /// As its certificate has it.
+    /// The host name that the server's certificate must have.
     name: String,
 }
 
-/// The servers that a URL names: by name, by address (`hostaddr`), or by both.
+/// Returns the servers that a URL names: by name, by address (`hostaddr`), or by both.
 fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
     let (hosts, addresses, ports) = (config.get_hosts(), config.get_hostaddrs(), config.get_ports());
     let count = hosts.len().max(addresses.len());
@@ -198,6 +207,7 @@ fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
     if !fits(hosts.len()) || !fits(addresses.len()) || !(ports.len() == 1 || fits(ports.len())) {
         return Err("connection_url must have as many of host, hostaddr and port".to_owned());
     }
+
     let endpoint = |index: usize| {
         let address = addresses.get(index).map(ToString::to_string);
         let name = match hosts.get(index) {
@@ -213,7 +223,7 @@ fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
     (0..count).map(endpoint).collect()
 }
 
-/// The rows of the answer; a null is empty.
+/// Runs a query and returns its rows. A null becomes an empty string.
 async fn rows(client: &Client, question: &str) -> Result<Vec<Vec<String>>, String> {
     let answer = client.simple_query(question).await.map_err(|error| describe(&error))?;
     let values = |message: &SimpleQueryMessage| match message {
@@ -225,22 +235,23 @@ async fn rows(client: &Client, question: &str) -> Result<Vec<Vec<String>>, Strin
     Ok(answer.iter().filter_map(values).collect())
 }
 
-/// The first value of the answer; empty: there is none.
+/// Runs a query and returns its first value, or an empty string if there is none.
 async fn query_value(client: &Client, question: &str) -> Result<String, String> {
     Ok(rows(client, question).await?.into_iter().flatten().next().unwrap_or_default())
 }
 
-/// Whether another transaction was in the way, so that nothing has taken effect.
+/// Whether the transaction conflicted with another, so that nothing has taken effect.
 fn is_conflict(error: &Error) -> bool {
     error.as_db_error().is_some_and(|error| {
         [SqlState::T_R_SERIALIZATION_FAILURE, SqlState::T_R_DEADLOCK_DETECTED].contains(error.code())
-            // Two have changed the rights on one table. This message is never translated.
+            // Two transactions have changed the rights on one table. This message is never translated.
             || (*error.code() == SqlState::INTERNAL_ERROR && error.message().starts_with("tuple concurrently "))
     })
 }
 
 fn verdict(error: &Error) -> Verdict {
-    /// Where the server checks the limits of a user and of a database, which it does after the password.
+    /// The server routines that check the connection limits of a user and of a database. Both run after the
+    /// password check.
     const LIMITS: [&str; 2] = ["InitializeSessionUserId", "CheckMyDatabase"];
     let Some(error) = error.as_db_error() else { return Verdict::Unknown };
     let is = |codes: &[SqlState]| codes.contains(error.code());
@@ -248,6 +259,7 @@ fn verdict(error: &Error) -> Verdict {
     let is_poolers = is(&[SqlState::PROTOCOL_VIOLATION]) && error.message().contains("authentication failed");
     let is_at_limit = is(&[SqlState::TOO_MANY_CONNECTIONS])
         && error.routine().is_some_and(|routine| LIMITS.contains(&routine));
+
     if is(&[SqlState::INVALID_PASSWORD, SqlState::INVALID_AUTHORIZATION_SPECIFICATION]) || is_poolers {
         Verdict::Refused
     } else if is(&[SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_CATALOG_NAME]) || is_at_limit {
@@ -257,7 +269,7 @@ fn verdict(error: &Error) -> Verdict {
     }
 }
 
-/// The error's text with its causes, or the server's own message.
+/// Returns the server's own message, or else the error's text with its causes.
 fn describe(error: &Error) -> String {
     if let Some(error) = error.as_db_error() {
         let detail = error.detail().map(|detail| format!(" ({detail})")).unwrap_or_default();
@@ -266,6 +278,7 @@ fn describe(error: &Error) -> String {
     if let Some(message) = explain(error) {
         return message;
     }
+
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(inner) = cause {

@@ -35,6 +35,7 @@ impl RabbitMq {
             authorization: Zeroizing::new(format!("Basic {}", STANDARD.encode(login.as_bytes()))),
             is_open: true,
         };
+
         let response = session.client.send(&session.request(Method::GET, "whoami", "")?).await?;
         if !response.is_success() {
             let verdict = if response.status == 401 { Verdict::Refused } else { Verdict::Unknown };
@@ -68,7 +69,7 @@ impl RabbitMq {
     }
 }
 
-/// Brokers before 3.9 have the tags in one text.
+/// Whether the user has the administrator tag. Brokers before 3.9 return the tags as one string.
 fn is_administrator(user: &Value) -> bool {
     match &user["tags"] {
         Value::Array(tags) => tags.iter().any(|tag| tag == ADMINISTRATOR),
@@ -77,13 +78,13 @@ fn is_administrator(user: &Value) -> bool {
     }
 }
 
-/// Why a request was refused: the broker's own words, if it has any.
+/// Describes why a request was refused, in the broker's own words if it gives any.
 fn refusal(response: &Answer) -> String {
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     // Some reasons are Erlang terms, whose first part names them.
     let reason = body["reason"].as_str().or_else(|| body["reason"][0].as_str());
     match reason.or_else(|| body["error"].as_str()) {
-        // Brokers since 4 say no more of a wrong password.
+        // Since version 4, brokers say no more than this about a wrong password.
         Some("Not_Authorized") => format!("Login failed (status {})", response.status),
         Some(reason) => format!("{reason} (status {})", response.status),
         None => format!("status {}", response.status),

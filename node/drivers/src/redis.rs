@@ -29,7 +29,7 @@ pub struct Redis {
     connection: MultiplexedConnection,
     allowance: Allowance,
     is_open: bool,
-    /// Carries the session; ends with it.
+    /// The task that drives the connection. It is aborted when the session is dropped.
     _driver: AbortOnDropHandle<()>,
 }
 
@@ -40,6 +40,7 @@ impl Redis {
             (host.trim_matches(['[', ']']), port.parse::<u16>().map_err(|_| "port is no port")?);
         let connected = Bounded::connect((host, port)).await;
         let (stream, allowance) = connected.map_err(|error| error.to_string())?;
+
         let (connection, driver) = if system.tls.is_on {
             let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
             let check = if system.tls.skips_verification { Check::Nothing } else { Check::Name };
@@ -50,6 +51,7 @@ impl Redis {
         } else {
             log_in(system, password, stream).await?
         };
+
         let driver = AbortOnDropHandle::new(tokio::spawn(driver));
         Ok(Self { connection, allowance, is_open: true, _driver: driver })
     }
@@ -59,14 +61,16 @@ impl Redis {
         for word in words {
             command.arg(*word);
         }
+
         self.allowance.renew();
         let answer = command.query_async(&mut self.connection).await;
+        // An error without a code is not the server's, so the connection is broken.
         self.is_open &= !answer.as_ref().is_err_and(|error| error.code().is_none());
         answer
     }
 
-    /// Sent before a change: a server that hangs would else make the change later, when nobody waits for it.
-    /// A refusal counts as an answer.
+    /// Checks that the server responds, and counts a refusal as a response. Call this before a change,
+    /// because a server that hangs would otherwise make the change later, when nobody waits for it.
     async fn ping(&mut self) -> Result<(), ChangeError> {
         match self.send(&["PING"]).await {
             Err(error) if error.code().is_none() => Err(error.to_string().into()),
@@ -78,7 +82,7 @@ impl Redis {
         self.send(words).await.map(drop).map_err(|error| failed(&error))
     }
 
-    /// `None`: the cluster's user may not ask.
+    /// Returns whether the user exists, or `None` if the cluster's user may not ask.
     async fn has_user(&mut self, name: &str) -> Result<Option<bool>, ChangeError> {
         match self.send(&["ACL", "GETUSER", name]).await {
             Ok(user) => Ok(Some(user != Value::Nil)),
@@ -87,7 +91,8 @@ impl Redis {
         }
     }
 
-    /// Without this, a restart undoes the changes in a server that has a file for its users. Others have none, or keep it to themselves.
+    /// Saves the users to the server's ACL file, because a restart would otherwise undo the changes. Succeeds
+    /// if the server has no such file, or does not allow the command.
     async fn save(&mut self) -> Result<(), ChangeError> {
         let Err(error) = self.send(&["ACL", "SAVE"]).await else { return Ok(()) };
         let message = error.to_string();
@@ -97,6 +102,7 @@ impl Redis {
         if has_no_file || error.code() == Some(NOT_PERMITTED) {
             return Ok(());
         }
+
         Err(ChangeError {
             message: format!("ACL SAVE failed, so a restart would undo it: {message}"),
             ..failed(&error)
@@ -119,6 +125,7 @@ async fn log_in(
     if !system.username.is_empty() {
         login = login.set_username(&system.username);
     }
+
     let config = AsyncConnectionConfig::new().set_response_timeout(Some(ANSWER_MAX));
     let opened = MultiplexedConnection::new_with_config(&login, stream, config).await;
     let (connection, driver) = opened.map_err(|error| LoginError {
@@ -153,7 +160,7 @@ impl Session for Redis {
         })
     }
 
-    /// The server closes the connections of a user that it deletes.
+    /// Deletes the users. The server closes the connections of a user that it deletes.
     fn revoke<'a>(
         &'a mut self,
         users: &'a [RevokedUser],
@@ -177,11 +184,12 @@ impl Session for Redis {
         _deadline: Instant,
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
-            // `SETUSER` would make one.
+            // `SETUSER` would create a missing user.
             if self.has_user(&new.username).await? == Some(false) {
                 return Err(format!("there is no user {:?}", new.username).into());
             }
-            // If the file cannot be written, the old password is to stay.
+
+            // Saving first shows whether the file can be written. If it cannot, the old password must stay.
             self.save().await?;
             let password = Zeroizing::new(format!(">{}", new.password.as_str()));
             self.change(&["ACL", "SETUSER", &new.username, "RESETPASS", &password]).await?;

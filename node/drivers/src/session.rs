@@ -9,10 +9,10 @@ use crate::executor::ChangeError;
 
 /// One connection, logged in.
 pub trait Session: Send {
-    /// Whether it is still there, as far as is known.
+    /// Whether the connection is still open, as far as is known.
     fn is_open(&self) -> bool;
 
-    /// Carries the statements out: all or none, where the system has transactions.
+    /// Executes the statements, all or none if the system has transactions.
     fn run<'a>(
         &'a mut self,
         _statements: &'a [Zeroizing<String>],
@@ -21,7 +21,8 @@ pub trait Session: Send {
         Box::pin(async { Err("its statements have answers".into()) })
     }
 
-    /// In the place of [`Session::run`], at a system that makes secrets itself: carries out one statement, and returns its answer.
+    /// Executes one statement, and returns its response. It replaces [`Session::run`] for a system that
+    /// generates secrets itself.
     fn call<'a>(
         &'a mut self,
         _statement: &'a str,
@@ -30,7 +31,7 @@ pub trait Session: Send {
         Box::pin(async { Err("its statements have no answers".into()) })
     }
 
-    /// Ends the access of `users` and drops them: by their role's `statements`, if it has any.
+    /// Ends the access of `users` and drops them, using their role's `statements` if it has any.
     fn revoke<'a>(
         &'a mut self,
         _users: &'a [RevokedUser],
@@ -40,7 +41,7 @@ pub trait Session: Send {
         self.run(statements, deadline)
     }
 
-    /// Fails if there is no such user.
+    /// Sets a user's password. Fails if there is no such user.
     fn set_password<'a>(
         &'a mut self,
         _new: &'a NewPassword,
@@ -49,7 +50,7 @@ pub trait Session: Send {
         Box::pin(async { Err("it needs statements to set a password".into()) })
     }
 
-    /// All users that there are, one more than `USERS_MAX` at most.
+    /// Lists the system's users, up to `USERS_MAX + 1`.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         Box::pin(async { Err("it does not tell its users".to_owned()) })
     }

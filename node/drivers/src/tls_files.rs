@@ -1,7 +1,7 @@
 //! Certificates and keys in files that a `connection_url` names.
 //!
-//! The operator of a database mount may have no right to read this node's files. So nothing but a small regular file is opened,
-//! and all that can be wrong with one has the same message.
+//! The operator of a database mount may have no right to read this node's files. So only small regular files
+//! are opened, and every problem with a file has the same error message.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -12,13 +12,14 @@ use conclave_runtime::blocking::run_blocking;
 use conclave_tls::Roots;
 use zeroize::Zeroizing;
 
-/// Bundles of all public authorities have a quarter of it.
+/// The largest file that is read. A bundle of all public CA certificates is a quarter of this size.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// The settings with what they lack taken from these files: of the authorities, and of the own certificate and its key.
+/// Returns the settings, with what they lack read from files: the CA certificates from `authorities`, and the
+/// client certificate and its key from `own`.
 ///
 /// # Errors
-/// An error message: a file is not what it should be.
+/// Returns an error message if a file cannot be read or lacks the expected content.
 pub fn completed(
     settings: &TlsSettings,
     authorities: Option<&Path>,
@@ -31,12 +32,14 @@ pub fn completed(
              {setting}"
         )
     };
+
     let mut settings = settings.clone();
     if let Some(path) = authorities.filter(|_| settings.authorities.is_empty()) {
         let pem = read(&[path]);
         let pem = pem.as_ref().filter(has_certificate).ok_or_else(|| wrong("certificates", "tls_ca"))?;
         settings.authorities = pem.to_string();
     }
+
     if !own.is_empty() && settings.certificate.is_empty() {
         let pem = read(own);
         let pem = pem
@@ -48,7 +51,7 @@ pub fn completed(
     Ok(settings)
 }
 
-/// The files, one after the other.
+/// Reads the files and concatenates them.
 fn read(paths: &[&Path]) -> Option<Zeroizing<String>> {
     run_blocking(|| {
         let mut text = Zeroizing::new(String::new());

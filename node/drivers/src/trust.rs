@@ -8,16 +8,19 @@ use rustls::ClientConfig;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Check {
     Nothing,
-    /// As `Authority` if the settings have authorities, else as `Nothing`: libpq's rule for `sslmode=require`.
+    /// Like `Authority` if the settings have CA certificates, and otherwise like `Nothing`. This is libpq's
+    /// rule for `sslmode=require`.
     IfConfigured,
-    /// The certificate is trusted.
+    /// The certificate must be issued by a trusted CA.
     Authority,
-    /// As `Authority`, and it is for the name that was connected to.
+    /// Like `Authority`, and the certificate must be for the name that was connected to.
     Name,
 }
 
+/// Builds the TLS configuration for a connection to a database.
+///
 /// # Errors
-/// An error message: authorities, certificate or key cannot be used.
+/// Returns an error message if the CA certificates, the client certificate or its key cannot be used.
 pub fn client_config(settings: &TlsSettings, check: Check) -> Result<ClientConfig, String> {
     let verify = match check {
         Check::Nothing => Verify::Nothing,
@@ -25,6 +28,7 @@ pub fn client_config(settings: &TlsSettings, check: Check) -> Result<ClientConfi
         Check::IfConfigured | Check::Authority => Verify::Chain(roots(settings)?),
         Check::Name => Verify::Full(roots(settings)?),
     };
+
     let pem = settings.certificate.as_bytes();
     let identity = (!pem.is_empty()).then(|| Identity::from_pem(pem, pem)).transpose();
     let identity = identity.map_err(|error| format!("the client certificate cannot be used: {error}"))?;
@@ -38,7 +42,7 @@ pub fn roots(settings: &TlsSettings) -> Result<Roots, String> {
     }
 }
 
-/// The message for an error whose cause is TLS.
+/// Returns the message for an error if its cause is TLS.
 pub fn explain(error: &(dyn std::error::Error + 'static)) -> Option<String> {
     conclave_tls::explain(error).map(|reason| format!("TLS with the server failed: {reason}"))
 }

@@ -16,7 +16,8 @@ const CONTAINER_HOSTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 
-/// Once the instance has given credentials, its silence is an outage, and no sign that this machine is elsewhere.
+/// Whether the instance has given credentials before. If so, its silence is an outage, and not a sign that
+/// this machine is outside EC2.
 static HAS_ROLE: AtomicBool = AtomicBool::new(false);
 
 fn container_url(variables: &Variables) -> Result<Option<Url>, Error> {
@@ -25,6 +26,7 @@ fn container_url(variables: &Variables) -> Result<Option<Url>, Error> {
         (None, Some(text)) => (FULL_URI, text),
         (None, None) => return Ok(None),
     };
+
     let url = plain_url(setting, &text)?;
     if url.scheme() == "https"
         || is_loopback(&url)
@@ -37,7 +39,7 @@ fn container_url(variables: &Variables) -> Result<Option<Url>, Error> {
     )))
 }
 
-/// `None`: the variables name no endpoint.
+/// Fetches the container's credentials. Returns `None` if the variables name no endpoint.
 pub async fn of_container(variables: &Variables) -> Result<Option<Expiring<Credentials>>, Error> {
     let Some(url) = container_url(variables)? else { return Ok(None) };
     let setting = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
@@ -45,6 +47,7 @@ pub async fn of_container(variables: &Variables) -> Result<Option<Expiring<Crede
         Some(file) => Some(read_file(setting, file).await?),
         None => variables.get("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(Secret::new),
     };
+
     let mut request = Request::get("the container's endpoint for AWS credentials", url).for_metadata();
     if let Some(token) = token {
         request = request.header("authorization", token.expose());
@@ -70,6 +73,7 @@ pub async fn of_instance(variables: &Variables) -> Result<Expiring<Credentials>,
     }
     let role = roles.plain().filter(|_| roles.is_success()).and_then(|names| names.lines().next());
     let role = role.ok_or_else(|| roles.without("role", None))?;
+
     let found = credentials(&session.get(&format!("iam/security-credentials/{role}")).await?)?;
     HAS_ROLE.store(true, Ordering::Relaxed);
     Ok(found)
@@ -80,7 +84,7 @@ pub async fn region(variables: &Variables) -> Option<String> {
     code(answer.plain().filter(|_| answer.is_success()).map(str::to_owned))
 }
 
-/// A session of IMDSv2. Version 1, which has none, is never used.
+/// A session of IMDSv2. Version 1, which has no sessions, is never used.
 struct Session {
     base: Url,
     token: Secret<String>,
@@ -91,6 +95,7 @@ impl Session {
         if variables.is_true("AWS_EC2_METADATA_DISABLED") {
             return Err(Error::missing("AWS_EC2_METADATA_DISABLED is set"));
         }
+
         let setting = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
         let mode = variables.get("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE").unwrap_or_default();
         let usual = if mode.eq_ignore_ascii_case("ipv6") {
@@ -99,6 +104,7 @@ impl Session {
             "http://169.254.169.254"
         };
         let base = plain_url(setting, variables.get(setting).as_deref().unwrap_or(usual))?;
+
         let request = Request::get(INSTANCE, below(&base, ["latest", "api", "token"])).for_metadata_session();
         let token =
             request.header("x-aws-ec2-metadata-token-ttl-seconds", "60").send().await.and_then(|answer| {
@@ -107,6 +113,7 @@ impl Session {
                     .map(|token| Secret::new(token.to_owned()))
                     .ok_or_else(|| answer.without("session", None))
             });
+
         match token {
             Ok(token) => Ok(Self { base, token }),
             Err(error) if HAS_ROLE.load(Ordering::Relaxed) => Err(error),

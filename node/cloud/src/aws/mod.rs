@@ -25,7 +25,7 @@ const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 pub struct Credentials {
     pub key_id: String,
     pub secret_key: Secret<String>,
-    /// Temporary keys have one.
+    /// The session token, which only temporary keys have.
     pub session_token: Option<Secret<String>>,
 }
 
@@ -35,7 +35,8 @@ impl Credentials {
         Self { key_id, secret_key: Secret::new(secret_key), session_token }
     }
 
-    /// All headers of `request`, with the session token and a signature of this moment.
+    /// Signs `request` with the current time, and returns all its headers, including the session token and
+    /// the signature.
     pub fn sign(&self, scope: Scope<'_>, request: Unsigned<'_>) -> Vec<Header> {
         let session =
             self.session_token.as_ref().map(|token| ("x-amz-security-token", token.expose().as_str()));
@@ -52,6 +53,7 @@ impl Credentials {
         if service == "s3" {
             request = request.header("x-amz-content-sha256", body_sha256);
         }
+
         let headers: Vec<_> =
             request.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let (path, query) = (request.url.path(), request.url.query().unwrap_or_default());
@@ -62,17 +64,17 @@ impl Credentials {
     }
 }
 
-/// What a caller's own settings say. They come before the environment.
+/// The caller's own settings, which take precedence over the environment.
 #[derive(Default)]
 pub struct Options {
     pub keys: Option<Credentials>,
     pub credentials_file: Option<PathBuf>,
     pub profile: Option<String>,
-    /// Assumed with the web identity, or else with the credentials that are found.
+    /// A role to assume with the web identity, or else with the credentials that are found.
     pub role_arn: Option<String>,
     pub role_session_name: Option<String>,
     pub web_identity_token_file: Option<String>,
-    /// Of STS, if the variables name none.
+    /// The region of STS, if the variables name none.
     pub region: Option<String>,
 }
 
@@ -88,7 +90,7 @@ impl Chain {
     }
 
     pub async fn credentials(&self) -> Result<Credentials, Error> {
-        // Boxed, since it is large and seldom runs.
+        // The future is boxed, because it is large and seldom runs.
         self.cache.get(Box::pin(self.fetch())).await
     }
 
@@ -97,7 +99,7 @@ impl Chain {
         self.cache.forget().await;
     }
 
-    /// The region that the variables or the profile name.
+    /// Returns the region that the variables or the profile name.
     pub async fn region(&self) -> Option<String> {
         match region_of(&self.variables) {
             Some(region) => Some(region),
@@ -105,7 +107,7 @@ impl Chain {
         }
     }
 
-    /// The region of this instance, if it is one of EC2.
+    /// Returns the region of this machine, if it is an EC2 instance.
     pub async fn region_of_instance(&self) -> Option<String> {
         metadata::region(&self.variables).await
     }
@@ -115,12 +117,14 @@ impl Chain {
         let role = sts::Role { arn, session_name: self.options.role_session_name.clone(), external_id: None };
         match &self.options.web_identity_token_file {
             Some(file) => self.sts().assume_with_web_identity(&role, "web_identity_token_file", file).await,
-            // Found as this role already. To assume itself, it would need a trust policy for that.
+            // The web identity already yields this role. To assume itself, the role would need a trust policy
+            // that allows it.
             None if self.web_identity().is_some_and(|(own, _)| own.arn == role.arn) => self.find().await,
             None => self.sts().assume(&role, &self.find().await?.0).await,
         }
     }
 
+    /// Returns the credentials of the first source that is configured.
     async fn find(&self) -> Result<Expiring<Credentials>, Error> {
         let variables = &self.variables;
         if let Some(keys) = &self.options.keys {
@@ -131,13 +135,16 @@ impl Chain {
         {
             return Ok((keys, None));
         }
+
         if let Some((role, file)) = self.web_identity() {
             return self.sts().assume_with_web_identity(&role, TOKEN_FILE, &file).await;
         }
+
         let profiles = Profiles::read(&self.options, variables).await?;
         if let Some(found) = profiles.credentials(&self.sts()).await? {
             return Ok(found);
         }
+
         if let Some(found) = metadata::of_container(variables).await? {
             return Ok(found);
         }
@@ -152,13 +159,14 @@ impl Chain {
         })
     }
 
-    /// The role and the token's file that the variables name, unless an earlier source is configured.
+    /// Returns the role and the token file that the variables name, unless an earlier source is configured.
     fn web_identity(&self) -> Option<(sts::Role, String)> {
         let Self { options, variables, .. } = self;
         if options.keys.is_some() || options.profile.is_some() || variables.get("AWS_ACCESS_KEY_ID").is_some()
         {
             return None;
         }
+
         let file = options.web_identity_token_file.clone().or_else(|| variables.get(TOKEN_FILE))?;
         let arn = variables.get("AWS_ROLE_ARN")?;
         let given = options.role_session_name.clone().filter(|_| options.role_arn.as_ref() == Some(&arn));
@@ -181,18 +189,18 @@ fn of_variables(variables: &Variables) -> Result<Option<Credentials>, Error> {
     Ok(Some(Credentials::new(key_id, secret_key, variables.get("AWS_SESSION_TOKEN"))))
 }
 
-/// The region that the variables name.
+/// Returns the region that the variables name.
 pub fn region_of(variables: &Variables) -> Option<String> {
     variables.get("AWS_REGION").or_else(|| variables.get("AWS_DEFAULT_REGION"))
 }
 
-/// `region`, or the default. It becomes part of a host's name.
+/// Returns `region`, or the default region. The text is validated because it becomes part of a host name.
 pub fn checked_region(region: Option<String>) -> Result<String, Error> {
     http::code(region.or_else(|| Some(REGION_DEFAULT.to_owned())))
         .ok_or_else(|| Error::invalid("region must be an AWS region, such as eu-central-1"))
 }
 
-/// The host of a service in a region, as AWS's own libraries choose it.
+/// Returns the host of a service in a region, as AWS's own libraries choose it.
 pub fn host(service: &str, region: &str, variables: &Variables) -> String {
     if variables.is_true("AWS_USE_FIPS_ENDPOINT") {
         aws_partition::fips_host(service, region)
@@ -203,17 +211,17 @@ pub fn host(service: &str, region: &str, variables: &Variables) -> String {
     }
 }
 
-/// The host of STS that Vault's logins are signed for: the global one for the default region.
+/// Returns the STS host that Vault's logins are signed for, which is the global host for the default region.
 pub fn sts_host(region: &str) -> String {
     if region == REGION_DEFAULT { GLOBAL_STS_HOST.to_owned() } else { aws_partition::host("sts", region) }
 }
 
-/// The URL that the variables give a service, whose name is in upper case.
+/// Returns the URL that the variables set for a service. `service` is in upper case.
 pub fn endpoint(service: &str, variables: &Variables) -> Option<String> {
     variables.get(&format!("AWS_ENDPOINT_URL_{service}")).or_else(|| variables.get("AWS_ENDPOINT_URL"))
 }
 
-/// The authorities that the variables name.
+/// Returns TLS settings that trust the CA bundle that the variables name, if any.
 pub fn tls(variables: &Variables) -> Tls {
     let setting = "AWS_CA_BUNDLE";
     Tls { authorities: variables.get(setting).map(|file| (setting, file.into())), ..Tls::default() }

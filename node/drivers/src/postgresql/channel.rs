@@ -1,5 +1,5 @@
-//! TLS for connections to PostgreSQL. The login is bound to the server's certificate (SCRAM-SHA-256-PLUS), so that nobody between
-//! can take part in it.
+//! TLS for connections to PostgreSQL. The login is bound to the server's certificate (SCRAM-SHA-256-PLUS), so
+//! that a man in the middle cannot relay it.
 
 use std::io;
 use std::pin::Pin;
@@ -37,10 +37,10 @@ impl Channels {
         Self(Arc::new(config))
     }
 
-    /// A handshake with the server `host`.
+    /// Prepares a handshake with the server `host`.
     ///
     /// # Errors
-    /// No certificate can have such a name.
+    /// `host` is not a name that a certificate can have.
     pub fn to(&self, host: &str) -> io::Result<Handshake> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         Ok(Handshake { config: Arc::clone(&self.0), name })
@@ -67,7 +67,8 @@ impl tokio_postgres::tls::TlsStream for Channel {
     }
 }
 
-/// The hash of a certificate that stands for its server (RFC 5929, 4.1); `None`: its signature has no hash of its own.
+/// Returns the hash of a server's certificate for channel binding (RFC 5929, section 4.1), or `None` if its
+/// signature algorithm has no separate hash.
 fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     let signed_by = &parsed.signature_algorithm.algorithm;
@@ -82,7 +83,7 @@ fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
         () if is([&OID_PKCS1_SHA512WITHRSA, &OID_SIG_ECDSA_WITH_SHA512]) => {
             Sha512::digest(certificate).to_vec()
         }
-        // Also where the signature has an older hash.
+        // SHA-256 is also used where the signature has an older hash.
         () => Sha256::digest(certificate).to_vec(),
     })
 }

@@ -4,8 +4,9 @@
 //! NOLOGIN -> their sessions end -> their rights go -> DROP ROLE -> they are looked up
 //! ```
 //!
-//! Each step is committed by itself, and the next is tried even if it was refused. A role's own statements take the place of the
-//! last two changes, and find the user's rights as they were; if they fail, the rights go all the same.
+//! Each step is committed by itself, and the next is tried even if it was refused. A role's own revocation
+//! statements replace the last two changes, and run while the user still has their rights. If they fail, the
+//! rights are revoked anyway.
 
 use std::time::Duration;
 
@@ -17,14 +18,16 @@ use zeroize::Zeroizing;
 use super::{PostgreSql, Refusal, rows};
 use crate::executor::{ChangeError, not_dropped};
 
-/// How long sessions may take to end, and the pause between looks at them.
+/// How long sessions may take to end.
 const ENDING_MAX: Duration = Duration::from_secs(2);
+/// The pause between two checks for remaining sessions.
 const ENDING_PAUSE: Duration = Duration::from_millis(20);
-/// Users may have made functions with the names of the server's own.
+/// Restricts the search path, because users may have created functions with the names of the server's own.
 const OWN_NAMES_ONLY: &str = "SET LOCAL search_path = pg_catalog, pg_temp";
 
-/// Ends the sessions of the roles `{ids}`. An administrator who is no superuser must have a role's rights for that: the grant is undone
-/// at once, since some rights, such as `rds_iam`, would change how the administrator logs in.
+/// Ends the sessions of the roles `{ids}`. An administrator who is not a superuser needs a role's rights for
+/// that. The grant is undone at once, because some rights, such as `rds_iam`, would change how the
+/// administrator logs in.
 const END_SESSIONS: &str = r"DO $conclave$
 DECLARE
     inherits CONSTANT text := CASE WHEN current_setting('server_version_num')::int >= 160000 THEN ' WITH INHERIT TRUE' ELSE '' END;
@@ -44,9 +47,10 @@ BEGIN
 END
 $conclave$";
 
-/// Takes all memberships and rights from the roles `{ids}`, as far as it may. `DROP OWNED` takes rights in one go, but drops what the
-/// role owns as well: so it is only for those who own no data. What is left is taken object by object. Conflicts with other
-/// transactions are not caught: the whole is repeated then.
+/// Revokes all memberships and rights from the roles `{ids}`, as far as the administrator may. `DROP OWNED`
+/// revokes rights in one go, but also drops what the role owns, so it is used only for roles that own no
+/// data. What is left is revoked object by object. Conflicts with other transactions are not caught here, so
+/// that the whole transaction is repeated.
 const TAKE_RIGHTS: &str = r"DO $conclave$
 DECLARE
     is_recent CONSTANT boolean := current_setting('server_version_num')::int >= 160000;
@@ -97,13 +101,13 @@ BEGIN
 END
 $conclave$";
 
-/// A role that the server has.
+/// A role that exists on the server.
 struct Role {
     id: String,
-    /// Quoted as an identifier.
+    /// The name, quoted as an identifier.
     name: String,
     has_login: bool,
-    /// Its `VALID UNTIL` has passed.
+    /// Whether the role's `VALID UNTIL` has passed.
     has_expired: bool,
 }
 
@@ -126,13 +130,15 @@ impl PostgreSql {
         // A refusal here shows in the final check.
         let _locked = self.execute_own(&logins, deadline).await?;
         let mut has_sessions = self.end_sessions(&roles, deadline).await?;
+
         let mut made = Ok(());
         if !statements.is_empty() {
             made = self.execute(statements, deadline).await?;
         }
         if statements.is_empty() || made.is_err() {
             let _taken = self.execute_about(TAKE_RIGHTS, &roles, deadline).await?;
-            // Nobody can be granted a role that is a member of theirs, as these may have been until now.
+            // Try the sessions again. The administrator cannot be granted a role that is a member of the
+            // administrator's own, as these roles may have been until now.
             has_sessions = has_sessions && self.end_sessions(&roles, deadline).await?;
         }
         if statements.is_empty() {
@@ -140,6 +146,8 @@ impl PostgreSql {
                 roles.iter().map(|role| format!("DROP ROLE IF EXISTS {};", role.name)).collect();
             made = self.execute_own(&drops, deadline).await?;
         }
+
+        // Look the roles up again, and judge the revocation by what is left.
         let left = if roles.is_empty() { Vec::new() } else { self.roles(users).await? };
         let is_open = left.iter().any(|role| role.has_login && !role.has_expired);
         match made {
@@ -160,7 +168,8 @@ impl PostgreSql {
         }
     }
 
-    /// The roles of those users that exist. A name that was not quoted in its statement is in lower case.
+    /// Returns the roles of those users that exist. Each name is also tried in lower case, because the server
+    /// folds a name that was not quoted in its statement.
     async fn roles(&self, users: &[RevokedUser]) -> Result<Vec<Role>, ChangeError> {
         let literal = |name: &str| format!("E'{}'", name.replace('\\', r"\\").replace('\'', "''"));
         let names =
@@ -172,6 +181,7 @@ impl PostgreSql {
         );
         self.allowance.renew();
         let found = rows(&self.client, &question).await?;
+
         let named = |name: &str| found.iter().find(|row| row.get(1).is_some_and(|known| known == cut(name)));
         let role = |user: &RevokedUser| match named(&user.name)
             .or_else(|| named(&user.name.to_ascii_lowercase()))?
@@ -188,11 +198,13 @@ impl PostgreSql {
         Ok(users.iter().filter_map(role).collect())
     }
 
-    /// Returns whether there are sessions left. It waits for their end: until then, they own their temporary tables.
+    /// Ends the roles' sessions, and returns whether any are left. It waits for them to end, because they own
+    /// their temporary tables until then.
     async fn end_sessions(&self, roles: &[Role], deadline: Instant) -> Result<bool, ChangeError> {
         if roles.is_empty() {
             return Ok(false);
         }
+
         let question =
             format!("SELECT 1 FROM pg_catalog.pg_stat_activity WHERE usesysid IN ({}) LIMIT 1", ids(roles));
         let (until, mut is_first) = (deadline.min(Instant::now() + ENDING_MAX), true);
@@ -224,7 +236,7 @@ impl PostgreSql {
     }
 }
 
-/// A name as the server keeps it.
+/// Truncates a name to the length that the server stores.
 fn cut(name: &str) -> &str {
     const NAME_BYTES_MAX: usize = 63;
     name.get(..NAME_BYTES_MAX).unwrap_or(name)

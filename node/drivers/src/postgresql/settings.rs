@@ -1,4 +1,5 @@
-//! What a `connection_url` says, as Vault's driver reads it: the library knows only some of its parameters.
+//! Parses a `connection_url` as Vault's driver does. The PostgreSQL library knows only some of its
+//! parameters.
 
 use std::path::Path;
 
@@ -41,11 +42,11 @@ pub struct Settings {
     pub config: Config,
     pub tls: TlsSettings,
     pub check: Check,
-    /// `None`: any server will do.
+    /// The kind of server that is wanted, or `None` if any server will do.
     pub target: Option<Target>,
 }
 
-/// Which of several servers is wanted.
+/// A query, with the answer that identifies the wanted server among several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Target {
     pub question: &'static str,
@@ -55,8 +56,10 @@ pub struct Target {
 }
 
 impl Settings {
+    /// Parses the system's URL, and reads the files that it names.
+    ///
     /// # Errors
-    /// An error message: the URL is wrong, or a file that it names.
+    /// Returns an error message if the URL or one of its files is invalid.
     pub fn of(system: &ExternalSystem) -> Result<Self, String> {
         let url = ConnectionUrl::parse(&system.url);
         let (mut known, mut options, mut own_files) = (Vec::new(), Vec::new(), Vec::new());
@@ -80,6 +83,7 @@ impl Settings {
                 name => options.push(format!("-c {}={}", escaped(name), escaped(value))),
             }
         }
+
         let mut config: Config =
             url.with(&known).parse().map_err(|error| format!("connection_url: {}", describe(&error)))?;
         if !options.is_empty() {
@@ -88,6 +92,7 @@ impl Settings {
         if config.get_application_name().is_none() {
             config.application_name(APPLICATION);
         }
+
         if authorities == "system" {
             (mode, authorities) = ("verify-full", "");
         }
@@ -101,6 +106,7 @@ impl Settings {
                 &own_files,
             )?,
         };
+
         Ok(Self { config, tls, check, target: target(wanted)? })
     }
 }
@@ -128,7 +134,7 @@ fn tls_mode(mode: &str, is_direct: bool) -> Result<(SslMode, Check), String> {
 
 fn target(wanted: &str) -> Result<Option<Target>, String> {
     let (question, answer, complaint) = match wanted {
-        // Users cannot be made at a standby: none is looked for.
+        // Users cannot be created at a standby, so `prefer-standby` does not look for one.
         "any" | "prefer-standby" => return Ok(None),
         "read-write" => (IS_READ_ONLY, "off", "the database does not allow writes"),
         "read-only" => (IS_READ_ONLY, "on", "the database is not read only"),
