@@ -23,7 +23,7 @@ type Token = Expiring<Secret<String>>;
 #[derive(Debug, Clone, Copy)]
 pub struct Cloud {
     authority: &'static str,
-    /// The domain of its key vaults.
+    /// The domain of this cloud's key vaults.
     pub vault_domain: &'static str,
 }
 
@@ -31,7 +31,7 @@ impl Cloud {
     pub const PUBLIC: Self =
         Self { authority: "https://login.microsoftonline.com", vault_domain: "vault.azure.net" };
 
-    /// By the names of Azure's libraries, such as `AzurePublicCloud`.
+    /// Looks a cloud up by its name in Azure's libraries, such as `AzurePublicCloud`.
     pub fn named(name: &str) -> Option<Self> {
         let (authority, vault_domain) = match name.to_ascii_lowercase().as_str() {
             "azurepubliccloud" | "azurecloud" => return Some(Self::PUBLIC),
@@ -52,12 +52,12 @@ pub enum Method {
     ManagedIdentity,
 }
 
-/// What a caller's own settings say. They come before the environment.
+/// The caller's own settings, which take precedence over the environment.
 pub struct Options {
     pub cloud: Cloud,
     /// What the token is for, such as `https://vault.azure.net`.
     pub resource: String,
-    /// Without one, the first that is configured is used.
+    /// The method to use. By default, the first method that is configured is used.
     pub method: Option<Method>,
     pub tenant_id: Option<String>,
     pub client_id: Option<String>,
@@ -129,6 +129,7 @@ impl Chain {
             .map_err(|error| Error::failed(format!("{error}. It {form}")))?;
         let unusable = || Error::invalid(format!("{CERTIFICATE_FILE} {form}"));
         let chain = conclave_tls::certificates(pem.expose().as_bytes()).map_err(|_| unusable())?;
+
         let thumbprint = URL_SAFE_NO_PAD.encode(digest(&SHA256, chain.first().ok_or_else(unusable)?));
         let header = json!({ "alg": "PS256", "typ": "JWT", "x5t#S256": thumbprint });
         let ((client, url), now) = (self.application()?, now_s());
@@ -139,13 +140,14 @@ impl Chain {
         assertion::sign(pem.expose(), &header, &claims).map(Secret::new).ok_or_else(unusable)
     }
 
-    /// The application's client ID, and the URL that gives it tokens.
+    /// Returns the application's client ID, and the URL that issues its tokens.
     fn application(&self) -> Result<(&str, Url), Error> {
         let Options { tenant_id: Some(tenant), client_id: Some(client), cloud, .. } = &self.options else {
             return Err(Error::invalid(
                 "Azure's credentials are incomplete: set AZURE_TENANT_ID and AZURE_CLIENT_ID",
             ));
         };
+
         let setting = "AZURE_AUTHORITY_HOST";
         let host = self.variables.get(setting).unwrap_or_else(|| cloud.authority.to_owned());
         let scheme = if host.contains("://") { "" } else { "https://" };
@@ -159,6 +161,7 @@ impl Chain {
         let mut fields = vec![("grant_type", "client_credentials"), ("client_id", client), ("scope", &scope)];
         fields.extend(proof);
         let answer = Request::form("Microsoft Entra ID", url, &fields).idempotent().send().await?;
+
         // Microsoft's documents explain errors by this number.
         match answer.text("/error_codes/0") {
             Some(number) => Err(answer.without("access token", Some(format!("AADSTS{number}")))),
@@ -191,6 +194,7 @@ impl Chain {
                 )
             }
         };
+
         let Options { resource, resource_id, client_id, .. } = &self.options;
         let identity = resource_id
             .as_ref()
@@ -201,8 +205,9 @@ impl Chain {
             .append_pair("api-version", version)
             .append_pair("resource", resource)
             .extend_pairs(identity);
+
         let mut request = Request::get("Azure's metadata service", url).for_metadata().header(header, value);
-        // It answers so while it is being updated.
+        // The metadata service responds with these statuses while it is being updated.
         request.transient_statuses = &[404, 410];
         let advice = format!(
             "no Azure credentials: set AZURE_TENANT_ID, AZURE_CLIENT_ID, and AZURE_CLIENT_SECRET, {CERTIFICATE_FILE} \

@@ -9,12 +9,14 @@ use tokio::sync::Mutex;
 use crate::Error;
 use crate::http::{Answer, Request};
 
-/// How long before their end credentials are replaced, in seconds. AWS's metadata service has new ones by then.
+/// How long before their expiry credentials are replaced, in seconds. AWS's metadata service has new ones by
+/// then.
 const MARGIN_S: i64 = 300;
 /// How long new credentials are waited for while the old ones are valid.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Credentials, and their end in Unix seconds. Without one they are not kept, so that a changed file is noticed.
+/// Credentials, with their expiry in Unix seconds. Credentials without an expiry are not cached, so that a
+/// changed file is noticed.
 pub type Expiring<T> = (T, Option<i64>);
 
 struct Kept<T> {
@@ -32,7 +34,8 @@ impl<T> Default for Cache<T> {
 }
 
 impl<T: Clone> Cache<T> {
-    /// One caller fetches at a time. If that fails, the old credentials serve until they expire.
+    /// Returns the cached credentials, or fetches new ones if they are due. One caller fetches at a time. If
+    /// that fails, the old credentials are used until they expire.
     pub async fn get(&self, fetch: impl Future<Output = Result<Expiring<T>, Error>>) -> Result<T, Error> {
         let mut kept = self.0.lock().await;
         let now = now_s();
@@ -44,6 +47,7 @@ impl<T: Clone> Cache<T> {
             },
             None => fetch.await?,
         };
+
         *kept = expires_at.map(|expires_at| {
             let margin = MARGIN_S.min(expires_at.saturating_sub(now) / 2);
             Kept { value: value.clone(), refresh_at: expires_at.saturating_sub(margin), expires_at }
@@ -60,12 +64,12 @@ pub fn now_s() -> i64 {
     Timestamp::now().as_second()
 }
 
-/// A time of RFC 3339 in Unix seconds.
+/// Parses an RFC 3339 time into Unix seconds.
 pub fn time(text: Option<String>) -> Option<i64> {
     text?.parse().ok().map(Timestamp::as_second)
 }
 
-/// The token in an answer of OAuth 2.0.
+/// Returns the access token in an OAuth 2.0 response.
 pub fn access_token(answer: &Answer) -> Result<Expiring<Secret<String>>, Error> {
     let number = |pointer| answer.text(pointer)?.parse::<i64>().ok();
     match answer.text("/access_token").filter(|_| answer.is_success()) {
@@ -77,7 +81,8 @@ pub fn access_token(answer: &Answer) -> Result<Expiring<Secret<String>>, Error> 
     }
 }
 
-/// The token of a metadata service. `advice` is for a machine without an identity, so not for a service that is only busy.
+/// Fetches a token from a metadata service. `advice` is added to the error if the machine has no identity,
+/// but not if the service is only busy.
 pub async fn metadata_token(request: Request, advice: &str) -> Result<Expiring<Secret<String>>, Error> {
     let missing = |error| Error::missing(format!("{advice} ({error})"));
     let answer = request.send().await.map_err(missing)?;

@@ -27,7 +27,7 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// `given`: the path of a credentials file, or its JSON.
+    /// Creates the chain. `given` is the path of a credentials file, or its JSON.
     pub fn new(given: Option<Secret<String>>, variables: Variables) -> Self {
         Self { given, variables, cache: Cache::default() }
     }
@@ -41,7 +41,7 @@ impl Chain {
         self.cache.forget().await;
     }
 
-    /// A token for `audience` that Google signs for this instance.
+    /// Returns a token for `audience` that Google signs for this instance.
     pub async fn instance_identity(
         &self,
         account: Option<&str>,
@@ -51,6 +51,7 @@ impl Chain {
         let missing = |error| {
             Error::missing(format!("this is no instance of Google Cloud with a service account: {error}"))
         };
+
         let answer = request.send().await.map_err(missing)?;
         if answer.is_transient() {
             return Err(answer.without("identity token", None));
@@ -59,7 +60,8 @@ impl Chain {
         Ok(Secret::new(token.ok_or_else(|| missing(answer.without("identity token", None)))?.to_owned()))
     }
 
-    /// A token for `audience` that is signed with a key of `account`, or else of the account that the credentials belong to.
+    /// Returns a token for `audience` that is signed with a key of `account`, or else of the account that the
+    /// credentials belong to.
     pub async fn account_identity(
         &self,
         account: Option<&str>,
@@ -77,23 +79,28 @@ impl Chain {
                 )),
             };
         };
+
+        // With the account's own key, the token is signed locally. Otherwise Google's IAM signs it.
         let claims =
             json!({ "sub": account, "aud": audience, "exp": now_s().saturating_add_unsigned(lifetime_s) });
         if let Some((file, _)) = own.filter(|(_, email)| *email == account) {
             return file.sign(&claims).map(Secret::new);
         }
+
         let setting = "CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS";
         let service = secure_url(setting, self.variables.get(setting).as_deref().unwrap_or(IAM_CREDENTIALS))?;
         let url = below(&service, ["v1", "projects", "-", "serviceAccounts", &format!("{account}:signJwt")]);
         let mut body = json!({ "payload": claims.to_string() });
         let token = match file.as_ref().filter(|_| impersonated == Some(account)) {
-            // The source has the right to sign as the account, which the account itself seldom has.
+            // The source credentials have the right to sign as the account, which the account itself seldom
+            // has.
             Some(file) => {
                 body["delegates"] = file.delegates();
                 file.source().token().await?.0
             }
             None => self.token().await?,
         };
+
         let answer =
             Request::json("Google's IAM", url, &body).idempotent().bearer(token.expose()).send().await?;
         let token = answer.text("/signedJwt").filter(|_| answer.is_success()).map(Secret::new);
@@ -109,7 +116,7 @@ impl Chain {
         let text = if let Some(given) = &self.given {
             match given.expose().trim_start_matches('\u{feff}') {
                 json if json.trim_start().starts_with('{') => Secret::new(json.to_owned()),
-                // Without the path: it may be a key that was pasted in another form.
+                // The error omits the path, because it may be a key that was pasted in another format.
                 path => read_file("", path).await.map_err(|_| {
                     Error::failed(
                         "Google's `credentials` are neither JSON nor the path of a file that can be read",
@@ -126,6 +133,7 @@ impl Chain {
         } else {
             return Ok(None);
         };
+
         let file = serde_json::from_str(text.expose());
         Ok(Some(File(file.map_err(|_| Error::invalid("Google's credentials file is not valid JSON"))?)))
     }
@@ -138,7 +146,7 @@ impl Chain {
         file.token().await
     }
 
-    /// A request for `what` of one of the instance's service accounts.
+    /// Builds the metadata request for the endpoint `what` of one of the instance's service accounts.
     fn metadata(&self, account: Option<&str>, what: &str, query: &[(&str, &str)]) -> Result<Request, Error> {
         let setting = "GCE_METADATA_HOST";
         let host = self.variables.get(setting).unwrap_or_else(|| "169.254.169.254".to_owned());
@@ -185,7 +193,7 @@ impl File {
         Self(self.0["source_credentials"].clone())
     }
 
-    /// The accounts between the source and the impersonated one.
+    /// Returns the accounts in the delegation chain between the source and the impersonated account.
     fn delegates(&self) -> Value {
         self.0["delegates"].as_array().cloned().unwrap_or_default().into()
     }
@@ -199,10 +207,11 @@ impl File {
         self.text("/token_uri").unwrap_or(TOKEN_URI)
     }
 
-    /// RFC 7523: an assertion that is signed with the account's key.
+    /// Obtains an access token with an assertion that is signed with the account's key (RFC 7523).
     async fn service_account(&self) -> Result<Token, Error> {
         let (account, now) = (self.text("/client_email")?, now_s());
-        // A clock that is a little ahead would make an assertion from the future.
+        // `iat` is backdated, because a clock that is a little ahead would otherwise make an assertion from
+        // the future.
         let claims = json!({ "iss": account, "scope": SCOPE, "aud": self.token_uri(), "iat": now - 10, "exp": now + 600 });
         let assertion = self.sign(&claims)?;
         let fields =
@@ -210,7 +219,7 @@ impl File {
         exchange("token_uri", self.token_uri(), &fields).await
     }
 
-    /// A JSON Web Token, signed with the account's key.
+    /// Signs a JSON Web Token with the account's key.
     fn sign(&self, claims: &Value) -> Result<String, Error> {
         let header =
             json!({ "alg": "RS256", "typ": "JWT", "kid": self.text("/private_key_id").unwrap_or_default() });
@@ -229,7 +238,7 @@ impl File {
         exchange("token_uri", self.token_uri(), &fields).await
     }
 
-    /// Workload identity federation (RFC 8693), with a token from a file.
+    /// Obtains an access token by workload identity federation (RFC 8693), with a subject token from a file.
     async fn external_account(&self) -> Result<Token, Error> {
         let path = self.text("/credential_source/file").map_err(|_| {
             Error::invalid(
@@ -244,6 +253,7 @@ impl File {
                 .ok_or_else(|| Error::failed(format!("{path} has no field {field}")))?;
             subject = Secret::new(token.to_owned());
         }
+
         let fields = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
             ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token"),
@@ -256,7 +266,7 @@ impl File {
         if self.text(IMPERSONATION_URL).is_ok() { self.impersonate(federated).await } else { Ok(federated) }
     }
 
-    /// Exchanges a token for one of the service account that the file names.
+    /// Exchanges a token for a token of the service account that the file names.
     async fn impersonate(&self, source: Token) -> Result<Token, Error> {
         let url = secure_url(&IMPERSONATION_URL[1..], self.text(IMPERSONATION_URL)?)?;
         let request =

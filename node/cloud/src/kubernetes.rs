@@ -3,10 +3,10 @@
 use crate::http::{Client, Method, Request, Settings, parse_url};
 use crate::{Error, Variables};
 
-/// Kubernetes stores no larger object, even after Base64.
+/// The largest response. Kubernetes stores no larger object, even after Base64 encoding.
 const OBJECT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The API server of the cluster in which this pod runs. `None`: this is no pod.
+/// Returns the URL of the API server of the cluster in which this pod runs, or `None` outside a pod.
 pub fn in_cluster_url(variables: &Variables) -> Option<String> {
     let host = variables.get("KUBERNETES_SERVICE_HOST")?;
     let port: u16 = variables.get("KUBERNETES_SERVICE_PORT")?.parse().ok()?;
@@ -17,7 +17,7 @@ pub fn in_cluster_url(variables: &Variables) -> Option<String> {
     })
 }
 
-/// A client for a service account's token, which must reach only the cluster whose CA is in `pem`.
+/// Builds a client for a service account's token, which must reach only the cluster whose CA is in `pem`.
 pub fn client(pem: &str) -> Result<Client, Error> {
     if pem.is_empty() {
         Err(Error::invalid("it is empty"))
@@ -26,7 +26,7 @@ pub fn client(pem: &str) -> Result<Client, Error> {
     }
 }
 
-/// `body` is JSON, or empty. That of a PATCH is a merge patch.
+/// Builds a request to the API. `body` is JSON, or empty. The body of a PATCH is a merge patch.
 pub fn request(method: Method, url: &str, token: &str, body: String) -> Result<Request, Error> {
     let content_type =
         if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };

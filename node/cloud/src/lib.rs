@@ -36,7 +36,7 @@ pub enum ErrorKind {
     Failed,
 }
 
-/// A failure of a request that may pass by itself.
+/// A failure of a request that may go away by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Transient {
     NotConnected,
@@ -96,7 +96,8 @@ impl Variables {
         Self(Arc::new(|name| std::env::var(name).ok()))
     }
 
-    /// Only these. Metadata services are off or at a closed local port, unless `pairs` names them.
+    /// Returns only these variables. Metadata services are disabled or point to a closed local port, unless
+    /// `pairs` names them.
     pub fn only(pairs: &[(&str, &str)]) -> Self {
         let local = [
             ("AWS_EC2_METADATA_DISABLED", "true"),
@@ -122,9 +123,10 @@ impl Variables {
     }
 }
 
-/// Reads a small file, without surrounding white space or a byte order mark. `setting` is what has named it.
+/// Reads a small file, without surrounding white space or a byte order mark. `setting` says in errors where
+/// the path came from.
 ///
-/// Callers read a file each time that they need it: Kubernetes and agents replace tokens.
+/// Callers read a file each time that they need it, because Kubernetes and agents replace tokens.
 pub async fn read_file(setting: &str, path: impl AsRef<Path>) -> Result<Secret<String>, Error> {
     let path = path.as_ref();
     let fault = |error| Error::failed(format!("cannot read {setting} {}: {error}", path.display()));

@@ -10,19 +10,19 @@ use super::{Credentials, Options, metadata, of_variables};
 use crate::cache::Expiring;
 use crate::{Error, Variables, read_file};
 
-/// Roles that are assumed one after the other, at most.
+/// The most roles that are assumed in a chain.
 const ROLES_MAX: usize = 5;
-/// These need a person, or run a program.
+/// Keys that are not supported, because they need a person or run a program.
 const UNSUPPORTED: [&str; 5] =
     ["credential_process", "sso_session", "sso_start_url", "login_session", "mfa_serial"];
 
 pub struct Profiles {
     /// The profile that is used.
     name: String,
-    /// A profile that somebody has named must have credentials, or at least exist.
+    /// Whether a profile other than the default was chosen. Such a profile must exist.
     is_named: bool,
     files: Vec<PathBuf>,
-    /// By profile and key.
+    /// The values, by profile and key.
     values: BTreeMap<(String, String), Secret<String>>,
 }
 
@@ -41,10 +41,11 @@ impl Profiles {
             files: Vec::new(),
             values: BTreeMap::new(),
         };
+
         // The later file wins.
         for (path, is_config) in [(file("AWS_CONFIG_FILE", "config"), true), (credentials, false)] {
             let Some(path) = path else { continue };
-            // A service's home is often one that it may not enter.
+            // A service often may not enter its home folder, so an error counts as a missing file.
             if tokio::fs::try_exists(&path).await.unwrap_or(false) {
                 profiles
                     .values
@@ -63,7 +64,7 @@ impl Profiles {
         self.value(&self.name, "region")
     }
 
-    /// Where credentials were looked for.
+    /// Describes where credentials were looked for.
     pub fn tried(&self) -> String {
         let files: Vec<_> = self.files.iter().map(|file| file.display().to_string()).collect();
         let files =
@@ -78,10 +79,12 @@ impl Profiles {
         Ok(Some(Credentials::new(key_id, secret_key, self.value(profile, "aws_session_token"))))
     }
 
-    /// `None`: the profile says nothing of credentials.
+    /// Returns the profile's credentials, or `None` if it configures none.
     pub async fn credentials(&self, sts: &Sts<'_>) -> Result<Option<Expiring<Credentials>>, Error> {
         let region = self.region();
         let sts = Sts { region: sts.region.or(region.as_deref()), ..*sts };
+
+        // Follow `source_profile` until a profile has credentials, and collect the roles on the way.
         let (mut name, mut roles) = (self.name.clone(), Vec::new());
         let mut found = loop {
             let value = |key| self.value(&name, key);
@@ -94,6 +97,7 @@ impl Profiles {
                 let hint = "set the variables that `aws configure export-credentials --format env` prints";
                 return Err(invalid(&name, &format!("has {key}, which is not supported: {hint}")));
             }
+
             let Some(arn) = arn else {
                 if !roles.is_empty() {
                     return Err(invalid(&name, "is a source_profile, and has no credentials"));
@@ -103,6 +107,7 @@ impl Profiles {
                 }
                 return Ok(None);
             };
+
             let role =
                 Role { arn, session_name: value("role_session_name"), external_id: value("external_id") };
             if let Some(file) = value("web_identity_token_file") {
@@ -115,6 +120,8 @@ impl Profiles {
                 None => break of_source(&name, value("credential_source"), sts.variables).await?,
             }
         };
+
+        // Assume the roles in reverse order, beginning with the one nearest to the credentials.
         for role in roles.iter().rev() {
             found = sts.assume(role, &found.0).await?;
         }
@@ -142,7 +149,7 @@ fn invalid(profile: &str, problem: &str) -> Error {
     Error::invalid(format!("the AWS profile {profile} {problem}"))
 }
 
-/// Skips what it does not understand: the files belong to other programs too.
+/// Parses a shared file. Unknown lines are skipped, because other programs use the files too.
 fn parse(text: &str, is_config: bool) -> Vec<((String, String), Secret<String>)> {
     let (mut values, mut profile, mut is_nested) = (Vec::new(), None, false);
     for line in text.lines() {

@@ -17,12 +17,13 @@ pub struct Role {
 
 pub struct Sts<'a> {
     pub variables: &'a Variables,
-    /// If the variables name none.
+    /// The region to use if the variables name none.
     pub region: Option<&'a str>,
 }
 
 impl Sts<'_> {
-    /// `setting` has named the token's file.
+    /// Assumes a role with the token in `file`. `setting` is the name of the setting that named the file, for
+    /// error messages.
     pub async fn assume_with_web_identity(
         &self,
         role: &Role,

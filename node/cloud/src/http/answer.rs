@@ -1,4 +1,4 @@
-//! A server's answer, and what errors may repeat of it.
+//! A server's response, and the parts of it that error messages may repeat.
 
 use reqwest::header::HeaderMap;
 use serde_json::Value;
@@ -6,17 +6,18 @@ use zeroize::Zeroizing;
 
 use crate::Error;
 
-/// The parser recurses, so this also bounds its stack.
+/// The most nodes in an XML document. The parser recurses, so this also bounds its stack.
 const XML_NODES_MAX: u32 = 200;
 const CODE_BYTES_MAX: usize = 64;
 
-/// It has no `Debug`: the body is secret.
+/// A server's response. It has no `Debug`, because the body is secret.
 pub struct Answer {
     pub(super) server: &'static str,
     pub(super) headers: HeaderMap,
     pub status: u16,
     pub body: Zeroizing<Vec<u8>>,
-    /// An earlier attempt may have taken effect, so a refusal does not prove that nothing has changed.
+    /// Whether an earlier attempt may have taken effect. If so, a refusal does not prove that nothing has
+    /// changed.
     pub follows_unknown: bool,
 }
 
@@ -26,7 +27,7 @@ impl Answer {
         Self { server: "the server", headers: HeaderMap::new(), status, body, follows_unknown: false }
     }
 
-    /// A header's first value, if it is text.
+    /// Returns a header's first value, if it is text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
@@ -39,7 +40,7 @@ impl Answer {
         serde_json::from_slice(&self.body).ok()
     }
 
-    /// The text, number or boolean at this JSON pointer, unless it is empty.
+    /// Returns the string, number or boolean at this JSON pointer as text, unless it is empty.
     pub fn text(&self, pointer: &str) -> Option<String> {
         match self.json()?.pointer_mut(pointer)?.take() {
             Value::String(text) => Some(text).filter(|text| !text.is_empty()),
@@ -48,7 +49,7 @@ impl Answer {
         }
     }
 
-    /// The text of the first XML element of this name.
+    /// Returns the text of the first XML element of this name.
     pub(crate) fn element(&self, name: &str) -> Option<String> {
         let options = roxmltree::ParsingOptions { nodes_limit: XML_NODES_MAX, ..Default::default() };
         let document = roxmltree::Document::parse_with_options(self.plain()?, options).ok()?;
@@ -56,19 +57,20 @@ impl Answer {
         Some(element.text()?.trim().to_owned())
     }
 
-    /// The whole body, if it is text.
+    /// Returns the trimmed body, if it is text and not empty.
     pub fn plain(&self) -> Option<&str> {
         std::str::from_utf8(&self.body).ok().map(str::trim).filter(|text| !text.is_empty())
     }
 
-    /// The error for an answer that lacks `what`. Of the server's reason only the code is shown: a message may repeat the request.
+    /// Returns the error for a response that lacks `what`. The server's reason is shown only if it is a short
+    /// code, because a message may repeat the request.
     pub(crate) fn without(&self, what: &str, reason: Option<String>) -> Error {
         let reason = code(reason).unwrap_or_else(|| "it names no reason".to_owned());
         Error::failed(format!("{} gives no {what}: {reason} (status {})", self.server, self.status))
     }
 }
 
-/// `text`, if it is a short word that is safe to repeat in an error or to put into a URL.
+/// Returns `text` if it is a short word that is safe to repeat in an error or to put into a URL.
 pub fn code(text: Option<String>) -> Option<String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     text.filter(|text| (1..=CODE_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_plain))

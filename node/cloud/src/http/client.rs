@@ -20,7 +20,7 @@ use super::retry::Backoff;
 use super::urls::authority;
 use crate::{Error, Transient};
 
-/// Firewalls such as AWS's WAF refuse requests without one.
+/// The user agent of all requests. Firewalls such as AWS's WAF refuse requests without one.
 pub const USER_AGENT: &str = concat!("conclave/", env!("CARGO_PKG_VERSION"));
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const REASON_CHARS_MAX: usize = 300;
@@ -28,16 +28,17 @@ const TOO_LONG: &str = "it took too long";
 
 #[derive(Default)]
 pub struct Settings {
-    /// No proxy is used, whatever the variables say.
+    /// Whether to use no proxy, whatever the variables say.
     pub is_direct: bool,
-    /// Redirects that are followed, never from TLS to none. The request goes along, so 0 if it has a secret.
+    /// The most redirects that are followed, never from TLS to plain HTTP. The request is sent again to the
+    /// new URL, so this must be 0 if it has a secret.
     pub redirects_max: usize,
     pub connect_limit: Option<Duration>,
-    /// Connected to in the place of the URL's host.
+    /// A host to connect to instead of the URL's host.
     pub host: Option<String>,
 }
 
-/// Cheap to clone.
+/// An HTTP client with a pool of connections. It is cheap to clone.
 #[derive(Clone)]
 pub struct Client {
     http: reqwest::Client,
@@ -45,7 +46,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Trusts the authorities in `pem`, or the system's if it is empty.
+    /// Builds a client that trusts the CA certificates in `pem`, or the system's if `pem` is empty.
     pub fn trusting(pem: &str, settings: Settings) -> Result<Self, Error> {
         let roots = if pem.is_empty() { Ok(Roots::system()) } else { Roots::from_pem(pem.as_bytes()) };
         let roots =
@@ -65,6 +66,7 @@ impl Client {
                 && for_redirects.select(attempt.url()).is_ok();
             if is_allowed { attempt.follow() } else { attempt.stop() }
         };
+
         let mut builder = reqwest::Client::builder()
             .use_preconfigured_tls(tls)
             .user_agent(USER_AGENT)
@@ -78,15 +80,17 @@ impl Client {
         Ok(Self { http, proxies })
     }
 
-    /// Sends the request, and again after a transient failure if that is safe. An answer of any status is an answer.
+    /// Sends the request, and repeats it after a transient failure if that is safe. A response with any
+    /// status is `Ok`.
     pub async fn send(&self, request: &Request) -> Result<Answer, Error> {
         let mut backoff = Backoff::new(request.retries, FIRST_PAUSE, request.limit);
         backoff.is_idempotent = request.is_idempotent;
         backoff.transient_statuses = request.transient_statuses;
         loop {
-            // Boxed, so that the futures of all callers stay small.
+            // The future is boxed, so that the futures of all callers stay small.
             let outcome = timeout(backoff.time_left(), Box::pin(self.attempt(request))).await;
             let outcome = outcome.unwrap_or_else(|_| Err(self.timed_out(request)));
+
             // Most machines have no metadata service, and the search for credentials must go on.
             let is_absent = request.is_for_metadata
                 && outcome.as_ref().is_err_and(|error| error.transient == Some(Transient::NotConnected));
@@ -101,8 +105,8 @@ impl Client {
         }
     }
 
-    /// Sends the request once, and writes the body of an answer with the status 200 to `file`. Returns the status.
-    /// The body may have any size, so the request's limit is one for each silence.
+    /// Sends the request once, and writes the response body to `file` if the status is 200. Returns the
+    /// status. The body may have any size, so the request's time limit applies to each wait for data.
     pub async fn download(&self, request: &Request, file: &mut (dyn io::Write + Send)) -> Result<u16, Error> {
         let mut response =
             timeout(request.limit, self.open(request)).await.map_err(|_| self.timed_out(request))??;
@@ -128,6 +132,7 @@ impl Client {
         let (server, bytes_max) = (request.server, request.answer_bytes_max);
         let headers = std::mem::take(response.headers_mut());
         let mut answer = Answer { server, headers, ..Answer::new(response.status().as_u16(), "") };
+
         while let Some(chunk) = response.chunk().await.map_err(|error| self.failure(request, error))? {
             if answer.body.len() + chunk.len() > bytes_max {
                 return Err(Error::failed(format!("{server} answered with more than {bytes_max} bytes")));
@@ -146,6 +151,7 @@ impl Client {
         if let Some(reason) = conclave_tls::explain(&error) {
             return self.unanswered(request, &reason, None);
         }
+
         // The innermost error says what happened ("connection refused"); the outer ones only where.
         let mut cause: &(dyn std::error::Error + 'static) = &error;
         while let Some(source) = cause.source() {
@@ -160,7 +166,7 @@ impl Client {
             _ if is_cut && !error.is_connect() => {
                 "it closed the connection before its answer was complete; one without a Content-Length must end TLS properly"
             }
-            // hyper keeps the type of these private.
+            // hyper's types for these errors are private, so their texts are matched.
             "tunnel error: unsuccessful" => {
                 "the proxy refused to connect: allow the host there, or list it in NO_PROXY"
             }
@@ -169,6 +175,7 @@ impl Client {
             }
             other => other,
         };
+
         let transient = if error.is_connect() { Transient::NotConnected } else { Transient::UnknownOutcome };
         self.unanswered(request, reason, (!error.is_builder()).then_some(transient))
     }
@@ -177,7 +184,7 @@ impl Client {
         let origin = request.origin.as_ref().map(|origin| format!(" at {origin}")).unwrap_or_default();
         let route =
             if matches!(self.proxies.select(&request.url), Ok(Some(_))) { " through the proxy" } else { "" };
-        // The names in a stranger's certificate may be part of it.
+        // The reason may contain names from an untrusted certificate, so it is sanitized.
         let reason: String =
             reason.chars().filter(|sign| !sign.is_control()).take(REASON_CHARS_MAX).collect();
         Error {
@@ -188,8 +195,8 @@ impl Client {
 }
 
 impl Request {
-    /// As [`Client::send`], for rare requests: each has a client of its own, so that it reads its certificates anew.
-    /// Only operators see these errors, so they name the server's address.
+    /// Like [`Client::send`], but for rare requests. Each gets a client of its own, so that it reads its
+    /// certificates anew. Only operators see these errors, so they name the server's address.
     pub async fn send(mut self) -> Result<Answer, Error> {
         self.origin = Some(self.url.origin().ascii_serialization());
         let mut settings = Settings {
@@ -197,8 +204,10 @@ impl Request {
             connect_limit: self.is_for_metadata.then_some(METADATA_CONNECT_LIMIT),
             ..Settings::default()
         };
+
         if let Some(name) = self.tls.server_name.take().filter(|_| self.url.scheme() == "https") {
-            // The handshake takes its name from the URL, so the URL gets that name. A proxy would connect to it.
+            // The handshake takes its server name from the URL, so the URL gets that name. No proxy is used,
+            // because it would connect to that name.
             (settings.host, settings.is_direct) = (self.url.host_str().map(str::to_owned), true);
             self.headers.push(("host".to_owned(), authority(&self.url).to_owned().into()));
             if self.url.set_host(Some(&name)).is_err() || self.url.domain().is_none() {
@@ -208,11 +217,13 @@ impl Request {
                 )));
             }
         }
+
         Client::new(self.tls.config(&self.url).await?, settings)?.send(&self).await
     }
 }
 
-/// Falls back on a host's last known address while no name server answers. It holds [`Settings::host`].
+/// A resolver that falls back to a host's last known address while no name server answers. It holds
+/// [`Settings::host`].
 struct Resolver(Option<String>);
 
 impl Resolve for Resolver {

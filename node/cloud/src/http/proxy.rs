@@ -1,7 +1,7 @@
 //! Chooses the proxy for a URL by `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 //!
-//! `NO_PROXY` is read as Go's programs read it. reqwest's own reading knows no ports and no `*.example`, and its `*` leaves
-//! out addresses.
+//! `NO_PROXY` is interpreted as by Go's programs. reqwest's own parser supports neither ports nor
+//! `*.example`, and its `*` does not match IP addresses.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,20 +12,22 @@ use url::Url;
 
 use crate::{Error, Variables};
 
-/// These mean this machine, its metadata service or its Kubernetes cluster, and a proxy would take them for its own. Besides,
-/// secrets may go to loopback addresses in clear only because they never leave the machine.
+/// Hosts that never go through a proxy. They mean this machine, its metadata service or its Kubernetes
+/// cluster, and a proxy would take them for its own. Besides, secrets may go to loopback addresses in clear
+/// only because they never leave the machine.
 const ALWAYS_DIRECT: &str = "localhost,0.0.0.0/8,127.0.0.0/8,::/127,169.254.0.0/16,fe80::/10,\
     100.100.100.200,168.63.129.16,fd00:ec2::/32,fd20:ce::254,metadata,metadata.google.internal,\
     kubernetes.default,kubernetes.default.svc,kubernetes.default.svc.cluster.local";
 
 static IS_DISABLED: AtomicBool = AtomicBool::new(false);
 
-/// All clients that this process makes from now on ignore the variables.
+/// Makes all clients that this process builds from now on ignore the proxy variables.
 pub fn disable_proxies() {
     IS_DISABLED.store(true, Ordering::Relaxed);
 }
 
-/// The default has none. It has no `Debug`: a proxy's URL may hold a password.
+/// The configured proxies, of which the default has none. It has no `Debug`, because a proxy's URL may hold a
+/// password.
 #[derive(Default)]
 pub struct Proxies {
     http: Option<Result<Url, Error>>,
@@ -45,7 +47,8 @@ impl Proxies {
     pub(super) fn new(variables: &Variables) -> Self {
         let variable = |name: &str| variables.get(name).or_else(|| variables.get(&name.to_lowercase()));
         let proxy = |name: &str| variable(name).map(|text| parse(name, &text));
-        // It often names a SOCKS proxy, which is meant for other programs.
+        // An invalid `ALL_PROXY` is ignored, because it often names a SOCKS proxy that is meant for other
+        // programs.
         let fallback = proxy("ALL_PROXY").filter(Result::is_ok);
         let [listed, kubernetes] =
             ["NO_PROXY", "KUBERNETES_SERVICE_HOST"].map(|name| variable(name).unwrap_or_default());
@@ -56,7 +59,8 @@ impl Proxies {
         }
     }
 
-    /// `None`: the connection is direct. An invalid proxy is an error, so that no request goes around it.
+    /// Returns the proxy for a URL, or `None` for a direct connection. An invalid proxy is an error, so that
+    /// no request bypasses it.
     pub(super) fn select(&self, url: &Url) -> Result<Option<Url>, Error> {
         let proxy = if url.scheme() == "https" { &self.https } else { &self.http };
         let is_excepted = || self.exceptions.split([',', ' ']).any(|entry| matches(entry.trim(), url));
@@ -76,6 +80,7 @@ fn parse(variable: &str, text: &str) -> Result<Url, Error> {
     })
 }
 
+/// Whether one entry of `NO_PROXY` matches the URL.
 fn matches(entry: &str, url: &Url) -> bool {
     let host = without_brackets(url.host_str().unwrap_or_default()).trim_end_matches('.');
     let network = |text: &str| {
@@ -86,6 +91,7 @@ fn matches(entry: &str, url: &Url) -> bool {
         Some(_) => return false,
         None => entry,
     };
+
     match host.parse::<IpAddr>() {
         _ if pattern == "*" => true,
         Ok(address) => network(pattern).is_some_and(|network| network.contains(&address.to_canonical())),

@@ -18,16 +18,16 @@ pub const RETRIES: u32 = 3;
 pub const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 const LIMIT: Duration = Duration::from_secs(8);
-/// Where no metadata service is, nothing answers.
+/// The time to connect to a metadata service. It is short, because nothing answers on a machine without one.
 pub(super) const METADATA_CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
-/// It has no `Debug`: headers and body are secret.
+/// An HTTP request. It has no `Debug`, because its headers and body are secret.
 #[derive(Clone)]
 #[must_use]
 pub struct Request {
     /// The server, as errors name it.
     pub(super) server: &'static str,
-    /// Its address, if errors may name that too.
+    /// The server's address, if errors may name that too.
     pub(super) origin: Option<String>,
     pub(crate) method: Method,
     pub(crate) url: Url,
@@ -37,7 +37,7 @@ pub struct Request {
     pub(super) is_for_metadata: bool,
     pub(super) is_idempotent: bool,
     pub(super) is_probe: bool,
-    /// Statuses by which this server, unlike others, says "not yet".
+    /// Statuses that are transient for this server, though not for others.
     pub(crate) transient_statuses: &'static [u16],
     pub(super) retries: u32,
     pub(super) limit: Duration,
@@ -49,7 +49,8 @@ impl Request {
         Self {
             server,
             origin: None,
-            // Not PUT: an attempt that arrives late could bring back what was revoked since.
+            // PUT does not count, because an attempt that arrives late could bring back what was revoked
+            // since.
             is_idempotent: method.is_safe() || method == Method::DELETE,
             method,
             url,
@@ -82,7 +83,7 @@ impl Request {
         Self::post(server, url, "application/x-www-form-urlencoded", body)
     }
 
-    /// `name` is in lower case.
+    /// Adds a header. `name` must be in lower case.
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned().into()));
         self
@@ -96,22 +97,23 @@ impl Request {
         Self { body: body.into(), ..self }
     }
 
-    /// A body that is wiped after the last attempt.
+    /// Sets a body that is wiped after the last attempt.
     pub fn secret_body(self, body: Vec<u8>) -> Self {
         Self { body: Bytes::from_owner(Zeroizing::new(body)), ..self }
     }
 
-    /// For [`Request::send`]. A client that is kept has its own.
+    /// Sets the TLS settings for [`Request::send`]. A `Client` ignores them, and uses its own.
     pub fn tls(self, tls: Tls) -> Self {
         Self { tls, ..self }
     }
 
-    /// It does no harm if it takes effect twice.
+    /// Marks the request as harmless if it takes effect twice, so that it may be repeated.
     pub fn idempotent(self) -> Self {
         Self { is_idempotent: true, ..self }
     }
 
-    /// It only asks whether the server is there: it is not repeated after an answer, whatever the status.
+    /// Marks the request as only testing whether the server is reachable. It is not repeated after a
+    /// response, whatever the status.
     pub fn probe(self) -> Self {
         Self { is_probe: true, ..self }
     }
@@ -120,7 +122,7 @@ impl Request {
         Self { retries, ..self }
     }
 
-    /// How long all attempts may take together, from the name's lookup to the answer's last byte.
+    /// Sets how long all attempts may take together, from the DNS lookup to the last byte of the response.
     pub fn limit(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }
@@ -129,12 +131,13 @@ impl Request {
         Self { answer_bytes_max, ..self }
     }
 
-    /// For a service of this machine's host, which no proxy reaches.
+    /// Marks the request as one for a metadata service of this machine's host, which no proxy can reach.
     pub(crate) fn for_metadata(self) -> Self {
         Self { is_for_metadata: true, ..self }
     }
 
-    /// The PUT that opens a session with AWS's metadata service. Its answer is lost if it has too many hops to go.
+    /// Makes this the PUT that opens a session with AWS's metadata service. Its time limit is short, because
+    /// the response is lost if it exceeds the hop limit.
     pub(crate) fn for_metadata_session(self) -> Self {
         Self { method: Method::PUT, limit: METADATA_CONNECT_LIMIT, ..self.for_metadata() }
     }
@@ -152,8 +155,10 @@ impl Request {
             value.set_sensitive(true);
             headers.append(name, value);
         }
+
         if self.body.is_empty() && [Method::POST, Method::PUT].contains(&self.method) {
-            // hyper sends no length then, and some servers, Google's among them, answer that with 411.
+            // hyper sends no length for an empty body, and some servers, Google's among them, answer that
+            // with 411.
             headers.insert(CONTENT_LENGTH, 0.into());
         }
         Ok(headers)

@@ -14,7 +14,8 @@ use crate::{Error, Transient};
 const THROTTLING_CODES: [&str; 4] =
     ["Throttling", "ThrottlingException", "TooManyRequestsException", "RequestLimitExceeded"];
 const GOOGLE_THROTTLING: [&str; 2] = ["rateLimitExceeded", "userRateLimitExceeded"];
-/// A wrong address is likelier than a restart, and should be reported soon.
+/// The most retries after a failure to connect. A wrong address is likelier than a restart, and should be
+/// reported soon.
 const RECONNECTS_MAX: u32 = 2;
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// With less time than this, another attempt would only replace the server's reason by a timeout.
@@ -44,7 +45,7 @@ impl Answer {
         }
     }
 
-    /// `Retry-After`, in seconds or as a date.
+    /// Parses the header `Retry-After`, which is in seconds or a date.
     fn retry_after(&self) -> Option<Duration> {
         let text = self.header("retry-after")?;
         text.parse().ok().map(Duration::from_secs).or_else(|| {
@@ -54,7 +55,8 @@ impl Answer {
     }
 }
 
-/// The retries of one request. The client has its own; this is for callers that must sign each attempt anew.
+/// The retry state of one request. `Client` keeps its own, and the type is public for callers that must sign
+/// each attempt anew.
 pub struct Backoff {
     retries: u32,
     reconnects: u32,
@@ -62,12 +64,13 @@ pub struct Backoff {
     deadline: Instant,
     pub(super) is_idempotent: bool,
     pub(super) transient_statuses: &'static [u16],
-    /// An attempt that failed may have taken effect.
+    /// Whether a failed attempt may have taken effect.
     pub(super) is_outcome_unknown: bool,
 }
 
 impl Backoff {
-    /// For an idempotent request. The pause doubles with each retry, and none begins after `limit`.
+    /// Creates the backoff for an idempotent request. The pause doubles with each retry, and no retry begins
+    /// after `limit`.
     pub fn new(retries: u32, pause: Duration, limit: Duration) -> Self {
         Self {
             retries,
@@ -84,13 +87,14 @@ impl Backoff {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// How long to wait before the next attempt. `None`: this outcome is final.
+    /// Returns how long to wait before the next attempt, or `None` if this outcome is final.
     pub fn pause_after(&mut self, outcome: &Result<Answer, Error>) -> Option<Duration> {
         let transient = match outcome {
             Ok(answer) if self.transient_statuses.contains(&answer.status) => Transient::Throttled,
             Ok(answer) => answer.transient()?,
             Err(error) => error.transient?,
         };
+
         match transient {
             Transient::NotConnected => self.reconnects = self.reconnects.checked_sub(1)?,
             Transient::Throttled => {}
@@ -98,6 +102,7 @@ impl Backoff {
             Transient::UnknownOutcome => return None,
         }
         self.retries = self.retries.checked_sub(1)?;
+
         // Requests that were throttled together must not come back together.
         let jitter = self.pause * (Timestamp::now().subsec_microsecond().unsigned_abs() % 50) / 100;
         let asked = outcome.as_ref().ok().and_then(Answer::retry_after).unwrap_or_default();

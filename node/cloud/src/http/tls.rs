@@ -8,20 +8,21 @@ use url::Url;
 
 use crate::Error;
 
-/// How a server is verified, and what it is shown.
+/// How a server is verified, and which client certificate it is shown.
 #[derive(Clone, Default)]
 pub struct Tls {
-    /// Trusted instead of the system's authorities: the name of a setting, and its PEM file or folder of such files.
+    /// CA certificates to trust instead of the system's: the name of a setting, and the PEM file or folder
+    /// that it names.
     pub authorities: Option<(&'static str, PathBuf)>,
     /// The files of the client's certificate and of its key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// Expected in the certificate instead of the URL's host.
+    /// The name to expect in the certificate instead of the URL's host.
     pub server_name: Option<String>,
     pub skip_verify: bool,
 }
 
 impl Tls {
-    /// Reads the files, if `url` needs them.
+    /// Builds the TLS configuration. The files are read only if `url` uses HTTPS.
     pub async fn config(&self, url: &Url) -> Result<ClientConfig, Error> {
         let tls = if url.scheme() == "https" { self.clone() } else { Self::default() };
         let read = tokio::task::spawn_blocking(move || tls.read()).await;

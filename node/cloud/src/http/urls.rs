@@ -4,7 +4,7 @@ use url::{Host, Position, Url};
 
 use crate::Error;
 
-/// The error does not repeat the text, which may hold a password.
+/// Parses an HTTP or HTTPS URL. The error does not repeat the text, which may hold a password.
 pub fn parse_url(text: &str) -> Result<Url, Error> {
     plain_url("the server's URL", text)
 }
@@ -18,12 +18,12 @@ pub fn is_loopback(url: &Url) -> bool {
     }
 }
 
-/// The host, with its port if that is not the usual one.
+/// Returns the host, with its port if that is not the default.
 pub fn authority(url: &Url) -> &str {
     &url[Position::BeforeHost..Position::AfterPort]
 }
 
-/// `base` with more segments, each of them encoded.
+/// Returns `base` with further path segments, each of them percent-encoded.
 pub fn below<'s>(base: &Url, segments: impl IntoIterator<Item = &'s str>) -> Url {
     let mut url = base.clone();
     if let Ok(mut path) = url.path_segments_mut() {
@@ -32,7 +32,8 @@ pub fn below<'s>(base: &Url, segments: impl IntoIterator<Item = &'s str>) -> Url
     url
 }
 
-/// The URL in `setting`, to which credentials are sent.
+/// Parses the URL in `setting`, to which credentials are sent. It must use HTTPS unless it is a loopback
+/// address.
 pub(crate) fn secure_url(setting: &str, text: &str) -> Result<Url, Error> {
     let url = Url::parse(text).ok().filter(|url| url.scheme() == "https" || is_loopback(url));
     url.ok_or_else(|| {
@@ -40,7 +41,7 @@ pub(crate) fn secure_url(setting: &str, text: &str) -> Result<Url, Error> {
     })
 }
 
-/// The URL of a metadata service in `setting`. These have no TLS.
+/// Parses the URL in `setting`. Plain HTTP is allowed, because metadata services have no TLS.
 pub(crate) fn plain_url(setting: &str, text: &str) -> Result<Url, Error> {
     let url = Url::parse(text).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
     url.ok_or_else(|| Error::invalid(format!("{setting} is not a valid address")))
