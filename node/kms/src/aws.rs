@@ -19,7 +19,7 @@ const SERVER: &str = "AWS KMS";
 
 pub struct AwsKms {
     key_id: String,
-    /// Set once it is known.
+    /// The region, which is set once it is known.
     region: OnceCell<String>,
     endpoint: Option<Url>,
     variables: Variables,
@@ -35,6 +35,7 @@ impl AwsKms {
         if aws::checked_region(region.clone()).is_err() {
             return Err(SettingError::new("region", "must be an AWS region, such as eu-central-1"));
         }
+
         let token = settings.secret("session_token", &[])?;
         let keys = match (settings.secret("access_key", &[])?, settings.secret("secret_key", &[])?) {
             (Some(id), Some(secret_key)) => {
@@ -44,6 +45,7 @@ impl AwsKms {
             // The environment must not supply another identity.
             _ => return Err(SettingError::new("access_key", "and secret_key must be set together")),
         };
+
         let options = Options {
             keys,
             credentials_file: settings.text("shared_creds_filename", &[]).map(Into::into),
@@ -53,6 +55,7 @@ impl AwsKms {
             web_identity_token_file: settings.text("web_identity_token_file", &[]),
             region: region.clone(),
         };
+
         let variables = settings.variables.clone();
         let endpoint =
             settings.text("endpoint", &["AWS_KMS_ENDPOINT"]).or_else(|| aws::endpoint("KMS", &variables));
@@ -69,7 +72,8 @@ impl AwsKms {
         self.key_id.clone()
     }
 
-    /// The default is not kept: the instance may name its region the next time.
+    /// Returns the region. The default region is not cached, because the instance may name its region the
+    /// next time.
     async fn region(&self) -> Result<String, KmsError> {
         let find = async || match self.chain.region().await {
             Some(region) => Ok(region),
@@ -79,12 +83,13 @@ impl AwsKms {
     }
 
     async fn call(&self, action: &str, context: Option<&[u8]>, mut body: Value) -> Result<Answer, KmsError> {
-        // Also to decrypt: else the ciphertext would choose the key.
+        // The key is also named for decryption, because the ciphertext would otherwise choose the key.
         body["KeyId"] = json!(self.key_id);
         if let Some(context) = context {
             body["EncryptionContext"] =
                 json!({ "purpose": "conclave-seal", "context": aws_signature::hash(context) });
         }
+
         let (credentials, region) = (self.chain.credentials().await?, self.region().await?);
         let usual = || Url::parse(&format!("https://{}/", aws::host("kms", &region, &self.variables))).ok();
         let url = self
@@ -100,6 +105,7 @@ impl AwsKms {
         if answer.is_success() {
             return Ok(answer);
         }
+
         let reason = answer.text("/__type").and_then(|name| name.rsplit('#').next().map(str::to_owned));
         let hint = match reason.as_deref().unwrap_or_default() {
             "NotFoundException" => "check kms_key_id and region",
@@ -121,7 +127,7 @@ impl AwsKms {
     pub async fn encrypt(&self, context: &[u8], plaintext: &[u8]) -> Result<Encrypted, KmsError> {
         let answer =
             self.call("Encrypt", Some(context), json!({ "Plaintext": STANDARD.encode(plaintext) })).await?;
-        // AWS keeps all versions of a key, and names none. The key's ID stands for them.
+        // AWS keeps all versions of a key and names none, so the key's ID serves as the version.
         let key_version =
             code(answer.text("/KeyId").and_then(|arn| arn.rsplit('/').next().map(str::to_owned)));
         let key_version = key_version.ok_or_else(|| KmsError::malformed(SERVER, "KeyId"))?;

@@ -33,6 +33,7 @@ fn method(settings: &mut Settings) -> Result<Option<Method>, SettingError> {
             ));
         }
     }
+
     let method =
         settings.text("auth_method", &["VAULT_AZUREKEYVAULT_AUTH_METHOD"]).map(|name| name.to_lowercase());
     match method.as_deref() {
@@ -53,6 +54,7 @@ impl KeyVault {
             .name("vault_name", &["AZUREKEYVAULT_WRAPPER_VAULT_NAME", "VAULT_AZUREKEYVAULT_VAULT_NAME"])?;
         let key_name =
             settings.name("key_name", &["AZUREKEYVAULT_WRAPPER_KEY_NAME", "VAULT_AZUREKEYVAULT_KEY_NAME"])?;
+
         let cloud = settings.text("environment", &["AZURE_ENVIRONMENT"]);
         let cloud = cloud.map_or(Some(Cloud::PUBLIC), |name| Cloud::named(&name)).ok_or_else(|| {
             SettingError::new(
@@ -70,6 +72,7 @@ impl KeyVault {
             Some(endpoint) => settings.url("endpoint", &endpoint)?,
             None => settings.url("vault_name", &format!("{vault_name}.{domain}"))?,
         };
+
         let options = Options {
             cloud,
             resource: format!("https://{domain}"),
@@ -86,7 +89,7 @@ impl KeyVault {
         format!("{}/{}", self.vault_name, self.key_name)
     }
 
-    /// Without a version, the current one is used.
+    /// Calls an operation of the key. Without a version, the current version is used.
     async fn call(&self, operation: &str, version: Option<&str>, value: &[u8]) -> Result<Answer, KmsError> {
         let mut url =
             below(&self.endpoint, ["keys", &self.key_name].into_iter().chain(version).chain([operation]));
@@ -94,6 +97,7 @@ impl KeyVault {
         let body = json!({ "alg": "RSA-OAEP-256", "value": URL_SAFE_NO_PAD.encode(value) });
         let token = self.chain.token().await?;
         let answer = Request::json(SERVER, url, &body).idempotent().bearer(token.expose()).send().await?;
+
         let hint = match answer.status {
             _ if answer.is_success() => return Ok(answer),
             401 | 403 => {

@@ -10,14 +10,14 @@ use zeroize::Zeroizing;
 
 use crate::error::KmsError;
 
-/// A key and its tag.
+/// The size of an encrypted key with its authentication tag.
 const SEALED_BYTES: usize = 32 + 16;
-/// Room for RSA with 8192 bits, in base64.
+/// The largest encrypted data key. It leaves room for RSA with 8192 bits, in base64.
 const ENCRYPTED_BYTES_MAX: usize = 2048;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wrapped {
-    /// Changes when the service's key is rotated, if the service says so.
+    /// The version of the service's key. It changes with each rotation, if the service reports versions.
     pub key_version: String,
     #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
     pub ciphertext: Vec<u8>,
@@ -47,7 +47,7 @@ pub fn data_key() -> Result<Secret<[u8; 32]>, KmsError> {
     random().map(Secret::new)
 }
 
-/// A data key encrypts once, so its nonce is constant.
+/// Returns the cipher for a data key. Each data key encrypts only once, so the nonce can be constant.
 fn cipher(data_key: &[u8]) -> Option<(LessSafeKey, Nonce)> {
     Some((
         LessSafeKey::new(UnboundKey::new(&AES_256_GCM, data_key).ok()?),
@@ -70,7 +70,7 @@ pub fn seal(
     Ok(Wrapped { key_version: encrypted.key_version, ciphertext })
 }
 
-/// The sealed key, and the encrypted data key.
+/// Splits a wrapped key into the sealed key and the encrypted data key.
 pub fn parts(wrapped: &Wrapped) -> Result<(&[u8], &[u8]), KmsError> {
     let parts = wrapped.ciphertext.split_at_checked(SEALED_BYTES);
     parts

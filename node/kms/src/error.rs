@@ -29,7 +29,8 @@ impl KmsError {
         Self(message.into())
     }
 
-    /// `hint` is for a refusal of this service's own; busy servers and redirects are the same everywhere.
+    /// Returns the error for a refused call. `hint` is specific to the service. Busy servers and redirects
+    /// get a general hint instead.
     pub(crate) fn refused(
         server: &str,
         doing: &str,
@@ -63,7 +64,7 @@ impl From<conclave_cloud::Error> for KmsError {
     }
 }
 
-/// The bytes at a JSON pointer of an answer, in either alphabet of base64.
+/// Decodes the bytes at a JSON pointer of a response, in either alphabet of base64.
 pub fn decoded(server: &str, answer: &Answer, pointer: &str) -> Result<Zeroizing<Vec<u8>>, KmsError> {
     let text = Zeroizing::new(answer.text(pointer).unwrap_or_default());
     let standard = text.trim_end_matches('=').bytes().map(|byte| match byte {

@@ -23,12 +23,12 @@ pub struct CloudKms {
     chain: Chain,
 }
 
-/// JSON has 64-bit numbers as texts.
+/// Returns the CRC32C checksum as a string, because Google's JSON encodes 64-bit numbers as strings.
 fn checksum(bytes: &[u8]) -> String {
     crc32c::crc32c(bytes).to_string()
 }
 
-/// The bytes of a field, if they have the checksum that comes with them.
+/// Decodes the bytes of a field, and verifies the checksum that comes with them.
 fn checked(answer: &Answer, field: &str) -> Result<Zeroizing<Vec<u8>>, KmsError> {
     let bytes = decoded(SERVER, answer, &format!("/{field}"))?;
     if answer.text(&format!("/{field}Crc32c")) != Some(checksum(&bytes)) {
@@ -64,9 +64,11 @@ impl CloudKms {
             body["additionalAuthenticatedData"] = json!(STANDARD.encode(context));
             body["additionalAuthenticatedDataCrc32c"] = json!(checksum(context));
         }
+
         let url = below(&self.endpoint, format!("v1/{}:{method}", self.key_name()).split('/'));
         let token = self.chain.token().await?;
         let answer = Request::json(SERVER, url, &body).idempotent().bearer(token.expose()).send().await?;
+
         let hint = match answer.status {
             _ if answer.is_success() => return Ok(answer),
             401 | 403 => {
@@ -85,7 +87,8 @@ impl CloudKms {
         if answer.text("/verifiedPlaintextCrc32c").as_deref() != Some("true") {
             return Err(KmsError::malformed(SERVER, "checksum"));
         }
-        // The project may come back as its number.
+
+        // The response may name the project by its number, so only the rest of the key's name is matched.
         let (name, versions) =
             (answer.text("/name").unwrap_or_default(), format!("/{}/cryptoKeyVersions/", self.key));
         let key_version = code(name.split_once(&versions).map(|(_, version)| version.to_owned()));

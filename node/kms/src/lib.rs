@@ -36,7 +36,7 @@ use crate::transit::TokenLife;
 
 /// The kinds of services, as a `seal` block names them.
 pub const KINDS: [&str; 5] = ["transit", "awskms", "pkcs11", "gcpckms", "azurekeyvault"];
-/// How long a call may take, with the search for credentials.
+/// How long a call may take, including the search for credentials.
 const LIMIT: Duration = Duration::from_secs(10);
 
 #[allow(clippy::large_enum_variant, reason = "a seal has one, behind an `Arc`")]
@@ -64,12 +64,13 @@ impl fmt::Debug for Kms {
 }
 
 impl Kms {
-    /// Checks the settings of a `seal` block, and the variables that stand for them. It does no IO.
+    /// Checks the settings of a `seal` block, and the equivalent environment variables. It does no IO.
     pub fn new(kind: &str, settings: BTreeMap<String, Secret<String>>) -> Result<Self, SettingError> {
         Self::with_variables(kind, settings, Variables::of_process())
     }
 
-    /// For a command. There `VAULT_TOKEN` and the like are those of the cluster, and must not reach a transit server.
+    /// Like `new`, but for a command. There, `VAULT_TOKEN` and similar variables belong to the cluster, and
+    /// must not reach a transit server.
     pub fn for_command(kind: &str, settings: BTreeMap<String, Secret<String>>) -> Result<Self, SettingError> {
         let mut settings = Settings::new(settings, Variables::of_process());
         settings.has_client_variables = false;
@@ -93,6 +94,7 @@ impl Kms {
             "azurekeyvault" => ("azurekeyvault", Service::Azure(azure::KeyVault::new(&mut settings)?)),
             _ => return Err(SettingError::new("type", format!("must be one of {}", KINDS.join(", ")))),
         };
+
         let warnings =
             settings.finish().into_iter().map(|warning| format!("seal \"{kind}\": {warning}")).collect();
         Ok(Self { kind, service: Arc::new(service), warnings, token: Arc::default() })
@@ -102,7 +104,8 @@ impl Kms {
         self.kind
     }
 
-    /// The key's name within its service. It has no address, so nodes that reach the service differently agree on it.
+    /// Returns the key's name within its service. The name has no address, so nodes that reach the service
+    /// differently agree on it.
     pub fn key_name(&self) -> String {
         match &*self.service {
             Service::Transit(service) => service.key_name(),
@@ -113,7 +116,7 @@ impl Kms {
         }
     }
 
-    /// Settings that have no effect, or are unsafe.
+    /// Returns warnings about settings that have no effect or are unsafe.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -132,13 +135,15 @@ impl Kms {
                 Service::Google(service) => service.encrypt(context, plaintext).await?,
                 Service::Azure(service) => service.encrypt(plaintext).await?,
             };
+
             let wrapped = envelope::seal(&data_key, context, key, encrypted)?;
             self.unwrap(context, &wrapped).await.map(|_| wrapped)
         })
         .await
     }
 
-    /// `wrapped` may come from a stranger: it chooses no host and no key, at most a version of the configured key.
+    /// Unwraps a key. `wrapped` may be untrusted: it cannot choose a host or a key, at most a version of the
+    /// configured key.
     pub async fn unwrap(&self, context: &[u8], wrapped: &Wrapped) -> Result<Secret<[u8; 32]>, KmsError> {
         within_limit(async {
             let (sealed, encrypted) = envelope::parts(wrapped)?;
@@ -154,7 +159,7 @@ impl Kms {
         .await
     }
 
-    /// Decrypts what a seal of Vault or OpenBao has had the service encrypt, which is without a context.
+    /// Decrypts a ciphertext from a seal of Vault or OpenBao, which use no context.
     pub async fn decrypt_for_vault(
         &self,
         key_version: &str,
@@ -167,7 +172,7 @@ impl Kms {
                 Service::Pkcs11(service) => service.decrypt_with_nonce_first(encrypted).await,
                 Service::Google(service) => service.decrypt(b"", encrypted).await,
                 Service::Azure(service) => {
-                    // Most releases store it as the service has spelled it.
+                    // Most releases store the ciphertext in base64, as the service has returned it.
                     let decoded = URL_SAFE_NO_PAD.decode(encrypted);
                     service.decrypt(key_version, decoded.as_deref().unwrap_or(encrypted)).await
                 }
@@ -176,7 +181,7 @@ impl Kms {
         .await
     }
 
-    /// Keeps a transit token alive, and returns how long its last renewal was good for. A failure is logged.
+    /// Renews a transit token, and returns the TTL of its last renewal. A failure is logged.
     pub async fn renew(&self) -> Option<Duration> {
         let Service::Transit(service) = &*self.service else { return None };
         match within_limit(service.renew()).await {
@@ -188,7 +193,7 @@ impl Kms {
         self.token.lock().lease
     }
 
-    /// When a transit token may end in spite of renewals, as the last one has shown.
+    /// Returns when a transit token may expire in spite of renewals, as the last renewal has shown.
     pub fn token_end(&self) -> Option<SystemTime> {
         self.token.lock().end
     }

@@ -1,4 +1,4 @@
-//! The settings of a `seal` block, and the variables that stand for them.
+//! The settings of a `seal` block, and the equivalent environment variables.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct Settings {
     pub warnings: Vec<String>,
 }
 
-/// A secret that is given, or lies in a file that somebody else keeps current.
+/// A secret that is given directly, or is in a file that another program keeps current.
 #[derive(Clone)]
 pub enum Source {
     Given(Secret<String>),
@@ -38,7 +38,7 @@ impl Settings {
         Self { values, variables, has_client_variables: true, warnings: Vec::new() }
     }
 
-    /// Takes the key out. As in Vault, the first of `variables` that is set wins over it.
+    /// Consumes a setting. As in Vault, the first of `variables` that is set overrides it.
     pub fn text(&mut self, key: &str, variables: &[&str]) -> Option<String> {
         let given = self.values.remove(key).filter(|value| !value.expose().is_empty());
         let Some((name, value)) = variables.iter().find_map(|name| Some((name, self.variables.get(name)?)))
@@ -55,7 +55,7 @@ impl Settings {
         self.text(key, variables).ok_or_else(|| missing(key, variables))
     }
 
-    /// A required name that becomes one segment of a URL's path, or a label of its host.
+    /// Consumes a required name that becomes one segment of a URL's path, or a label of its host.
     pub fn name(&mut self, key: &str, variables: &[&str]) -> Result<String, SettingError> {
         let name = self.required(key, variables)?;
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:@".contains(&byte);
@@ -73,7 +73,7 @@ impl Settings {
         }
     }
 
-    /// A secret, which may be `env://NAME`.
+    /// Consumes a secret, which may be given as `env://NAME`.
     pub fn secret(
         &mut self,
         key: &'static str,
@@ -88,7 +88,7 @@ impl Settings {
         }
     }
 
-    /// A secret, which may be `env://NAME` or `file://PATH`.
+    /// Consumes a secret, which may be given as `env://NAME` or `file://PATH`.
     pub fn source(&mut self, key: &'static str, variables: &[&str]) -> Result<Option<Source>, SettingError> {
         let Some(text) = self.text(key, variables).map(Secret::new) else { return Ok(None) };
         Ok(Some(match text.expose().split_once("://") {
@@ -101,7 +101,7 @@ impl Settings {
         }))
     }
 
-    /// The service's address, which `key` has given. Without a scheme it is HTTPS.
+    /// Parses the service's address from the setting `key`. The scheme defaults to HTTPS.
     pub fn url(&mut self, key: &str, text: &str) -> Result<Url, SettingError> {
         let scheme = if text.contains("://") { "" } else { "https://" };
         let url = Url::parse(&format!("{scheme}{text}")).ok().filter(|url| {
@@ -109,6 +109,7 @@ impl Settings {
             ["http", "https"].contains(&url.scheme()) && is_bare
         });
         let url = url.ok_or_else(|| SettingError::new(key, "must be a URL such as https://HOST:PORT"))?;
+
         if url.scheme() == "http" && !is_loopback(&url) {
             self.warnings.push(format!(
                 "{key} has no TLS: the key that opens the root key crosses the network in clear"
@@ -117,7 +118,7 @@ impl Settings {
         Ok(url)
     }
 
-    /// The warnings, with one for each key that nobody took.
+    /// Returns the warnings, including one for each setting that was not consumed.
     pub fn finish(mut self) -> Vec<String> {
         self.warnings.extend(self.values.keys().map(|key| format!("{key} is not used")));
         self.warnings

@@ -19,9 +19,9 @@ const SERVER: &str = "the transit server";
 /// How long the seal's token is sure to last.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TokenLife {
-    /// Until it needs another renewal; `None`: it gets none.
+    /// The TTL of the last renewal, or `None` if the token is not renewed.
     pub lease: Option<Duration>,
-    /// When it may end in spite of renewals; `None`: never.
+    /// When the token may expire in spite of renewals, or `None` if it never does.
     pub end: Option<SystemTime>,
 }
 
@@ -30,13 +30,13 @@ pub struct Transit {
     mount_path: String,
     key_name: String,
     namespace: Option<String>,
-    /// A proxy may add one instead.
+    /// The token. It is optional, because a proxy may add one instead.
     token: Option<Source>,
     renews: bool,
     tls: Tls,
 }
 
-/// A variable of Vault's client, which counts if the block says nothing.
+/// Returns a variable of Vault's client, which applies if the block has no such setting.
 fn of_client(settings: &Settings, name: &str) -> Option<String> {
     let found =
         ["BAO", "VAULT"].iter().find_map(|prefix| settings.variables.get(&format!("{prefix}_{name}")));
@@ -52,19 +52,22 @@ fn tls(settings: &mut Settings) -> Result<Tls, SettingError> {
         _ => return Err(SettingError::new("tls_client_cert", "and tls_client_key must be set together")),
     };
     let server_name = text("tls_server_name", "TLS_SERVER_NAME");
-    // Ignoring these would trust other authorities than were asked for.
+
+    // Ignoring these settings would trust other CAs than the operator asked for.
     for key in ["tls_ca_cert_bytes", "tls_client_cert_bytes", "tls_client_key_bytes"] {
         if settings.text(key, &[]).is_some() {
             return Err(SettingError::new(key, "is not supported: name a file, by the key without _bytes"));
         }
     }
-    // Not from VAULT_SKIP_VERIFY, which is usually set for a health check of the node itself.
+
+    // `VAULT_SKIP_VERIFY` is not consulted, because it is usually set for a health check of the node itself.
     let skip_verify = settings.flag("tls_skip_verify", &[])?;
     if skip_verify {
         settings
             .warnings
             .push("tls_skip_verify lets anybody on the network take the token: set tls_ca_cert".to_owned());
     }
+
     let authorities =
         file.map(|file| ("tls_ca_cert", file.into())).or(folder.map(|folder| ("tls_ca_path", folder.into())));
     Ok(Tls { authorities, identity, server_name, skip_verify })
@@ -78,11 +81,13 @@ impl Transit {
             address.or_else(|| of_client(settings, "ADDR")).ok_or_else(|| missing("address", &[variable]))?;
         let mount_path = settings
             .required("mount_path", &["TRANSIT_WRAPPER_MOUNT_PATH", "VAULT_TRANSIT_SEAL_MOUNT_PATH"])?;
+
         let file = settings.text("token_file", &[]).map(|path| Source::File("token_file", path));
         let token = settings.source("token", &["TRANSIT_WRAPPER_TOKEN", "VAULT_TRANSIT_SEAL_TOKEN"])?;
         if file.is_some() && token.is_some() {
             return Err(SettingError::new("token_file", "and token cannot both be set"));
         }
+
         let renewal = ["TRANSIT_WRAPPER_DISABLE_RENEWAL", "VAULT_TRANSIT_SEAL_DISABLE_RENEWAL"];
         Ok(Self {
             address: settings.url("address", &address)?,
@@ -103,13 +108,14 @@ impl Transit {
         format!("{}{}/{}", namespace.unwrap_or_default(), self.mount_path, self.key_name)
     }
 
-    /// A POST of `body`, or a GET if there is none.
+    /// Sends a POST of `body`, or a GET if there is no body.
     async fn send(&self, path: &str, body: Option<Value>) -> Result<Answer, KmsError> {
         let url = below(&self.address, ["v1"].into_iter().chain(path.split('/')));
         let request = match body {
             Some(body) => Request::json(SERVER, url, &body).idempotent(),
             None => Request::get(SERVER, url),
         };
+
         let mut request = request.header("x-vault-request", "true").tls(self.tls.clone());
         if let Some(token) = &self.token {
             request = request.header("x-vault-token", token.read().await?.expose());
@@ -135,7 +141,7 @@ impl Transit {
 
     pub async fn encrypt(&self, plaintext: &[u8]) -> Result<Encrypted, KmsError> {
         let answer = self.call("encrypt", json!({ "plaintext": STANDARD.encode(plaintext) })).await?;
-        // It reads vault:v1:BASE64.
+        // The ciphertext has the form `vault:v1:BASE64`.
         let ciphertext = answer.text("/data/ciphertext").unwrap_or_default();
         let key_version = code(ciphertext.split(':').nth(1).map(str::to_owned));
         let key_version = key_version.ok_or_else(|| KmsError::malformed(SERVER, "ciphertext"))?;
@@ -149,25 +155,27 @@ impl Transit {
 
     /// Renews the token, and finds out how long it will last.
     pub async fn renew(&self) -> Result<TokenLife, KmsError> {
-        // A proxy adds the token, or an agent replaces its file.
+        // There is nothing to track if a proxy adds the token, or an agent replaces its file.
         if matches!((&self.token, self.renews), (None, _) | (Some(Source::File(..)), false)) {
             return Ok(TokenLife::default());
         }
+
         let mut renewed = Value::Null;
         if self.renews {
             let answer = self.send("auth/token/renew-self", Some(json!({}))).await?;
             match answer.status {
                 200..300 => renewed = answer.json().unwrap_or_default(),
-                // It is not renewable, may not renew itself, or has ended: the lookup tells which.
+                // The token is not renewable, may not renew itself, or has expired. The lookup tells which.
                 400 | 403 => {}
                 _ => return Err(KmsError::refused(SERVER, "renew the token", &answer, None, "see its log")),
             }
         }
+
         let (now, lease) = (SystemTime::now(), seconds(&renewed["auth"]["lease_duration"]));
         let answer = self.send("auth/token/lookup-self", None).await?;
         let end = match answer.json().filter(|_| answer.is_success()) {
             Some(found) => end_of(&found["data"], lease.is_some(), now),
-            // All that a renewal tells is a warning, once it is cut short.
+            // Without a lookup, the only sign of the expiry is the warning on a renewal that was cut short.
             None if lease.is_some() => {
                 lease.filter(|_| renewed["warnings"][0].is_string()).and_then(|lease| now.checked_add(lease))
             }
@@ -184,12 +192,14 @@ fn seconds(number: &Value) -> Option<Duration> {
     number.as_u64().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
-/// Only a periodic token outlives the maximum lifetime of its server, which a lookup does not show.
+/// Returns when the token may expire in spite of renewals. Only a periodic token outlives its server's
+/// maximum lifetime, which a lookup does not show. So any other token is trusted only for its current TTL.
 fn end_of(token: &Value, is_renewed: bool, now: SystemTime) -> Option<SystemTime> {
     if is_renewed && seconds(&token["period"]).is_some() {
         let created = UNIX_EPOCH.checked_add(seconds(&token["creation_time"])?)?;
         return created.checked_add(seconds(&token["explicit_max_ttl"])?);
     }
-    // In its last second its `ttl` is 0, as that of a token without an end.
+
+    // In its last second a token has a `ttl` of 0, like a token that never expires.
     token["expire_time"].as_str().and_then(|_| now.checked_add(seconds(&token["ttl"]).unwrap_or_default()))
 }

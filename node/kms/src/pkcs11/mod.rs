@@ -46,10 +46,11 @@ struct Key {
     token_label: Option<String>,
     label: Option<String>,
     id: Option<Vec<u8>>,
-    /// Without one, the kind of the key decides.
+    /// The configured cipher. Without one, the type of the key decides.
     cipher: Option<Cipher>,
     oaep_hash: (MechanismType, PkcsMgfType),
-    /// Never tried again: a token locks itself after a few wrong ones.
+    /// A PIN that the token has refused. It is never tried again, because a token locks itself after a few
+    /// wrong PINs.
     refused_pin: Mutex<Option<Secret<String>>>,
 }
 
@@ -60,13 +61,13 @@ fn number(text: &str) -> Option<u64> {
     }
 }
 
-/// A setting, or its variable of OpenBao or Vault.
+/// Returns a setting, or the equivalent variable of OpenBao or Vault.
 fn text(settings: &mut Settings, key: &str) -> Option<String> {
     let [bao, vault] = ["BAO", "VAULT"].map(|prefix| format!("{prefix}_HSM_{}", key.to_ascii_uppercase()));
     settings.text(key, &[&bao, &vault])
 }
 
-/// A setting that `read` must understand.
+/// Parses a setting with `read`, and fails if it is set but invalid.
 fn parsed<T>(
     settings: &mut Settings,
     key: &str,
@@ -82,6 +83,7 @@ impl Pkcs11Key {
         let library = text(settings, "lib").or_else(|| settings.text("module", &[]));
         let library = library.ok_or_else(|| missing("lib", &["VAULT_HSM_LIB"]))?;
         let pin = settings.source("pin", &["BAO_HSM_PIN", "VAULT_HSM_PIN"])?;
+
         let cipher = parsed(
             settings,
             "mechanism",
@@ -101,6 +103,7 @@ impl Pkcs11Key {
                 "sha512" => Some((MechanismType::SHA512, PkcsMgfType::MGF1_SHA512)),
                 _ => None,
             })?;
+
         let key = Key {
             slot: parsed(settings, "slot", "a number", number)?,
             token_label: text(settings, "token_label").or_else(|| settings.text("token", &[])),
@@ -112,6 +115,7 @@ impl Pkcs11Key {
             oaep_hash: oaep_hash.unwrap_or((MechanismType::SHA256, PkcsMgfType::MGF1_SHA256)),
             refused_pin: Mutex::default(),
         };
+
         if key.slot.is_none() && key.token_label.is_none() {
             return Err(SettingError::new("token_label", "or slot is required"));
         }
@@ -121,7 +125,7 @@ impl Pkcs11Key {
         Ok(Self { library, pin: pin.ok_or_else(|| missing("pin", &["VAULT_HSM_PIN"]))?, key: Arc::new(key) })
     }
 
-    /// Without the slot, whose number differs from host to host.
+    /// Returns the key's label or ID. The slot is left out, because its number differs from host to host.
     pub fn key_name(&self) -> String {
         self.key.label.clone().or_else(|| self.key.id.as_ref().map(hex::encode)).unwrap_or_default()
     }
@@ -136,7 +140,7 @@ impl Pkcs11Key {
         self.call(Key::decrypt, encrypted).await
     }
 
-    /// As OpenBao stores it.
+    /// Decrypts a ciphertext in OpenBao's format, in which the nonce of AES-GCM comes first.
     pub async fn decrypt_with_nonce_first(&self, encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
         let operation: Operation = |key, session, encrypted| match (
             key.find(session, ObjectClass::PRIVATE_KEY)?.0,
@@ -161,7 +165,8 @@ impl Pkcs11Key {
 }
 
 impl Key {
-    /// A session for each call: one that is kept does not survive a restart of the HSM.
+    /// Opens a session and logs in. Each call gets its own session, because a session does not survive a
+    /// restart of the HSM.
     fn log_in(&self, module: &Pkcs11, pin: &Secret<String>) -> Result<Session, KmsError> {
         let wrong = || {
             KmsError::new(
@@ -171,6 +176,7 @@ impl Key {
         if self.refused_pin.lock().as_ref().is_some_and(|refused| refused.matches(pin.expose().as_bytes())) {
             return Err(wrong());
         }
+
         let is_wanted = |slot: &Slot| {
             let has = |label: &String| module.get_token_info(*slot).is_ok_and(|token| token.label() == label);
             self.slot.is_none_or(|id| slot.id() == id) && self.token_label.as_ref().is_none_or(has)
@@ -178,6 +184,7 @@ impl Key {
         let slot = module.get_slots_with_token().map_err(failed)?.into_iter().find(is_wanted);
         let slot =
             slot.ok_or_else(|| KmsError::new("the HSM has no such token: check token_label and slot"))?;
+
         // Older libraries of CloudHSM have no read-only sessions.
         let session =
             module.open_ro_session(slot).or_else(|_| module.open_rw_session(slot)).map_err(failed)?;
@@ -191,7 +198,7 @@ impl Key {
         }
     }
 
-    /// The one key that the settings name. `half` is the half of an RSA key that is needed.
+    /// Finds the one key that the settings name. `half` selects the public or the private half of an RSA key.
     fn find(&self, session: &Session, half: ObjectClass) -> Result<(Cipher, ObjectHandle), KmsError> {
         let mut found = Vec::new();
         for (cipher, class, kind) in
@@ -206,6 +213,7 @@ impl Key {
                 );
             }
         }
+
         match found[..] {
             [key] => Ok(key),
             [] => Err(KmsError::new(
@@ -228,6 +236,7 @@ impl Key {
         if cipher == Cipher::RsaOaep {
             return session.encrypt(&self.oaep(), key, plaintext).map_err(failed_oaep);
         }
+
         let encrypt = |mut nonce: [u8; NONCE_BYTES]| -> Result<Vec<u8>, KmsError> {
             let mut encrypted = session.encrypt(&gcm(&mut nonce)?, key, plaintext).map_err(failed)?;
             // Some HSMs choose the nonce themselves: they overwrite ours, or append theirs.
@@ -236,8 +245,9 @@ impl Key {
             }
             Ok(encrypted)
         };
-        // CloudHSM takes only zeros, which it overwrites. If an HSM keeps them, the result is dropped: a nonce that is
-        // used twice breaks GCM.
+
+        // CloudHSM accepts only a nonce of zeros, which it overwrites, so that is the fallback. If an HSM
+        // keeps the zeros, the result is dropped, because a nonce that is used twice breaks GCM.
         let zeros = [0; NONCE_BYTES];
         encrypt(random::<NONCE_BYTES>()?).or_else(|refusal| {
             encrypt(zeros).ok().filter(|encrypted| !encrypted.ends_with(&zeros)).ok_or(refusal)

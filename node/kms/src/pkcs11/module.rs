@@ -1,4 +1,5 @@
-//! The thread of a PKCS#11 module. A module is a vendor's library, which may block for ever: that costs this thread and no other.
+//! Runs each PKCS#11 module on its own thread. A module is a vendor's library that may block forever, which
+//! then costs only this thread.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,8 @@ const WAITING_MAX: usize = 16;
 type Work = Box<dyn FnOnce(&Pkcs11) -> Result<Vec<u8>, KmsError> + Send>;
 type Job = (Work, oneshot::Sender<Result<Zeroizing<Vec<u8>>, KmsError>>);
 
-/// A module has one state for the whole process, so all seals that name it share its thread.
+/// The job queue of each module. A module has one state for the whole process, so all seals that name it
+/// share its thread.
 static THREADS: Mutex<BTreeMap<PathBuf, mpsc::Sender<Job>>> = Mutex::new(BTreeMap::new());
 
 pub async fn run(library: &str, work: Work) -> Result<Zeroizing<Vec<u8>>, KmsError> {
@@ -33,6 +35,7 @@ fn thread_of(library: PathBuf) -> Result<mpsc::Sender<Job>, KmsError> {
     if let Some(sender) = threads.get(&library) {
         return Ok(sender.clone());
     }
+
     let ((sender, jobs), path) = (mpsc::channel(WAITING_MAX), library.clone());
     let started = std::thread::Builder::new().name("pkcs11".to_owned()).spawn(move || serve(&path, jobs));
     started
@@ -42,14 +45,16 @@ fn thread_of(library: PathBuf) -> Result<mpsc::Sender<Job>, KmsError> {
 }
 
 fn serve(library: &Path, mut jobs: mpsc::Receiver<Job>) {
-    // Never unloaded: it may have started threads.
+    // The module is never unloaded, because it may have started threads.
     let mut loaded = None;
     while let Some((work, reply)) = jobs.blocking_recv() {
         if reply.is_closed() {
             continue;
         }
+
         let result = initialized(library, &mut loaded).and_then(|module| work(&module));
-        // Many modules find a token again, or connect to it again, only when they are initialized.
+        // Many modules find a token again, or reconnect to it, only when they are initialized. So a failure
+        // finalizes the module, and the next job initializes it.
         if result.is_err()
             && let Some(module) = loaded.clone()
         {
