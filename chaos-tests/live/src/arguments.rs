@@ -99,7 +99,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// Cluster sizes, one run after another.
+    /// Returns the cluster sizes that the runs use in turn.
     pub fn sizes(&self) -> Vec<usize> {
         let suits_one = self.crash_points.is_empty()
             && (self.faults.is_empty() || self.faults.iter().any(|kind| kind.nodes_min() == 1));
@@ -116,16 +116,19 @@ impl Arguments {
             .then(|| Plan::draw(seed, self.drill))
     }
 
+    /// Returns the total duration of all runs.
     pub fn lasts(&self) -> Duration {
         self.hours.unwrap_or(Duration::from_secs(self.seconds))
     }
 
-    /// `diskless` says why the nodes cannot have disks of their own, if they cannot.
+    /// Returns the settings of run number `run`. If the nodes cannot have disks of their own, `diskless` says
+    /// why.
     pub fn settings(&self, run: u64, left: Duration, diskless: Option<String>) -> anyhow::Result<Settings> {
         let possible = if self.soak { soak::KINDS } else { Kind::value_variants() };
         if let Some(kind) = self.faults.iter().find(|kind| !possible.contains(kind)) {
             anyhow::bail!("{} is no fault for a soak: leave it out of --faults", kind.name());
         }
+
         let mut kinds = if self.faults.is_empty() { possible.to_vec() } else { self.faults.clone() };
         kinds.retain(|kind| self.venv.is_some() || !kind.needs_database());
         let mut ways = if self.crash_ways.is_empty() { WAYS.to_vec() } else { self.crash_ways.clone() };
@@ -139,6 +142,7 @@ impl Arguments {
             self.sizes().iter().all(|nodes| kinds.iter().any(|kind| kind.nodes_min() <= *nodes)),
             "none of these faults can be injected into a cluster of this size: use more --nodes"
         );
+
         Ok(Settings {
             seed: self.seed.wrapping_add(run),
             lasts: if self.soak { left } else { left.min(Duration::from_secs(self.run_seconds)) },

@@ -22,11 +22,12 @@ pub struct Calm {
     pub disturbed: Vec<Disturbed>,
 }
 
-/// A rest with an election, and what tells whether the servers or their machine are to blame.
+/// A rest in which an election happened, with the data that tells whether the servers or their machine are to
+/// blame.
 #[derive(Debug, Clone, Serialize)]
 pub struct Disturbed {
     after_episode: u64,
-    /// As in the servers' logs.
+    /// When the rest began, in the format of the servers' logs.
     began: String,
     #[serde(skip)]
     times_us: (u64, u64),
@@ -40,6 +41,7 @@ impl Calm {
         let before = term(cluster).await;
         tokio::time::sleep(Duration::from_millis(episode.rest_ms)).await;
         let (Some(before), Some(after)) = (before, term(cluster).await) else { return };
+
         self.ms += episode.rest_ms;
         if after > before {
             self.elections += after - before;
@@ -81,7 +83,7 @@ impl Calm {
     }
 }
 
-/// The newest Raft term that a node knows of; `None`: no node answers.
+/// Returns the newest Raft term that any node knows, or `None` if no node answers.
 async fn term(cluster: &Cluster) -> Option<u64> {
     let apis: Vec<_> = (0..cluster.nodes()).map(|node| cluster.api(node)).collect();
     let asked = apis.iter().map(|api| api.metric(TERM));

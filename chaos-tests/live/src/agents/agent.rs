@@ -17,18 +17,18 @@ pub const LOGINS: &str = "agents";
 
 /// How an agent learns that something has ended.
 pub struct Profile {
-    /// Also of its roles, its policy and its secret.
+    /// The name of the agent, and also of its roles, its policy and its secret.
     pub name: &'static str,
     may_watch: bool,
-    /// Of its token and its database user: at first, and at most.
+    /// The initial and the maximum lifetime of the agent's token and of its database user.
     lifetimes: (&'static str, &'static str),
     render_interval: &'static str,
 }
 
 pub const PROFILES: [Profile; 2] = [
-    // Nothing of its own ends during a run, so no renewal shows it what was revoked.
+    // Its token and its user outlast the run, so no renewal tells this agent what was revoked.
     Profile { name: "agent-watching", may_watch: true, lifetimes: ("6h", "24h"), render_interval: "5m" },
-    // It has no events, and must renew and replace all the time.
+    // This agent gets no events, and must renew and replace its credentials all the time.
     Profile { name: "agent-polling", may_watch: false, lifetimes: ("30s", "90s"), render_interval: "3s" },
 ];
 
@@ -36,12 +36,12 @@ pub struct Agent {
     pub profile: &'static Profile,
     program: PathBuf,
     folder: PathBuf,
-    /// Nothing during a restart.
+    /// The running process, or `None` during a restart.
     process: Mutex<Option<Process>>,
 }
 
 impl Agent {
-    /// Gives it a role, a policy, a secret and a folder below `run`, and starts it.
+    /// Gives the agent a role, a policy, a secret and a folder below `run`, and starts it.
     pub async fn start(
         profile: &'static Profile,
         (program, run): (&Path, &Path),
@@ -57,12 +57,14 @@ impl Agent {
         Ok(agent)
     }
 
+    /// Creates the agent's policy, roles and secret, and writes its AppRole credentials into its folder.
     async fn admit(&self, api: &Api, has_database: bool) -> anyhow::Result<()> {
         let Profile { name, may_watch, lifetimes: (ttl, max_ttl), .. } = *self.profile;
         let mut paths = vec![self.secret(), self.creds()];
         paths.extend(may_watch.then(|| "sys/events/subscribe/*".to_owned()));
         let rules: Vec<_> =
             paths.iter().map(|path| format!("path \"{path}\" {{ capabilities = [\"read\"] }}")).collect();
+
         let role = format!("auth/{LOGINS}/role/{name}");
         let mut writes = vec![
             (format!("sys/policies/acl/{name}"), json!({"policy": rules.join("\n")})),
@@ -76,9 +78,11 @@ impl Agent {
             let users = json!({"db_name": "main", "creation_statements": CREATE, "default_ttl": ttl, "max_ttl": max_ttl});
             writes.push((format!("database/roles/{name}"), users));
         }
+
         for (path, body) in writes {
             api.call(Method::POST, &path, Some(&body)).await?;
         }
+
         let made = api.call(Method::POST, &format!("{role}/secret-id"), None).await?;
         std::fs::write(
             self.folder.join("secret-id"),
@@ -87,7 +91,7 @@ impl Agent {
         Ok(std::fs::write(self.folder.join("role-id"), name)?)
     }
 
-    /// Its paths are relative to the agent's folder.
+    /// Returns the text of the agent's configuration. The paths in it are relative to the agent's folder.
     fn config(&self, urls: &[String], has_database: bool) -> String {
         let (addresses, interval) = (urls.join(","), self.profile.render_interval);
         let template = |credential, path: String, fields: &str| {
@@ -96,6 +100,7 @@ impl Agent {
                 "template {{\n  contents = \"{with}{fields}{{{{ end }}}}\"\n  destination = \"{file}\"\n}}\n"
             )
         };
+
         let mut text = format!(
             r#"vault {{ address = "{addresses}" }}
 auto_auth {{
@@ -116,6 +121,7 @@ template_config {{ static_secret_render_interval = "{interval}" }}
 "#,
             sink = file_name(Credential::Token)
         );
+
         text += &template(Credential::Secret, self.secret(), "{{ .Data.data.value }}");
         if has_database {
             text += &template(
@@ -134,12 +140,13 @@ template_config {{ static_secret_render_interval = "{interval}" }}
         Ok(())
     }
 
-    /// As after a reboot: the process is killed, and of its files only the cache is left.
+    /// Restarts the agent as after a reboot: kills it, and deletes the files that it wrote, except its cache.
     pub async fn restart(&self) -> anyhow::Result<()> {
         let process = self.process.lock().take();
-        // Another fault is restarting it.
+        // Without a process, another fault is already restarting the agent.
         let Some(process) = process else { return Ok(()) };
         process.kill().await?;
+
         for credential in [Credential::Token, Credential::Secret, Credential::DatabaseUser] {
             if self.read(credential).is_some() {
                 std::fs::remove_file(self.folder.join(file_name(credential)))?;
@@ -148,7 +155,7 @@ template_config {{ static_secret_render_interval = "{interval}" }}
         self.launch()
     }
 
-    /// If it has ended by itself: how. It is then started again.
+    /// Starts the agent again if it has exited by itself, and then returns its exit status.
     pub fn revive(&self) -> anyhow::Result<Option<String>> {
         let ended = self.process.lock().as_mut().and_then(Process::ended);
         if ended.is_some() {
@@ -169,7 +176,7 @@ template_config {{ static_secret_render_interval = "{interval}" }}
         Ok(())
     }
 
-    /// What the application finds in this file.
+    /// Returns what the application finds in the file of this credential.
     pub fn read(&self, credential: Credential) -> Option<String> {
         std::fs::read_to_string(self.folder.join(file_name(credential))).ok()
     }

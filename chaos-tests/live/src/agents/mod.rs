@@ -26,11 +26,12 @@ use observer::Memory;
 pub use agent::PROFILES;
 pub use observer::Observer;
 
-/// Between two looks at an agent's files.
+/// The pause between two looks at an agent's files.
 const PAUSE: Duration = Duration::from_millis(400);
-/// With slower clients. The oracle would count only a part of a longer one.
+/// The longest pause when clients are slowed down. The oracle would count only a part of a longer pause.
 const PAUSE_MAX: Duration = Duration::from_millis(1600);
-/// After the last fault, applications wait until they have everything, at most so long: enough for the oracle to decide.
+/// How long applications may wait for all their credentials after the last fault. This is long enough for the
+/// oracle to decide.
 const SETTLED_MAX: Duration = Duration::from_micros(3 * GRACE_US);
 const US_PER_MS: u64 = 1_000;
 
@@ -48,11 +49,12 @@ pub struct Delivered {
 }
 
 impl Agents {
-    /// To be called after the database was configured.
+    /// Starts one agent for each profile. The database must already be configured.
     pub async fn start(cluster: &Cluster, database: Option<&Arc<Database>>) -> anyhow::Result<Self> {
         let nodes: Vec<_> = (0..cluster.nodes()).map(|node| cluster.api(node)).collect();
         let urls: Vec<_> = (0..cluster.nodes()).map(|node| cluster.url(node)).collect();
         nodes[0].call(Method::POST, &format!("sys/auth/{LOGINS}"), Some(&json!({"type": "approle"}))).await?;
+
         let (mut all, began, clock) = (Vec::new(), Timestamp::now(), Instant::now());
         for profile in &PROFILES {
             let places = (cluster.program(), cluster.folder());
@@ -82,6 +84,7 @@ impl Agents {
                 verdict.violations.iter().map(|found| format!("{name} (started {began:.0}): {found}")),
             );
             violations.extend(logs::search(&agent.log(), &[])?);
+
             let in_ms = |times: Vec<u64>| times.iter().map(|us| us / US_PER_MS).collect();
             delivered.add(Delivered {
                 samples: samples.len() as u64,
@@ -111,6 +114,7 @@ async fn observe(observer: &Observer, stop: &AtomicBool, pause: Duration) -> any
         {
             violations.push(format!("{name} ended by itself ({how})"));
         }
+
         let has_all = observer.look(&mut memory).await;
         if stop.load(Ordering::Relaxed) {
             if has_all {
@@ -125,6 +129,7 @@ async fn observe(observer: &Observer, stop: &AtomicBool, pause: Duration) -> any
         }
         tokio::time::sleep(pause).await;
     }
+
     observer.agent.stop().await?;
     Ok(violations)
 }

@@ -15,9 +15,9 @@ use crate::database::{BRIEF_CREDS, Database, Login};
 
 /// A node that needs longer for an answer does not count as serving.
 const ANSWER_MAX: Duration = Duration::from_millis(1500);
-/// The secret gets a new value when the application has had the last one for so many looks.
+/// The secret gets a new value when the application has had the current value for this many looks.
 const LOOKS_PER_VALUE: u32 = 8;
-/// A write that shows whether the cluster serves.
+/// The path of a write that shows whether the cluster serves.
 const PROBE: &str = "secret/data/harness/serves";
 
 pub struct Observer {
@@ -26,7 +26,7 @@ pub struct Observer {
     database: Option<Arc<Database>>,
     began: Instant,
     samples: Mutex<Vec<Sample>>,
-    /// When the last look began at which everything worked.
+    /// The start of the latest look at which all credentials worked.
     worked: Mutex<Option<Instant>>,
 }
 
@@ -66,6 +66,7 @@ impl Observer {
         let api = &self.nodes[memory.node % self.nodes.len()];
         let serves = matches!(ask(api, Method::POST, PROBE, json!({"data": {}})).await, Some((200, _)));
         memory.node += usize::from(!serves);
+
         let (began, mut all_work) = (Instant::now(), true);
         for credential in self.credentials() {
             let (at_us, now) = (self.now_us(), self.agent.read(credential));
@@ -75,25 +76,29 @@ impl Observer {
                 Some(text) => self.try_out(serves.then_some(api), credential, text).await,
                 None => Validity::Unknown,
             };
+
             let works = is_there && validity == Validity::Alive;
             let mut cluster_serves = serves;
             if serves && !works && credential == Credential::DatabaseUser {
-                // That takes the database too.
+                // To get a new user, the agent needs the database as well as the cluster.
                 cluster_serves =
                     matches!(ask(api, Method::GET, BRIEF_CREDS, Value::Null).await, Some((200, _)));
             }
+
             self.samples.lock().push(Sample { at_us, credential, is_there, validity, cluster_serves });
             all_work &= works;
             if works && credential == Credential::Secret {
                 memory.looks_at_value += 1;
             }
         }
+
         if all_work {
             *self.worked.lock() = Some(began);
         }
+
         if serves && memory.looks_at_value >= LOOKS_PER_VALUE {
             (memory.looks_at_value, memory.value) = (0, memory.value + 1);
-            // The agent may hear of it, and drop the value that it has, just before the cluster is lost.
+            // The agent may learn of the write, and drop its cached value, just before the cluster is lost.
             self.doubt(Credential::Secret);
             ask(
                 api,
@@ -106,6 +111,7 @@ impl Observer {
         all_work
     }
 
+    /// Checks whether the credential in `text` is still valid. `api` is `None` if the cluster does not serve.
     async fn try_out(&self, api: Option<&Api>, credential: Credential, text: &str) -> Validity {
         let is_alive = match (credential, api, &self.database) {
             (Credential::Token, Some(api), _) => {
@@ -150,7 +156,7 @@ impl Observer {
         api.call(Method::PUT, &path, Some(&json!({"sync": true}))).await.is_ok()
     }
 
-    /// In the order of their times.
+    /// Returns all samples, the earliest first.
     pub fn samples(&self) -> Vec<Sample> {
         let mut samples = self.samples.lock().clone();
         samples.sort_by_key(|sample| sample.at_us);
@@ -162,7 +168,7 @@ impl Observer {
     }
 }
 
-/// `None`: there is no answer in time.
+/// Sends a request, and returns the status and the body, or `None` if no answer comes in time.
 async fn ask(api: &Api, method: Method, path: &str, body: Value) -> Option<(u16, Value)> {
     let body = Some(&body).filter(|body| !body.is_null());
     tokio::time::timeout(ANSWER_MAX, api.ask(method, path, body)).await.ok()?.ok()

@@ -16,7 +16,7 @@ use crate::client::Shared;
 pub use verdict::Availability;
 use verdict::Seen;
 
-/// Between an answer and the next request of its kind.
+/// The pause between an answer and the next request of the same kind.
 const PAUSE: Duration = Duration::from_millis(200);
 const LOGIN_PAUSE: Duration = Duration::from_secs(2);
 
@@ -40,13 +40,14 @@ impl ModestClients {
         Ok(Self { clients, stalls, all_answered })
     }
 
-    /// Returns once [`Shared::stop`] is set.
+    /// Waits until [`Shared::stop`] is set and the clients have ended, and returns what they saw.
     pub async fn end(self, shared: &Shared) -> anyhow::Result<Seen> {
         let mut attempts = Vec::new();
         for (node, client) in self.clients {
             attempts.extend(client.await?.into_iter().map(|attempt| (node, attempt)));
         }
         attempts.sort_by_key(|(_, attempt)| attempt.sent);
+
         self.all_answered.store(true, Ordering::Relaxed);
         Ok(Seen {
             nodes: shared.urls.len(),

@@ -14,37 +14,42 @@ pub const STARVED: Duration = Duration::from_millis(2500);
 const PAUSE: Duration = Duration::from_millis(50);
 /// A pause and a sync that take longer than this together have met a stall.
 const USUAL: Duration = Duration::from_millis(100);
-/// A stall leaves queues and elections behind: it counts so many times, and also if it came shortly before the request.
+/// A stall leaves queues and elections behind, so its length is multiplied by this weight. It also counts if
+/// it ended at most `AFTERMATH` before the request.
 const STALL_WEIGHT: u32 = 3;
 const AFTERMATH: Duration = Duration::from_secs(3);
-/// For each thread that waits for each processor.
+/// The allowance for each thread that waits for a processor, averaged over the processors.
 const PER_WAITING: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
     pub began: Instant,
     pub took: Duration,
-    /// Threads of the machine that can run, for each processor.
+    /// The number of runnable threads on the machine, per processor.
     pub runnable: f64,
 }
 
-/// Sleeps, and syncs a file beside the nodes' disks, in turns. It runs on the clients' threads, so their delays count too.
+/// Measures how long it takes to sleep and then sync a file beside the nodes' disks, until `stop` is set.
+/// This runs on the clients' threads, so their delays count too.
 pub async fn watch(path: PathBuf, stop: Arc<AtomicBool>) -> anyhow::Result<Vec<Sample>> {
     let file = Arc::new(File::create(&path)?);
     let processors = std::thread::available_parallelism()?.get() as f64;
     let (mut samples, mut began) = (Vec::new(), Instant::now());
+
     while !stop.load(Ordering::Relaxed) {
         tokio::time::sleep(PAUSE).await;
         let load = std::fs::read_to_string("/proc/loadavg")?;
         let runnable: f64 = load.split([' ', '/']).nth(3).context("/proc/loadavg is too short")?.parse()?;
+
         let file = Arc::clone(&file);
         tokio::task::spawn_blocking(move || file.write_all_at(b".", 0).and_then(|()| file.sync_all()))
             .await??;
         let took = began.elapsed();
-        // This thread is one of them.
+        // The current thread is one of the runnable threads, and does not count.
         samples.push(Sample { began, took, runnable: (runnable - 1.0) / processors });
         began += took;
     }
+
     std::fs::remove_file(path)?;
     Ok(samples)
 }

@@ -13,11 +13,12 @@ use super::stalls::{STARVED, Sample, allowance};
 use crate::episode::Event;
 use crate::node::name;
 
+/// What the modest clients and the watcher of stalls have recorded during a run.
 pub struct Seen {
     pub nodes: usize,
-    /// What the times of events count from.
+    /// The moment from which the times of events count.
     pub began: Instant,
-    /// With the node that was asked, the earliest first.
+    /// All requests, the earliest first, each with the node that was asked.
     pub attempts: Vec<(usize, Attempt)>,
     pub stalls: Vec<Sample>,
 }
@@ -32,7 +33,7 @@ pub struct Availability {
 #[derive(Debug, Default, Clone, Copy, Serialize)]
 struct Counts {
     judged: u64,
-    /// Of those that were judged: failed or late.
+    /// The number of judged requests that failed or were late.
     missed: u64,
     longest_ms: u128,
     without_majority: u64,
@@ -40,26 +41,31 @@ struct Counts {
 }
 
 impl Seen {
-    /// There is one violation for each episode in which requests failed or were late.
+    /// Judges each request, and returns the counts and one violation for each episode in which requests
+    /// failed or were late.
     pub fn judge(&self, events: &[Event]) -> (Availability, Vec<String>) {
         let mut availability = Availability::default();
         let mut misses: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let at = |us| self.began + Duration::from_micros(us);
-        // What was done later is unknown: an episode that broke off, or crashes at fail points, leave no events.
+
+        // Later faults are unknown, because an episode that broke off, or crashes at fail points, leave no
+        // events.
         let known = at(events.last().map_or(0, |event| event.healed_us));
         for (node, attempt) in
             self.attempts.iter().filter(|(_, attempt)| attempt.sent + attempt.waited <= known)
         {
             let answered = attempt.sent + attempt.waited;
             let begun = events.iter().filter(|event| at(event.began_us) <= answered);
-            // Until the cluster has healed: a node that was started again may not have caught up.
+            // A fault counts until the cluster has healed, because a restarted node may not have caught up.
             let met: Vec<&Event> =
                 begun.clone().filter(|event| attempt.sent <= at(event.healed_us)).collect();
             let effects: Vec<&[Effect]> = met.iter().map(|event| event.effects.as_slice()).collect();
             let bound = bound(self.nodes, *node, &effects);
+
             // Stalls after a request was overdue explain nothing: else the longest waits would find the most excuses.
             let overdue = attempt.sent + bound.unwrap_or_default() + STARVED;
             let machine = allowance(&self.stalls, attempt.sent, answered.min(overdue));
+
             let mut counts = Counts::default();
             match bound {
                 None => counts.without_majority = 1,
@@ -76,11 +82,13 @@ impl Seen {
                     }
                 }
             }
+
             availability.all.add(counts);
             for event in met {
                 availability.by_fault.entry(event.kind.name()).or_default().add(counts);
             }
         }
+
         let violations = misses.iter().map(|(episode, all)| {
             format!(
                 "{}: episode {episode}: {} requests failed or were late. The first: {}",
@@ -110,6 +118,7 @@ impl Seen {
                 name(event.node)
             )
         });
+
         format!(
             "{:?} at {}, sent {:.3}, took {:.1?} (bound {:.1?}, and {machine:.1?} for the machine): {}. Faults, with n1 as 0: {}",
             attempt.request,

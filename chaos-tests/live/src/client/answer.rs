@@ -8,7 +8,7 @@ use conclave_oracle::history::{Action, Answer, Outcome};
 use conclave_oracle::location::Location;
 use serde_json::Value;
 
-/// For a request that never reached a server.
+/// The status that is recorded for a request that never reached a server.
 const NEVER_REACHED: u16 = 0;
 /// The server accepted the request and will carry it out.
 const STATUS_ACCEPTED: u16 = 202;
@@ -39,7 +39,7 @@ pub fn outcome(action: &Action, answer: Result<Raw, reqwest::Error>) -> Outcome 
 
 fn answered(action: &Action, raw: &Raw) -> Outcome {
     match (raw.status, action) {
-        // The leader is still working on it.
+        // The leader is still working on the revocation.
         (STATUS_ACCEPTED, Action::Access(Access::RevokeLeases { .. })) => Outcome::Unknown,
         (200..300, _) => Outcome::Ok(read_answer(action, raw)),
         // A 404 is an answer to a read, and to a list of a folder that was never written to.
@@ -60,7 +60,8 @@ fn answered(action: &Action, raw: &Raw) -> Outcome {
     }
 }
 
-/// A 404 with an error message means something else: no such mount.
+/// Returns whether a 404 says that the secret or folder is missing. A 404 with an error message means
+/// something else: there is no such mount.
 fn nothing_there(body: &Value) -> bool {
     body["errors"].as_array().is_none_or(Vec::is_empty)
 }
@@ -72,6 +73,7 @@ fn read_answer(action: &Action, raw: &Raw) -> Answer {
         stale_for_ms: raw.stale_for.as_deref().and_then(milliseconds),
         ..Answer::default()
     };
+
     match action {
         Action::Read { key, .. } => match Location::of(key) {
             Location::Plain { .. } => answer.value = data["value"].as_u64(),

@@ -14,13 +14,13 @@ use super::Shared;
 use super::witness::{Connection, Witness};
 use crate::cluster::Process;
 
-/// Its random source: numbers that no other client has.
+/// The first number of the applications' random streams. No other client uses these numbers.
 const FIRST_APPLICATION: u64 = 5_000_000;
 /// How long the agent may take to listen.
 const START: Duration = Duration::from_secs(10);
 const HEADER_STALE: &str = "x-conclave-stale";
 
-/// The agent that all applications of a run read through. It ends with this.
+/// The agent that all applications of a run read through. Its process ends when this value is dropped.
 pub struct Agent {
     pub process: Process,
     pub url: String,
@@ -36,9 +36,11 @@ impl Agent {
             shared.urls.join(",")
         );
         std::fs::write(&config, text)?;
+
         let mut command = Command::new(program);
         command.arg("agent").arg(format!("-config={}", config.display())).env("VAULT_TOKEN", &shared.token);
         let process = Process::start(command, &folder.join("agent.log"))?;
+
         let listens = async {
             while tokio::net::TcpStream::connect(address).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -59,14 +61,15 @@ pub struct Application {
 /// Versions of the application's secret.
 #[derive(Default)]
 struct Versions {
-    /// The last one that was certainly written.
+    /// The latest version that was certainly written.
     written: u64,
-    /// The last one that the agent has given.
+    /// The latest version that the agent has returned.
     read: u64,
 }
 
 impl Versions {
-    /// The violation in this answer, if there is one. `written`: the version that was there for certain when the read began.
+    /// Returns the violation in this answer, if any. `written` is the version that certainly existed when the
+    /// read began.
     fn judge(&mut self, written: u64, status: Option<u16>, is_stale: bool, body: &Value) -> Option<String> {
         let version = body["data"]["metadata"]["version"].as_u64().unwrap_or_default();
         let had = self.read;
@@ -75,6 +78,7 @@ impl Versions {
             return (had > 0)
                 .then(|| format!("a read fails that has succeeded before: {status}, {}", body["errors"]));
         }
+
         self.read = version;
         if version < had {
             return Some(format!("version {version} is read after {had}"));
@@ -114,6 +118,7 @@ impl Application {
             }
             None => (None, false, Value::Null),
         };
+
         if let Some(finding) = self.known.judge(written, status, is_stale, &body) {
             self.connection.shared.accuse(format!("behind an agent: {finding}"));
         }
@@ -127,7 +132,7 @@ impl Witness for Application {
         &mut self.connection
     }
 
-    /// It has another secret from now on.
+    /// Forgets the versions, because the application uses another secret in each era.
     fn forget(&mut self) {
         self.known = Versions::default();
     }

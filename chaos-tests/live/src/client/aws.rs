@@ -18,7 +18,7 @@ pub struct AwsKey {
 }
 
 impl AwsKey {
-    /// It stands for the root token.
+    /// Creates an access key that stands for the root token.
     pub async fn create(api: &Api) -> anyhow::Result<Self> {
         let made = api.call(Method::POST, "sys/access-keys", Some(&json!({"use_own_token": true}))).await?;
         Self::from_answer(&made).context("no key in the answer")
@@ -29,7 +29,7 @@ impl AwsKey {
         Some(Self { id: field("access_key_id")?, secret: field("secret_access_key")? })
     }
 
-    /// `None`: AWS's API has no such request.
+    /// Builds the signed request for `action`, or returns `None` if AWS's API has no equivalent.
     pub fn request(&self, http: &Client, node_url: &str, action: &Action) -> Option<RequestBuilder> {
         let Location::Versioned { path } = Location::of(action.key()?) else { return None };
         let (operation, body) = match action {
@@ -63,14 +63,17 @@ impl AwsKey {
         Some(request.header("Authorization", authorization).body(body))
     }
 
+    /// Returns the `Authorization` header of AWS's Signature Version 4.
     fn authorization(&self, host: &str, time: &str, target: &str, body: &str) -> String {
         let hash = |text: &str| HEXLOWER.encode(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
         let mac = |key: Vec<u8>, text: &str| {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
         };
+
         let scope = format!("{}/us-east-1/secretsmanager/aws4_request", &time[..8]);
         let headers = format!("host:{host}\nx-amz-date:{time}\nx-amz-target:{target}\n");
         let canonical = format!("POST\n/\n\n{headers}\n{SIGNED_HEADERS}\n{}", hash(body));
+
         let key = scope.split('/').fold(format!("AWS4{}", self.secret).into_bytes(), mac);
         let signature =
             HEXLOWER.encode(&mac(key, &format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hash(&canonical))));
@@ -81,7 +84,8 @@ impl AwsKey {
     }
 }
 
-/// What an answer in AWS's format proves. It names no version by its number. `None`: it is judged by its status alone.
+/// Returns the outcome that an answer in AWS's format proves, or `None` if the answer is judged by its status
+/// alone. Such an answer has no version number.
 pub fn outcome(action: &Action, body: &Value) -> Option<Outcome> {
     let is_read = matches!(action, Action::Read { .. });
     if body["ARN"].is_string() {

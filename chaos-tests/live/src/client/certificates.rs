@@ -19,12 +19,14 @@ use super::witness::{Connection, Witness};
 use crate::cluster::Api;
 use crate::node::name;
 
-/// Its random source: numbers that no other client has.
+/// The first number of the subscribers' random streams. No other client uses these numbers.
 const FIRST_SUBSCRIBER: u64 = 9_000_000;
 const KEPT_MAX: usize = 200;
-/// No certificate is asked about for longer: those of a soak expire, and leave the CRL.
+/// How long a client asks about a certificate at most, because a soak's certificates expire and leave the
+/// CRL.
 pub const CERTIFICATES_KEPT: Duration = Duration::from_secs(600);
-/// CRLs in a row that may lack a revocation. It counts answers, since time also passes while no node can publish.
+/// How many CRLs in a row may lack a revocation. The limit counts answers, because time also passes while no
+/// node can publish.
 const UNLISTED_MAX: u32 = 30;
 /// The `AlgorithmIdentifier` of SHA-256.
 const HASH: &[u8] = b"\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02\x01";
@@ -56,12 +58,12 @@ struct Certificate {
 enum State {
     Good,
     MaybeRevoked,
-    /// So many CRLs have lacked it since.
+    /// The certificate is revoked, and has been missing from this many CRLs since.
     Revoked(u32),
     Listed,
 }
 
-/// The issuer outlasts all jumps of the clocks, and so do its certificates.
+/// Mounts the PKI engine with an issuer and a role. The issuer and its certificates outlast all clock jumps.
 pub async fn create_issuer(api: &Api) -> anyhow::Result<()> {
     for (path, body) in [
         ("sys/mounts/pki", json!({"type": "pki", "config": {"max_lease_ttl": "175200h"}})),
@@ -73,13 +75,13 @@ pub async fn create_issuer(api: &Api) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// DER, for less than 128 bytes.
+/// Encodes a DER element whose content is shorter than 128 bytes.
 fn element(tag: u8, content: &[u8]) -> Vec<u8> {
     [&[tag, content.len() as u8], content].concat()
 }
 
 impl Certificate {
-    /// The violation in this status of OCSP, if there is one.
+    /// Returns the violation in this OCSP status, if any.
     fn judge(&mut self, status: Option<u8>) -> Option<&'static str> {
         match (status, self.state) {
             (Some(GOOD), State::Revoked(_) | State::Listed) => {
@@ -99,7 +101,7 @@ impl Certificate {
 }
 
 impl Known {
-    /// The violation in this CRL, if there is one.
+    /// Records this CRL as the newest, and returns the violation in it, if any.
     fn judge(&mut self, number: u64, der: &[u8], listed: &BTreeSet<&[u8]>) -> Option<&'static str> {
         if number < self.crl.0 {
             return Some("the CRL's number has fallen");
@@ -107,6 +109,7 @@ impl Known {
         if number == self.crl.0 && der != self.crl.1 {
             return Some("two CRLs have one number");
         }
+
         self.crl = (number, der.to_vec());
         for certificate in &mut self.certificates {
             certificate.state = match (listed.contains(&certificate.serial[..]), certificate.state) {
@@ -147,6 +150,7 @@ impl Subscriber {
         let (_, answer) = self.connection.ask(node, Method::POST, "pki/issue/any", Some(body)).await?;
         let digits = answer["data"]["serial_number"].as_str()?.replace(':', "");
         let serial = HEXLOWER.decode(digits.as_bytes()).ok()?;
+
         self.known.certificates.push_back(Certificate { serial, state: State::Good });
         if self.known.certificates.len() > KEPT_MAX {
             self.known.certificates.pop_front();
@@ -166,15 +170,17 @@ impl Subscriber {
         Some(())
     }
 
-    /// Returns a violation.
+    /// Asks OCSP for the status of a certificate, and returns the violation in the response, if any.
     async fn ask_ocsp(&mut self, node: usize) -> Option<&'static str> {
         let newest = self.known.certificates.len().checked_sub(1)?;
         let random = &mut self.connection.random;
         let place = if random.chance(50) { newest } else { random.index(newest + 1) };
+
         let serial = element(2, &self.known.certificates[place].serial);
         let id = element(0x30, &[HASH, &self.known.issuer, &serial].concat());
         let request = (0..4).fold(id.clone(), |inner, _| element(0x30, &inner));
         let response = self.get(node, &format!("ocsp/{}", BASE64URL_NOPAD.encode(&request))).await?;
+
         // The status follows the question, which the response repeats.
         let status =
             response.windows(id.len() + 1).find(|part| part.starts_with(&id)).map(|part| part[id.len()]);
@@ -184,7 +190,7 @@ impl Subscriber {
         self.known.certificates[place].judge(status)
     }
 
-    /// Returns a violation.
+    /// Fetches the CRL, and returns the violation in it, if any.
     async fn read_crl(&mut self, node: usize) -> Option<&'static str> {
         let der = self.get(node, "crl").await?;
         let Ok((_, crl)) = CertificateRevocationList::from_der(&der) else {
@@ -203,7 +209,8 @@ impl Witness for Subscriber {
         &mut self.connection
     }
 
-    /// A restore into the same cluster takes back no revocation.
+    /// Forgets the certificates only if the cluster was lost. A restore into the same cluster undoes no
+    /// revocation.
     fn forget(&mut self) {
         if self.connection.notice_loss() {
             self.known = Known::default();
@@ -215,6 +222,7 @@ impl Witness for Subscriber {
             self.known.certificates.clear();
             self.known_since = Instant::now();
         }
+
         let node = self.connection.node();
         let finding = match self.connection.random.index(10) {
             _ if self.known.issuer.is_empty() => self.learn_issuer(node).await.and(None),
@@ -223,6 +231,7 @@ impl Witness for Subscriber {
             5..=7 => self.ask_ocsp(node).await,
             _ => self.read_crl(node).await,
         };
+
         if let Some(finding) = finding {
             self.connection.shared.accuse_unless_lost(format!(
                 "{}: {finding}, at {}",

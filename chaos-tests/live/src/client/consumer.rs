@@ -15,23 +15,24 @@ use super::witness::{Connection, Witness};
 use crate::database::{BRIEF_CREDS, CREDS, CROWD_CREDS, Database, Login, STATIC_ROLE};
 use crate::node::name;
 
-/// Its random source: numbers that no other client has.
+/// The first number of the consumers' random streams. No other client uses these numbers.
 const FIRST_CONSUMER: u64 = 4_000_000;
-/// Users that a client keeps.
+/// The most users that a client keeps.
 const KEPT_MAX: usize = 20;
-/// Users whose leases end at once: enough to be revoked in bulk. So many are asked for at a time, and one act in so many does that.
+/// The number of users whose leases end at once, enough to be revoked in bulk. They are requested
+/// `CROWD_AT_ONCE` at a time, in one of `CROWD_ODDS` acts.
 const CROWD: usize = 200;
 const CROWD_AT_ONCE: usize = 20;
 const CROWD_ODDS: usize = 60;
-/// How often a password is read and tried that the database refuses, and the pause before the next time: it may be replaced
-/// between the reading and the login, and after a restore.
+/// How often a password is read and tried before its refusal is a violation, and the pause between the tries.
+/// The password may be replaced between the read and the login, and after a restore.
 const PASSWORD_TRIES: u32 = 5;
 const PASSWORD_PAUSE: Duration = Duration::from_secs(2);
 
 pub struct Consumer {
     connection: Connection,
     database: Arc<Database>,
-    /// Those who were told to it and not revoked, the oldest first.
+    /// The users that this client has received and not revoked, the oldest first.
     users: VecDeque<User>,
 }
 
@@ -75,6 +76,7 @@ impl Witness for Consumer {
         if self.connection.random.index(CROWD_ODDS) == 0 {
             return self.crowd().await;
         }
+
         match self.connection.random.index(20) {
             _ if self.users.len() >= KEPT_MAX => self.revoke().await,
             0..=6 => self.create().await,
@@ -108,6 +110,7 @@ impl Consumer {
                 break;
             }
         }
+
         let path = format!("sys/leases/revoke-prefix/{CROWD_CREDS}");
         self.ask(Method::PUT, &path, Some(json!({"sync": false}))).await;
     }
@@ -143,7 +146,7 @@ impl Consumer {
         }
     }
 
-    /// As a service that asks for its password when it connects.
+    /// Reads the static role's password and logs in with it, as a service does when it connects.
     async fn serve(&mut self) {
         for _ in 0..PASSWORD_TRIES {
             let path = format!("database/static-creds/{STATIC_ROLE}");
@@ -157,12 +160,14 @@ impl Consumer {
         self.found(0, "the password of the static role does not hold");
     }
 
+    /// Reports a violation.
     fn found(&self, node: usize, finding: &str) {
         let checker = Checker::ExternalUsers.name();
         self.connection.shared.accuse(format!("{checker}: {finding} (asked at {})", name(node)));
     }
 
-    /// At any node, which is returned with status and body. `None`: the outcome is unknown.
+    /// Sends a request to any node. Returns the node, the status and the body, or `None` if the outcome is
+    /// unknown.
     async fn ask(&mut self, method: Method, path: &str, body: Option<Value>) -> Option<(usize, u16, Value)> {
         let node = self.connection.node();
         let (status, body) = self.connection.ask(node, method, path, body).await?;

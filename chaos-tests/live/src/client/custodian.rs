@@ -15,12 +15,14 @@ use super::{AwsKey, Shared};
 use crate::cluster::Api;
 use crate::node::name;
 
-/// Its random source: numbers that no other client has.
+/// The first number of the custodians' random streams. No other client uses these numbers.
 const FIRST_CUSTODIAN: u64 = 11_000_000;
-/// Enough that some of a backup's are left to withdraw while it is restored.
+/// The most valid credentials that a client keeps. It is large enough that some of a backup's credentials are
+/// left to withdraw while the backup is restored.
 const VALID_MAX: usize = 24;
 const WITHDRAWN_MAX: usize = 60;
-/// How often it acts while no backup waits for its restore, in percent: passwords take much processor time.
+/// The chance in percent that a client tries or withdraws a credential while no backup waits for its restore.
+/// It is low because passwords take much processor time.
 const CALM_PERCENT: u64 = 10;
 const PEOPLE: &str = "auth/custody-people";
 const SERVICES: &str = "auth/custody-services";
@@ -29,18 +31,18 @@ const ROLE: &str = "service";
 
 pub struct Custodian {
     connection: Connection,
-    /// The oldest first.
+    /// The valid credentials, the oldest first.
     valid: VecDeque<Credential>,
     withdrawn: VecDeque<Credential>,
-    /// So many of the newest withdrawn ones were not tried since the last restore.
+    /// How many of the newest withdrawn credentials were not tried since the last restore.
     untried: usize,
 }
 
 struct Credential {
     secret: Secret,
-    /// It was made between a backup and the end of its restore, which may take it away.
+    /// Whether the credential was made between a backup and the end of its restore, which may take it away.
     may_be_lost: bool,
-    /// The era in which it was made, or withdrawn.
+    /// The era in which the credential was made, or withdrawn.
     era: u64,
 }
 
@@ -79,7 +81,7 @@ fn with_password(number: u64) -> Value {
 }
 
 impl Credential {
-    /// The violation in this outcome of a use, if there is one.
+    /// Returns the violation in this outcome of using the credential, if any.
     fn judge(&self, is_withdrawn: bool, works: bool) -> Option<String> {
         let noun = match self.secret {
             Secret::Token(_) => "a token",
@@ -103,7 +105,7 @@ impl Custodian {
         Ok(Self { connection, valid: VecDeque::new(), withdrawn: VecDeque::new(), untried: 0 })
     }
 
-    /// `None`: it is not certain that all of it was done.
+    /// Sends a request to any node, and returns the body, or `None` unless it has certainly succeeded.
     async fn done(&mut self, method: Method, path: &str, body: Option<Value>) -> Option<Value> {
         let node = self.connection.node();
         let (status, answer) = self.connection.ask(node, method, path, body).await?;
@@ -149,12 +151,13 @@ impl Custodian {
                 Secret::Person { user, password, token }
             }
         };
+
         let may_be_lost = self.connection.shared.rewinds.overlap(backups);
         self.valid.push_back(Credential { secret, may_be_lost, era: self.connection.era });
         Some(())
     }
 
-    /// Withdraws the oldest. It is forgotten if the outcome is unknown.
+    /// Withdraws the oldest valid credential. The credential is forgotten if the outcome is unknown.
     async fn withdraw(&mut self) -> Option<()> {
         let Credential { secret, may_be_lost, .. } = self.valid.pop_front()?;
         let era = self.connection.era;
@@ -172,7 +175,7 @@ impl Custodian {
                 let password = self.connection.shared.fresh_value();
                 let answer =
                     self.post(&format!("{PEOPLE}/users/{user}/password"), with_password(password)).await?;
-                // Not always, or in the end all would be passwords.
+                // The new password is not always kept, or in the end all credentials would be passwords.
                 if self.connection.random.chance(50) {
                     let secret = Secret::Password { user: user.clone(), password };
                     self.valid.push_back(Credential { secret, may_be_lost, era });
@@ -180,6 +183,7 @@ impl Custodian {
                 answer
             }
         };
+
         self.withdrawn.push_back(Credential { secret, may_be_lost, era });
         if self.withdrawn.len() > WITHDRAWN_MAX {
             self.withdrawn.pop_front();
@@ -187,12 +191,13 @@ impl Custodian {
         Some(())
     }
 
-    /// `None`: the answer does not tell.
+    /// Uses the credential at `node`, and returns whether it works, or `None` if the answer does not tell.
     async fn works(&self, node: usize, secret: &Secret, by_token: bool) -> Option<bool> {
         let (http, url) = (&self.connection.http, &self.connection.shared.urls[node]);
         let login = |path: String, body: Value| http.post(format!("{url}/v1/{path}")).body(body.to_string());
         let lookup =
             |token: &str| http.get(format!("{url}/v1/auth/token/lookup-self")).header("X-Vault-Token", token);
+
         let request = match secret {
             Secret::Token(token) => lookup(token),
             Secret::Person { token, .. } if by_token => lookup(token),
@@ -204,8 +209,9 @@ impl Custodian {
             }
             Secret::AccessKey(key) => key.signed(http, url, "GetRandomPassword", &json!({}))?,
         };
+
         let (status, answer) = self.connection.send(request).await?;
-        // A node whose clock is wrong refuses a good signature with another type.
+        // A node whose clock is wrong refuses a good signature with another error type.
         match (status, answer["__type"].as_str()) {
             (200, _) => Some(true),
             (400 | 403, None | Some("UnrecognizedClientException")) => Some(false),
@@ -213,12 +219,13 @@ impl Custodian {
         }
     }
 
-    /// `age`: 0 for the newest.
+    /// Tries a withdrawn or a valid credential, and judges the outcome. An `age` of 0 selects the newest.
     async fn try_one(&mut self, is_withdrawn: bool, age: usize) -> Option<()> {
         let (node, by_token) = (self.connection.node(), self.connection.random.chance(50));
         let all = if is_withdrawn { &self.withdrawn } else { &self.valid };
         let credential = all.iter().rev().cycle().nth(age)?;
         let works = self.works(node, &credential.secret, by_token).await?;
+
         let shared = &self.connection.shared;
         if let Some(finding) = credential.judge(is_withdrawn, works) {
             shared.accuse_unless_lost(format!("{finding}, at {}", name(node)));
@@ -246,7 +253,7 @@ impl Witness for Custodian {
 
     async fn act(&mut self) {
         if self.untried > 0 {
-            // The newest first: the next restore may come soon.
+            // The newest are tried first, because the next restore may come soon.
             self.try_one(true, self.withdrawn.len() - self.untried).await;
             self.untried -= 1;
             if self.valid.len() < VALID_MAX {
@@ -254,12 +261,14 @@ impl Witness for Custodian {
             }
             return;
         }
+
         if !self.connection.shared.rewinds.is_open() && !self.connection.random.chance(CALM_PERCENT) {
             if self.valid.len() < VALID_MAX {
                 self.make().await;
             }
             return;
         }
+
         let age = self.connection.random.index(WITHDRAWN_MAX);
         match self.connection.random.index(10) {
             0..=5 if self.connection.shared.is_restoring() => self.withdraw().await,

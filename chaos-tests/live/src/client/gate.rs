@@ -18,7 +18,7 @@ pub struct Gate {
 pub struct Inside<'g>(&'g Gate);
 
 impl Gate {
-    /// `None` while the gate is shut.
+    /// Counts a request as in flight until the guard is dropped. Returns `None` while the gate is shut.
     pub fn enter(&self) -> Option<Inside<'_>> {
         self.inside.fetch_add(1, Ordering::SeqCst);
         let inside = Inside(self);
@@ -27,7 +27,7 @@ impl Gate {
         (!self.shut.load(Ordering::SeqCst)).then_some(inside)
     }
 
-    /// Returns when no request is in flight any more.
+    /// Shuts the gate, and waits until no request is in flight.
     pub async fn shut(&self) -> anyhow::Result<()> {
         self.shut.store(true, Ordering::SeqCst);
         let began = Instant::now();

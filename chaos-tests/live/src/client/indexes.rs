@@ -4,20 +4,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Default)]
 pub struct Indexes {
-    /// The last index of the clusters before.
+    /// The greatest index of the run's earlier clusters.
     before: AtomicU64,
     greatest: AtomicU64,
 }
 
 impl Indexes {
-    /// The index as if all clusters of the run had one log.
+    /// Returns the index as if all clusters of the run had one log.
     pub fn in_run(&self, index: u64) -> u64 {
         let index = self.before.load(Ordering::Relaxed) + index;
         self.greatest.fetch_max(index, Ordering::Relaxed);
         index
     }
 
-    /// Answers from now on come from another cluster. To be called only while no request is in flight.
+    /// Notes that answers now come from another cluster. No request may be in flight during this call.
     pub fn begin_cluster(&self) {
         self.before.store(self.greatest.load(Ordering::Relaxed), Ordering::Relaxed);
     }
