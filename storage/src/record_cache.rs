@@ -128,8 +128,8 @@ impl RecordCache {
             GuardResult::Guard(reservation) => {
                 let latest = load()?;
                 if self.fits(key, &latest) {
-                    // This fails if the writer has inserted a newer record meanwhile, which the
-                    // caller will notice.
+                    // The insert fails if the writer has cached a newer record meanwhile. The caller notices
+                    // that write when it checks whether a chunk was written during its read.
                     let _newer = reservation.insert(latest.clone());
                 }
                 Ok(latest)

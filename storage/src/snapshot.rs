@@ -365,8 +365,8 @@ impl SnapshotStore {
         self.keep(manifest, draft.path(), number)
     }
 
-    /// Makes `snapshot` the current one, unless that is newer. The snapshot that is not kept is removed after
-    /// its last use.
+    /// Makes `snapshot` the current snapshot, unless the current one is newer. The snapshot that is not kept
+    /// is removed after its last use.
     pub fn make_current(&self, snapshot: &SnapshotData) {
         let mut current = self.current.lock();
         match &*current {

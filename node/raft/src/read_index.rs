@@ -1,4 +1,5 @@
-//! The read index: no linearizable answer without a point in the log that was proven, by a lease or a quorum (I4).
+//! Confirms read indexes. A linearizable read needs a *proof*: the leader's lease or a quorum confirms the
+//! log index that a node must have applied before it answers (I4).
 //!
 //! Readers that arrive while a proof is under way wait for the next one and share it: an answer may only come from a
 //! proof that began after the question. So one proof at a time serves any number of readers. The leader proves
@@ -29,7 +30,7 @@ use crate::transport::peers::{PeerError, ReadIndexChannel};
 const READERS_MAX: usize = 65_536;
 /// How often a proof yields to other tasks before it begins. The value was chosen by measurement.
 const GATHERING_YIELDS: usize = 4;
-/// Proofs that begin within one round trip to a far leader, at most.
+/// The most proofs that begin within one round trip to a leader that is far away.
 const PROOFS_PER_ROUND_TRIP: u32 = 32;
 /// The most proofs under way at a time. This covers three round trips, because a leader without a lease needs
 /// two more round trips for each proof.
@@ -298,7 +299,8 @@ impl Inner {
     ) -> Result<ReadIndex, ReadIndexError> {
         let answer = tokio::select! {
             answer = line.ask(leader, ReadIndexRequest {}, begun + ROUND_TIMEOUT) => answer,
-            // A leader that hangs would cost the whole round, though its successor is known.
+            // Give up as soon as the leader changes. Otherwise a hung leader would delay the read until the
+            // timeout, although its successor is known.
             () = self.dependencies.roster.leader_changed(Some(leader)) => return Err(ReadIndexError::NoLeader),
         };
 

@@ -40,7 +40,7 @@ pub fn is_name(name: &str) -> bool {
         && bytes.iter().all(|byte| is_word(*byte) || matches!(byte, b'-' | b'.'))
 }
 
-/// Settings of tokens that also have a name with `token_` in front.
+/// The deprecated names of token settings. The current name of each has `token_` in front.
 pub const DEPRECATED_TOKEN_NAMES: [&str; 6] =
     ["policies", "bound_cidrs", "num_uses", "ttl", "max_ttl", "period"];
 

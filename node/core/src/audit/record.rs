@@ -113,7 +113,7 @@ pub struct Record {
     shared: Memory,
     request_at: usize,
     mount_at: usize,
-    /// The kind of texts in the answer's data.
+    /// The kind of texts in the response's data, which decides whether their hashes may be cached.
     answers: Texts,
 }
 

@@ -15,7 +15,7 @@ use super::access_key::{SECRET_CHARACTERS, new_id};
 
 /// The prefix of AWS's temporary key IDs.
 const ID_PREFIX: &str = "ASIA";
-/// AWS's own limits.
+/// The durations that a session may have, in seconds. AWS has the same limits.
 const DURATIONS_S: RangeInclusive<u64> = 900..=43_200;
 const DURATION_S_DEFAULT: u64 = 3_600;
 const ROLE_PATH_BYTES_MAX: usize = 512;

@@ -1,4 +1,4 @@
-//! Merges one record by the rule of its row.
+//! Merges one record during a restore, by the rule that its row in the table of record types declares.
 //!
 //! If the present state lacks a record, that record has ended, unless a restore removed it for being newer
 //! than its backup. So each restore notes such *rolled-back* records, and an undo or a newer backup can bring
@@ -37,8 +37,8 @@ impl Merger {
             return self.carry_rolled_back(ctx, present, pair.key);
         };
 
-        // If the restored state is served already, only some rows are merged, and no record that was written
-        // since.
+        // An earlier release may have switched to the restored state without a merge. Then only keys,
+        // revocations and always-merged rows are merged, and records written since the switch are skipped.
         let is_served = self.mode.served_since != 0;
         let is_rewritten = is_served
             && pair.restored.as_ref().is_some_and(|record| record.revision >= self.mode.served_since);
@@ -52,7 +52,7 @@ impl Merger {
             return Ok(());
         }
 
-        // A newer mount is also kept for a key in its trash.
+        // A mount that is newer than the backup is kept if its trash holds an object with keys.
         if let (Some(mount), Some(record)) = (range.mount, &pair.present)
             && (fate == Fate::Newer && row.kind == Kind::TrashedObject && !self.mode.is_exact)
             && is_trashed_key(&ctx.barrier.open(pair.key, &record.sealed)?.payload)
@@ -87,7 +87,8 @@ impl Merger {
         if is_reported && is_mirrored && is_restored && pair.restored.is_none() {
             self.report.retract(Outcome::Removed, row.name);
         }
-        // Not every way of revoking finds a credential while it is rolled back.
+        // Warn if a rolled-back credential returns, because a revocation may have missed it while it was
+        // absent.
         let is_back = is_restored && rolled_back.as_ref().is_some_and(|note| note.sealed != WITHHELD);
         if is_counted && is_back && !pair.is_late {
             self.report.add(Outcome::Unverified, row.name, 1);
@@ -180,7 +181,7 @@ impl Merger {
         }
         if let Some(secret) = difference.loosened_secret.take() {
             self.loosened.insert(secret, pair.key.to_vec());
-            // The resource policy goes back whether the rule is applied or not.
+            // The restored resource policy takes effect whether the rule is applied or not, so always warn.
             difference.warnings.drain(..).for_each(|warning| self.report.warn(warning));
         }
 
@@ -195,9 +196,9 @@ impl Merger {
             });
         }
 
-        // A record that changes is merged again, and must not be counted again for what stays as it is. If
-        // the rules are not applied, the rule for data would also count what the rule for its revocations
-        // counts.
+        // Avoid counting twice. A record that changes during the restore is merged again, and that merge
+        // counts only if it writes something. If the rules are not applied, data is not counted either,
+        // because the rule for its revocations counts the same things.
         let is_repeated = match is_applied {
             true => txn.is_empty() && (pair.is_late || (self.mode.is_undo && !is_present_newer)),
             false => pair.is_late || matches!(row.class, Class::Data(_)),
@@ -223,7 +224,8 @@ impl Merger {
     ) -> Result<bool, Error> {
         let mode = self.mode;
         if pair.is_late && !mode.is_known {
-            // Other systems go on without a held cluster, whatever it writes about them.
+            // A record written during the restore is newer, unless it mirrors another system and this cluster
+            // is on hold: that system keeps changing without this cluster, so the record may be stale.
             return Ok(!row.is_always_merged || !hold::is_cluster_held(present.view, ctx.barrier)?);
         }
 
@@ -245,7 +247,8 @@ impl Merger {
             note = None;
         }
 
-        // A revocation that went with its mount comes back with it.
+        // A revocation that an earlier restore removed along with its mount is merged again once that mount
+        // is back.
         if let Some(range) =
             present.index.find(key).filter(|range| matches!(range.row.class, Class::Revocation(_)))
             && let Some(record) = note.take()
@@ -257,7 +260,8 @@ impl Merger {
     }
 
     /// Stores the note that the record `key` was rolled back, or deletes it if `note` is `None`. Returns
-    /// whether there was a note before.
+    /// whether there was a note before. In a dry run, or if the restored state is served already, does
+    /// nothing and returns `false`.
     pub(super) fn note_rolled_back(
         &mut self,
         ctx: &Context<'_>,
@@ -319,7 +323,7 @@ fn note_of(mode: Mode, row: &RecordType, fate: Fate, record: Record) -> Option<R
         Class::Credential(..) | Class::Derived(Merge::Intersection) if mode.is_known => Some(record),
         // Unless a revocation goes with its newer mount, an exact restore has removed it on purpose.
         Class::Revocation(_) => (fate == Fate::Newer).then_some(record),
-        // Deleted data comes back in any case.
+        // Data needs no note, because a restore brings it back whether it was deleted or rolled back.
         Class::Data(_) => None,
         Class::Configuration(..) | Class::KeyMaterial(..) | Class::Credential(..) | Class::Derived(_) => {
             Some(Record { sealed: WITHHELD.into(), ..record })

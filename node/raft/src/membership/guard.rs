@@ -133,8 +133,8 @@ impl Membership {
         Err(MembershipError::NoMajorityLeft { living: (goal & &living).len(), voters: goal.len(), unfit })
     }
 
-    /// Returns the first of `candidates`, other than this node, that shows that it can lead. Nothing is
-    /// written, since this node's disk may hang.
+    /// Asks all `candidates` other than this node at once, and returns the first to show that it can lead.
+    /// Nothing is written, since this node's disk may hang.
     pub(super) async fn successor(&self, candidates: &BTreeSet<u64>) -> Result<u64, MembershipError> {
         let mut voters = self.members();
         voters.retain(|member| member.node_id != self.node_id && candidates.contains(&member.node_id));

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// Round trips below this count as zero, and lengthen no timeout.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(15);
-/// Round trips that a call may take: two to connect, its own, and those of a proof at the other end.
+/// The number of round trips that a call may take: two to connect, one for the call itself, and the rest for
+/// the callee to confirm a read index.
 const ROUND_TRIPS_OF_A_CALL: u32 = 6;
 /// The pause between two pings of a member.
 pub const PING_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,7 +35,7 @@ const SLOW_PING_MEMORY: Duration = Duration::from_secs(8);
 /// How long a leader that has handed over because of its delay goes on reporting that delay. The delay may
 /// end with the leader's load, and appear at its successor.
 const HANDOVER_DELAY_MEMORY: Duration = Duration::from_secs(60);
-/// A disk that takes longer for a sync is not slow but hung, and not waited for.
+/// A disk whose sync takes longer than this counts as hung rather than slow, and is not waited for.
 pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 
 /// The newest measurements.
@@ -225,8 +226,8 @@ impl PeerHealth {
         self.longest_round_trip() * ROUND_TRIPS_OF_A_CALL
     }
 
-    /// How much longer a call to any member, voter or not, may take than over a short link. Use this for how
-    /// long an answer may take, never for when to act.
+    /// How much longer a call to any member, voter or not, may take than over a short link. Use this only to
+    /// extend the wait for an answer, never to time an action of this node.
     pub fn member_call_grace(&self) -> Duration {
         self.longest_of(|_| true) * ROUND_TRIPS_OF_A_CALL
     }

@@ -18,7 +18,7 @@ pub const TYPE: &str = "totp";
 const NAMESPACE: &str = "root";
 
 const PERIOD_S_DEFAULT: i64 = 30;
-/// A code that is valid for longer is a password.
+/// The longest period of a code. A code that stayed valid for longer would in effect be a password.
 const PERIOD_S_MAX: i64 = 24 * 3_600;
 const KEY_BYTES_DEFAULT: i64 = 20;
 const KEY_BYTES_MAX: i64 = 256;

@@ -35,8 +35,8 @@ pub struct Verdict<'a> {
     pub(crate) obstacle: Option<&'static str>,
 }
 
-/// Decides about an access by the rules and the statements. `asker` is `None` if the caller's names were not
-/// looked up: then whatever statements would have to decide is denied.
+/// Decides about an access by the path rules and the IAM statements. `asker` is `None` if the caller's names
+/// were not looked up. In that case, any access for which statements must be evaluated is denied.
 pub(super) fn decide<'a>(
     acl: &'a Acl,
     asker: Option<Asker<'_>>,

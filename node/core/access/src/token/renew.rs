@@ -20,9 +20,9 @@ pub struct Renewed {
     pub txn: Txn,
 }
 
-/// Renews a token for `increment_ms` from now on (0: the increment of the last time), within its
-/// limits. A periodic token is renewed for its period. The current limit of the mount that issued
-/// it applies too.
+/// Renews a token for `increment_ms` from now on, within its own limits and the current limit of the mount
+/// that issued it. An increment of 0 repeats the last renewal's increment, or else the token's TTL. A
+/// periodic token is renewed for its period.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the token is not renewable, or has reached its maximum lifetime.
@@ -85,7 +85,8 @@ pub fn plan_renew(
     txn.preconditions.extend(token.preconditions.iter().cloned());
     store::put_again(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     store::put_index(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
-    // Descendants and leases may now outlast the token.
+    // If the renewal shortens the token's life, its descendants and leases could outlast it. Schedule their
+    // end.
     if ends_ms < token.expires_at_ms {
         store::schedule_expiry(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     }

@@ -84,8 +84,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Returns the API path of a secret in a folder of KV v2. KV v1 has no such folders, so it has one path for
-/// everything.
+/// Returns the API path of a secret below one of KV v2's endpoint folders, such as `metadata`. KV v1 has no
+/// such folders, so `folder` is ignored there.
 fn api_path(mount: &Mount, folder: &str, path: &str) -> String {
     if mount.is_versioned() {
         format!("{}{folder}/{path}", mount.path())

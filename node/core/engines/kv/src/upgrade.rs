@@ -11,7 +11,7 @@ use crate::records::{self, Address};
 use crate::v1::Secret;
 use crate::v2::Meta;
 
-/// Maximum number of writes in one batch.
+/// A batch ends when it reaches this many writes. The writes for its last record may exceed the limit.
 pub const BATCH_RECORDS_MAX: usize = 512;
 /// A batch ends when it reaches this many bytes. Its last record may exceed the limit.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;

@@ -14,7 +14,7 @@ pub struct Caller {
     pub object_id: String,
     app_id: String,
     pub groups: Vec<String>,
-    /// The machine, or else the managed identity.
+    /// The resource ID of the machine, or of the managed identity if the token names no machine.
     resource_id: ResourceId,
     /// The managed identity. In AKS, its resource group differs from the machine's.
     #[serde(default)]

@@ -49,7 +49,7 @@ pub struct Settings {
     urls: UrlLists,
 }
 
-/// The values that `null` restores in a request.
+/// A field that a request sets to `null` is reset to its value here.
 impl Default for Settings {
     fn default() -> Self {
         Self {

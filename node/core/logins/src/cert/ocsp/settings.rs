@@ -103,7 +103,7 @@ impl Settings {
     /// Parses `ca_certificates`.
     ///
     /// # Errors
-    /// [`Error::Invalid`]: the text is not empty, and has no valid certificates.
+    /// [`Error::Invalid`]: a certificate cannot be parsed, or the text is not blank but has no certificate.
     pub fn certificates(&self) -> Result<Vec<Certificate>, Error> {
         let parsed = parsed::all_of_pem(&self.ca_certificates);
         let parsed = parsed.filter(|all| self.ca_certificates.trim().is_empty() || !all.is_empty());
