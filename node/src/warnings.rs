@@ -11,8 +11,8 @@ use crate::disk::MIB;
 use crate::node::Node;
 use crate::node::aside::{DIVERGED_PREFIX, SUPERSEDED_PREFIX};
 
-/// This many recent logins from one address at one mount are a flood: about 3 a second for an hour, or all at
-/// once.
+/// This many recent logins from one address at one mount are a flood. The count halves every ten minutes, so
+/// it is reached by one burst, or by about 3.5 logins a second for an hour.
 const LOGINS_MAX: f64 = 3_000.0;
 /// How far the cluster's time may be ahead of the clocks.
 const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;

@@ -107,7 +107,8 @@ async fn key(importer: &mut Importer, name: &str, path: &str, source: Value) -> 
         return importer.put_over(is_built_in, "OIDC keys", path, settings).await.map(drop);
     }
 
-    // Such a key may be replaced without `-overwrite`, because its key pairs at the target go on verifying.
+    // A key at the target that is the built-in one, or has the source's settings, may be replaced without
+    // `-overwrite`, because its key pairs at the target go on verifying.
     let is_default = importer
         .read_target(path)
         .await?

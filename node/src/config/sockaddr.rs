@@ -44,7 +44,7 @@ impl Network {
         let mut address: SocketAddr =
             address.ok_or("it must be an address or a known host name, with a port")?;
 
-        // Go takes `[::]` for all addresses, also on a machine without IPv6.
+        // In Vault, as in any Go program, `[::]` means all addresses even on a machine without IPv6.
         if address.ip().is_unspecified() && !(self.has_ipv6)() {
             address.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }

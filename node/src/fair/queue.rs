@@ -13,7 +13,7 @@ use super::{Caller, HeavyCallers, Resource};
 use crate::failure::Failure;
 use crate::metrics;
 
-/// Requests in one queue at most, whatever they cost.
+/// The most requests that may wait in one queue, whatever they cost.
 const WAITING_MAX: usize = 4_096;
 /// The longest that any request waits.
 const PATIENCE: Duration = Duration::from_secs(30);

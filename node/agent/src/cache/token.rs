@@ -30,14 +30,14 @@ const WATCH_TRUST: Duration = Duration::from_secs(12);
 pub enum Access {
     /// A login is in progress.
     Pending,
-    /// A login is in progress after the cluster has refused the previous token, whose leases have ended with
-    /// it.
+    /// A login is in progress after the previous token was refused, or has expired while the cluster was
+    /// reachable. The token's leases have ended with it.
     Revoked,
     /// The login got no response.
     Offline,
     /// The login failed on this machine, for example on a missing file.
     Failed,
-    /// The cluster has refused the login, so cached answers must not be used.
+    /// The cluster has refused the login or the fixed token, so cached answers must not be used.
     Refused,
     Token(Secret<String>),
 }

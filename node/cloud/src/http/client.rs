@@ -28,7 +28,7 @@ const TOO_LONG: &str = "it took too long";
 
 #[derive(Default)]
 pub struct Settings {
-    /// Whether to use no proxy, whatever the variables say.
+    /// Whether to connect without a proxy, even if the environment variables name one.
     pub is_direct: bool,
     /// The most redirects that are followed, never from TLS to plain HTTP. The request is sent again to the
     /// new URL, so this must be 0 if it has a secret.

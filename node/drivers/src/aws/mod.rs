@@ -48,8 +48,8 @@ const MESSAGE_CHARS_MAX: usize = 500;
 /// list, the action that removes it, and that action's parameter.
 type Possession = (&'static str, &'static str, &'static str, &'static str);
 
-/// Everything that gives a user access. The keys are removed first, because groups and policies may also deny
-/// access.
+/// Everything that gives a user access. The keys are removed first, because removing a group or a policy that
+/// denies something would give the keys more access.
 const ACCESS: &[Possession] = &[
     ("ListAccessKeys", "AccessKeyId", "DeleteAccessKey", "AccessKeyId"),
     ("ListAttachedUserPolicies", "PolicyArn", "DetachUserPolicy", "PolicyArn"),

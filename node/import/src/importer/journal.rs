@@ -27,7 +27,8 @@ use crate::server::{Server, send};
 use crate::stored::Source;
 
 pub const JOURNALS: &str = "sys/import/journal";
-/// The two groups of entries. The entries of single items are few, and are all kept in memory.
+/// The journal's two groups of entries: for items that are imported singly, and in batches. The entries of
+/// single items are few, and are all kept in memory.
 pub const SINGLE: &str = "s";
 pub const BATCHED: &str = "b";
 /// Members that users change themselves. An update leaves them alone unless they have changed at the source.

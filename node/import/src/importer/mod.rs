@@ -61,7 +61,7 @@ pub struct Importer {
     pub to: Client,
     pub writer: Writer,
     pub offboarded: Offboarded,
-    /// The other namespaces that were imported into the target, by the paths of their policies and mounts.
+    /// Maps the path of each policy or mount that was imported from another namespace to that namespace.
     pub claims: BTreeMap<String, String>,
     /// The journal of a stored source. `None` if the source is a running server.
     pub journal: Option<Journal>,

@@ -30,7 +30,8 @@ pub const TOKEN: &[Field] = &[
         _ => kind.clone(),
     }),
 ];
-/// The old names without `token_`, each with the spelling under which some methods store it.
+/// The old names of a role's token fields, which lack the prefix `token_`. Each comes with the spelling under
+/// which some login methods store it.
 pub const OLD_NAMES: [[&str; 2]; 6] = [
     ["policies", "Policies"],
     ["bound_cidrs", "BoundCIDRs"],

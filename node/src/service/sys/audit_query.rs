@@ -115,10 +115,11 @@ async fn scan<T>(
     long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), read).await
 }
 
-/// A query whose names have been followed.
+/// An audit query that is ready to run: the names, credentials and objects that it asks about have been
+/// traced through the members' audit files.
 pub(super) struct Search {
     pub query: Query,
-    /// The nodes at which following the names has failed.
+    /// The nodes at which that tracing has failed.
     pub lacking: Lacking,
     /// Accessors that rows may have, though their tokens have ended.
     pub accessors: BTreeSet<String>,

@@ -118,7 +118,8 @@ pub struct LeaderStatus {
 }
 
 /// Reports the node's health as a status code, for load balancers. Each code can be overridden in the query.
-/// The answer of a node that cannot serve is changed only by the override for that case.
+/// `standbyok` does not hide that a node cannot serve at all: only the parameter for that case, such as
+/// `sealedcode`, changes its code.
 pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let query = HealthQuery::parse(&call.query.first_fields())?;
     let cluster = service.node().cluster().filter(|cluster| cluster.is_initialized());

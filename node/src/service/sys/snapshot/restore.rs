@@ -1,11 +1,13 @@
 //! Restores a backup, or the state that the last restore replaced.
 //!
-//! The whole file is verified first. Then [`Staging`] brings it in: before its switch nothing has changed, and after it every node
-//! has the whole backup. The replaced state is kept for the trash's time, and then deleted (`cluster/sweep.rs`).
+//! The whole file is verified first. Then [`Staging`] writes it to the spare slot and switches slots. Before
+//! the switch nothing has changed, and after it every node has the whole backup. The replaced state is kept
+//! for the trash's retention, and then deleted (`cluster/sweep.rs`).
 //!
-//! A backup of another cluster brings its keys along: from then on every node is sealed by them, and the cluster's own
-//! records wait until an operator gives them ([`crate::backup::handover`]). It also puts the cluster on hold
-//! ([`conclave_kernel::hold`]), even if an earlier restore has brought these keys already.
+//! A backup that this cluster's keys do not open replaces them with its own keys. Every node is then sealed,
+//! and the cluster's own records wait until the backup's keys are unsealed ([`crate::backup::handover`]). A
+//! backup of another cluster also puts this cluster on hold ([`conclave_kernel::hold`]), even if an earlier
+//! restore has brought its keys already.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -66,7 +68,7 @@ const NOT_DESCENDED: &str = "This cluster has not seen what happened after the b
 const REPLACES_KEPT: &str =
     "This deletes the state from before the previous restore, which cannot be undone any more";
 
-/// Which route has taken a backup.
+/// The route by which a backup was uploaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Variant {
     Plain,
@@ -106,7 +108,8 @@ pub async fn restore(
     let is_own = is_own(&contents, &unsealed);
     if !is_own {
         check_foreign(&contents, is_forced)?;
-        // After a restart in the middle, no node could open the CA's key, and so none would reach another.
+        // In strict mode, nodes that restart before the restored cluster is unsealed could not open the CA's
+        // key, and so none would reach another.
         if KeySettings::load(cluster)?.is_strict {
             return Err(Failure::invalid(
                 "a backup with other keys cannot be restored in strict mode. Turn that off until the restored cluster is \
@@ -211,7 +214,8 @@ fn mode_of(options: &RestoreOptions) -> Mode {
     Mode { is_exact: options.exact, is_dry_run: options.dry_run, ..Mode::default() }
 }
 
-/// Requires the right to restore, for the routes that do or show what a restore does at a path of their own.
+/// Requires the right to write to the restore's path. Undo and dry run have paths of their own, but they do
+/// or show what a restore does.
 async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
     plan::as_caller(cluster, call, |_, caller, _| {
         caller.identity.acl().require(&Right::new(Operation::Write, PATH))
@@ -282,8 +286,9 @@ impl Job {
             );
         }
 
-        // A seal count that contradicts the backup's shows that the nodes were started from older copies of
-        // their disks, which leaves no other trace.
+        // The seal count is the record that counts encryptions. If it is no newer than the backup but differs
+        // from the backup's, the nodes were started from older copies of their disks, which leaves no other
+        // trace.
         let contradicts = |count: Record| {
             count.revision <= meta.index
                 && contents.seal_count.as_ref().is_some_and(|theirs| count.sealed != *theirs)
@@ -299,7 +304,8 @@ impl Job {
             || self.lineage.has_lost(meta.index, meta.time_ms)
             || ctx.view.get(&plain_key(Kind::SealCount))?.is_some_and(contradicts);
 
-        // Times say nothing about the backups of a superseded site, which may have gone on after the promotion.
+        // A superseded site may have gone on making backups after the promotion. Their times do not show that
+        // they are outside this history, so compare their epoch and index with the cuts.
         let is_cut_off =
             !self.is_foreign(contents) && Cuts::load(ctx.view)?.exclude(meta.epoch.unwrap_or(0), meta.index);
         self.mode.is_known = self.marker.is_whole()
@@ -438,8 +444,8 @@ fn is_still_authorized(cluster: &Cluster, call: &Call) -> bool {
     plan::authorize(cluster, call).is_ok_and(|(_, verdict)| verdict.is_ok())
 }
 
-/// Refuses another cluster's backup if it can be restored only where it was made, or if the restore is not
-/// forced.
+/// Refuses a backup that this cluster's keys do not open, if it can be restored only where it was made, or if
+/// the restore is not forced.
 fn check_foreign(contents: &Contents, is_forced: bool) -> Result<(), Failure> {
     let made_by =
         format!("the backup was created by the cluster {}, or modified since", contents.cluster_id());

@@ -59,7 +59,7 @@ async fn receive(service: &Service, mut upload: Unread) -> Result<File, Failure>
     Ok(file.into_inner().into_std().await)
 }
 
-/// Returns this node's keys, including a term that another node may just have added.
+/// Returns this node's keys, including a new key term that another node may just have added.
 pub(super) fn newest_keys(cluster: &Cluster) -> Result<Arc<Unsealed>, Failure> {
     cluster.refresh_keys()?;
     cluster.seal.unsealed().ok_or(Failure::Sealed)
