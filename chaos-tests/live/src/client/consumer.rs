@@ -15,7 +15,7 @@ use super::witness::{Connection, Witness};
 use crate::database::{BRIEF_CREDS, CREDS, CROWD_CREDS, Database, Login, STATIC_ROLE};
 use crate::node::name;
 
-/// The first number of the consumers' random streams. No other client uses these numbers.
+/// The first number of the consumers' random streams.
 const FIRST_CONSUMER: u64 = 4_000_000;
 /// The most users that a client keeps.
 const KEPT_MAX: usize = 20;
