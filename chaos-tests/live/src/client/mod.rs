@@ -57,23 +57,24 @@ use rights::Pool;
 /// How long a client waits for an answer: some give up before the server does (5 s), some after.
 const TIMEOUTS: [Duration; 3] = [Duration::from_millis(1500), Duration::from_secs(4), Duration::from_secs(8)];
 const CONNECT_MAX: Duration = Duration::from_millis(800);
-/// How often a write with an idempotency key is tried, and the longest pause before it is repeated.
+/// How often a write with an idempotency key is tried.
 const TRIES: u32 = 6;
 /// How often a completed write is repeated nevertheless, as if its answer had been lost, in percent.
 const AGAIN_PERCENT: u64 = 10;
+/// The longest pause before a write is repeated.
 const REPEAT_PAUSE_MAX: Duration = Duration::from_millis(400);
 /// Longest pause of a client between requests. Faster clients would only make the processors the bottleneck.
 const THINK_MAX: Duration = Duration::from_millis(60);
 
 /// Lifetime of a version where the server deletes versions automatically.
 const LASTS_MS: u64 = 5_000;
-/// Keys of such versions that clients read: about as many as are written while one lasts, and as long again.
+/// How many keys of such versions clients read: about as many as are written in two lifetimes.
 const RECENT_MAX: usize = 40;
-/// Clients that only observe have numbers from here.
+/// The first ID of the clients that only observe.
 const FIRST_OBSERVER: u32 = 1_000_000;
-/// A client that finds the gate shut looks again after this.
+/// How long a client waits after it has found the gate shut.
 const SHUT_PAUSE: Duration = Duration::from_millis(20);
-/// Keys whose versions a client remembers.
+/// The most keys whose versions a client remembers.
 const VERSIONS_MAX: usize = 1000;
 
 /// State that all clients share. It has no `Debug`: it holds the root token.
@@ -82,20 +83,20 @@ pub struct Shared {
     pub token: String,
     pub users: Users,
     pub recorder: Recorder,
-    /// Where the cluster makes users, if the run has one.
+    /// The database in which the cluster creates users, if the run has one.
     pub database: Option<Arc<Database>>,
-    /// Those that write files.
+    /// The agents that write files for applications.
     pub agents: Agents,
     /// The factor for the pauses between requests.
     pub slower: u32,
-    /// The current set of keys: old ones are mostly left alone, so that no key's history grows too
-    /// long to judge.
+    /// The number of the current set of keys. Old sets are mostly left alone, so that no key's history grows
+    /// too long to judge.
     pub epoch: AtomicU64,
     /// The first epoch whose keys may still be asked for: a restore leaves those before it behind.
     pub oldest_epoch: AtomicU64,
     pub stop: AtomicBool,
     pub gate: Gate,
-    /// Whether the clients' requests are part of the history now: those that a restore takes back are not.
+    /// Whether the clients' requests are now part of the history. Requests that a restore will undo are not.
     judged: AtomicBool,
     observers: AtomicU32,
     /// Keys whose versions the server deletes automatically.
@@ -104,15 +105,18 @@ pub struct Shared {
     rights: Pool,
     values: AtomicU64,
     pub indexes: Indexes,
-    /// Folders that were read back whole after a move, a restore from the trash, and a restore from a backup.
+    /// How many folders were read back whole after a move, a restore from the trash, and a restore from a
+    /// backup.
     pub transfers: [AtomicU64; 3],
-    /// Answers of OCSP that said "revoked".
+    /// How many OCSP responses said "revoked".
     pub revocations_seen: AtomicU64,
-    /// Refusals of withdrawn credentials, and decryptions of earlier ciphertexts, after a restore.
+    /// How often a withdrawn credential was refused after a restore.
     pub still_withdrawn: AtomicU64,
+    /// How often an earlier ciphertext was decrypted after a restore.
     pub still_decrypted: AtomicU64,
     pub rewinds: Rewinds,
-    /// Eras that may have lost all that was acknowledged, revocations too. Odd from the loss of a cluster until it is restored.
+    /// Counts the eras that may have lost all acknowledged writes, including revocations. The count is odd
+    /// from the loss of a cluster until it is restored.
     losses: AtomicU64,
     /// Violations found by clients that check the answers themselves.
     pub violations: Mutex<Vec<String>>,
@@ -156,8 +160,8 @@ impl Shared {
         }
     }
 
-    /// Switches to new keys; none of the earlier ones is requested again. Only
-    /// while the gate is shut.
+    /// Switches to new keys when the cluster is lost or replaced. No earlier key is requested again. The gate
+    /// must be shut during this call.
     pub fn begin_era(&self, judged: bool) {
         self.losses.fetch_add(1, Ordering::Relaxed);
         self.begin_era_of_restore(judged);
@@ -172,7 +176,7 @@ impl Shared {
         self.judged.store(judged, Ordering::Relaxed);
     }
 
-    /// The outcome that an answer, or its absence, proves.
+    /// Returns the outcome that an answer, or its absence, proves.
     fn outcome(&self, action: &Action, answer: Result<Raw, reqwest::Error>) -> Outcome {
         let mut outcome = answer::outcome(action, answer);
         if let Outcome::Ok(answer) = &mut outcome {
@@ -181,14 +185,15 @@ impl Shared {
         outcome
     }
 
-    /// Records what a client has found, unless a restore will take back what it was about.
+    /// Records a violation, unless a restore will undo the writes that it is about.
     fn accuse(&self, violation: String) {
         if self.judged.load(Ordering::Relaxed) {
             self.violations.lock().push(violation);
         }
     }
 
-    /// Records a finding about revocations or keys, which hold also during a restore into the same cluster.
+    /// Records a violation about revocations or keys, unless the cluster is lost. Their guarantees also hold
+    /// during a restore into the same cluster.
     fn accuse_unless_lost(&self, violation: String) {
         if self.losses.load(Ordering::Relaxed).is_multiple_of(2) {
             self.violations.lock().push(violation);
@@ -204,7 +209,7 @@ impl Shared {
         self.oldest_epoch.load(Ordering::Relaxed)
     }
 
-    /// A number that was never written before.
+    /// Returns a number that was never written before.
     fn fresh_value(&self) -> u64 {
         self.values.fetch_add(1, Ordering::Relaxed)
     }
@@ -219,11 +224,11 @@ pub struct Client {
     timeout: Duration,
     /// The newest version of each key that this client was told of, for check-and-set.
     versions: HashMap<String, u64>,
-    /// With it, the client uses AWS's API for all that can be said in it.
+    /// With this key, the client uses AWS's API for every request that this API can express.
     aws_key: Option<Arc<AwsKey>>,
 }
 
-/// The HTTP client of the client with this number, and how long that waits for an answer.
+/// Returns an HTTP client and the request timeout for the client with this ID.
 fn connection(id: u32) -> anyhow::Result<(reqwest::Client, Duration)> {
     let http = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_MAX).build()?;
     Ok((http, TIMEOUTS[id as usize % TIMEOUTS.len()]))
@@ -267,12 +272,15 @@ impl Client {
                 tokio::time::sleep(SHUT_PAUSE).await;
                 return Ok(());
             };
-            // Its key must not be used any more. While a request is inside the gate, the era does not change.
+
+            // The action's key belongs to its era. While a request is inside the gate, the era does not
+            // change.
             if shared.era() != era {
                 return Ok(());
             }
             let outcome = self.ask(node, &action).await?;
             drop(inside);
+
             let done = matches!(outcome, Outcome::Ok(_)) && !self.random.chance(AGAIN_PERCENT);
             if !repeatable || done || attempt == TRIES {
                 return Ok(());
@@ -280,6 +288,7 @@ impl Client {
             if let Outcome::Failed { status: 400..500 } = outcome {
                 return Ok(());
             }
+
             node = self.random.index(self.shared.urls.len());
             tokio::time::sleep(self.random.between(Duration::ZERO, REPEAT_PAUSE_MAX)).await;
         }
@@ -290,6 +299,7 @@ impl Client {
     pub async fn ask(&mut self, node: usize, action: &Action) -> anyhow::Result<Outcome> {
         let operation = self.look(node, action).await?;
         let outcome = operation.outcome.clone();
+
         if let (Outcome::Ok(answer), Action::Read { key, .. } | Action::Write { key, .. }) =
             (&outcome, action)
         {
@@ -298,6 +308,7 @@ impl Client {
             }
             self.versions.insert(key.clone(), answer.version.unwrap_or(0));
         }
+
         if self.shared.judged.load(Ordering::Relaxed) {
             self.shared.recorder.record(operation)?;
         }

@@ -19,12 +19,12 @@ use crate::cluster::{Api, SNAPSHOT};
 use crate::node::name;
 
 pub const MOUNT: &str = "undo";
-/// Its random source: numbers that no other client has.
+/// The first number of the movers' random streams. No other client uses these numbers.
 const FIRST_MOVER: u64 = 6_000_000;
-/// Of one round.
+/// The number of secrets in one round, and of versions of each secret.
 const SECRETS: u64 = 3;
 const VERSIONS: u64 = 2;
-/// A backup has the whole state, so only the first client makes any, in so many of its rounds.
+/// The percentage of rounds with a backup. A backup has the whole state, so only the first client makes any.
 const BACKUP_PERCENT: u64 = 50;
 
 /// The folders of a round, named by how secrets get there.
@@ -33,7 +33,7 @@ const MOVED: &str = "moved";
 const UNDELETED: &str = "undeleted";
 const RESTORED: &str = "restored";
 
-/// One request. Numbers are those of a secret and of a version.
+/// One request of a round. Its numbers identify a secret and, if there is a second, a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Write(u64, u64),
@@ -51,11 +51,12 @@ enum Step {
 enum Verdict {
     Done,
     Repeat,
-    /// A write that arrives late would make a secret again that has moved on.
+    /// The round is given up, because a write that arrives late would recreate a secret that has moved on.
     Abandon,
     Violation,
 }
 
+/// Returns the steps of one round. Each transfer is followed by reads that check its result.
 fn round(has_backup: bool) -> VecDeque<Step> {
     let each = |step: fn(u64) -> Step| (0..SECRETS).map(step);
     let versions = || (0..SECRETS).flat_map(|secret| (1..=VERSIONS).map(move |version| (secret, version)));
@@ -63,6 +64,7 @@ fn round(has_backup: bool) -> VecDeque<Step> {
         let there = versions().map(move |(secret, version)| Step::Expect(to, secret, version));
         there.chain([Step::ExpectGone(from, SECRETS - 1)])
     };
+
     let mut steps: VecDeque<_> = versions().map(|(secret, version)| Step::Write(secret, version)).collect();
     steps.extend([Step::Move].into_iter().chain(arrived(WRITTEN, MOVED)));
     steps.extend(each(Step::Delete).chain([Step::Undelete]).chain(arrived(MOVED, UNDELETED)));
@@ -74,11 +76,12 @@ fn round(has_backup: bool) -> VecDeque<Step> {
 }
 
 impl Step {
-    /// `answer`: status and body; `None`: the outcome is unknown.
+    /// Judges the status and the body of the answer to this step. `None` means that the outcome is unknown.
     fn judge(self, round: u64, answer: Option<&(u16, Value)>) -> Verdict {
         let status = answer.map_or(0, |(status, _)| *status);
         let body = answer.map_or(&Value::Null, |(_, body)| body);
         let says = |text: &str| status == 400 && body["errors"].to_string().contains(text);
+
         match (self, status) {
             (Self::Expect(_, secret, version), 200)
                 if body["data"]["data"] == data(round, secret, version) =>
@@ -120,6 +123,7 @@ impl Mover {
         let folder = |name: &str| format!("{MOUNT}/{round}/{name}");
         let at = |api: &str, name: &str, secret: u64| format!("{MOUNT}/{api}/{round}/{name}/{secret}");
         let all_to = |name: &str| Some(json!({ "to": folder(name), "recursive": true }));
+
         let (method, path, body) = match step {
             Step::Write(secret, version) => {
                 let body = json!({ "data": data(round, secret, version), "options": { "cas": version - 1 } });
@@ -144,6 +148,7 @@ impl Mover {
                 return self.connection.upload(node, &path, self.backup.clone()).await;
             }
         };
+
         self.connection.ask(node, method, &path, body).await
     }
 
@@ -170,6 +175,7 @@ impl Witness for Mover {
             self.steps = round(self.id == 0 && self.connection.random.chance(BACKUP_PERCENT));
             return;
         };
+
         let node = self.connection.node();
         let answer = self.send(node, step).await;
         let shared = &self.connection.shared;
@@ -177,6 +183,7 @@ impl Witness for Mover {
             Verdict::Done => {
                 self.steps.pop_front();
                 if let Step::ExpectGone(from, _) = step {
+                    // The index into `transfers`: 0 for a move, 1 for the trash, 2 for a backup.
                     let kind = [WRITTEN, MOVED].iter().take_while(|name| **name != from).count();
                     shared.transfers[kind].fetch_add(1, Ordering::Relaxed);
                 }

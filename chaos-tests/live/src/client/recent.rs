@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::random::Random;
 
 pub struct Recent<T> {
-    /// How many there are at most.
+    /// The most items that are kept. The oldest item makes room for a new one.
     max: usize,
     items: Mutex<VecDeque<T>>,
 }

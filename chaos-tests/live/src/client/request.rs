@@ -1,4 +1,4 @@
-//! An action as a request of the HTTP API.
+//! Translates an action into a request of the HTTP API.
 
 use conclave_oracle::history::{Action, Freshness};
 use conclave_oracle::location::{FLEETING, Location, PLAIN};

@@ -1,8 +1,8 @@
-//! The times whose writes a restore may take back: from the begin of a backup to the end of its restore.
+//! Tracks the periods whose writes a restore may undo: from the start of a backup to the end of its restore.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counts their begins and ends, so it is odd during one.
+/// Counts the starts and the ends of these periods, so the count is odd during a period.
 #[derive(Default)]
 pub struct Rewinds(AtomicU64);
 
@@ -18,11 +18,12 @@ impl Rewinds {
         self.before() % 2 == 1
     }
 
-    /// Taken before a write, for [`Rewinds::overlap`] after it.
+    /// Returns the current count. Take it before a write, and pass it to [`Rewinds::overlap`] afterwards.
     pub fn before(&self) -> u64 {
         self.0.load(Ordering::SeqCst)
     }
 
+    /// Returns whether a period was open at any time since the count `before` was taken.
     pub fn overlap(&self, before: u64) -> bool {
         before % 2 == 1 || before != self.before()
     }

@@ -15,26 +15,26 @@ use super::Shared;
 use super::witness::{Connection, Witness};
 use crate::node::name;
 
-/// Its random source: numbers that no other client has.
+/// The first number of the key owners' random streams. No other client uses these numbers.
 const FIRST_OWNER: u64 = 3_000_000;
-/// Ciphertexts that are tried again.
+/// The most ciphertexts that are kept to be decrypted later.
 const KEPT_MAX: usize = 200;
 /// How many versions behind the newest one are kept when a key is trimmed.
 const VERSIONS_KEPT: u64 = 3;
-/// One act in so many makes a new key, so that some are newer than a backup.
+/// One in this many acts makes a new key, so that some keys are newer than a backup.
 const NEW_KEY_ODDS: usize = 100;
 
 pub struct KeyOwner {
     connection: Connection,
     key: Key,
-    /// It takes turns with `key`.
+    /// A second key, which is swapped with `key` before each act.
     other: Key,
 }
 
 /// What the owner knows of its key.
 #[derive(Default)]
 struct Key {
-    /// Of its name. `None`: it is not made yet.
+    /// The number in the key's name, or `None` if the key does not exist yet.
     number: Option<u64>,
     latest: u64,
     /// Versions below this one are trimmed for certain.
@@ -52,7 +52,7 @@ struct Ciphertext {
 }
 
 impl Key {
-    /// The violation in this answer to a decryption, if there is one.
+    /// Returns the violation in this answer to a decryption, if any.
     fn judge(&self, ciphertext: &Ciphertext, status: u16, body: &Value) -> Option<String> {
         let version = ciphertext.version;
         match status {
@@ -120,7 +120,7 @@ impl KeyOwner {
     }
 
     async fn encrypt(&mut self) {
-        // Any text in base64.
+        // Any eight digits are valid base64.
         let plaintext = format!("{:08}", self.connection.shared.fresh_value() % 100_000_000);
         let Some((200, body)) = self.post("encrypt", "", json!({ "plaintext": plaintext })).await else {
             return;
@@ -130,12 +130,14 @@ impl KeyOwner {
         else {
             return;
         };
+
         if version < self.key.latest {
             let (checker, latest) = (Checker::NeverLost.name(), self.key.latest);
             let finding =
                 format!("{checker}: a transit key has gone back from version {latest} to {version}");
             self.connection.shared.accuse_unless_lost(finding);
         }
+
         self.key.latest = version;
         let era = self.connection.era;
         self.key.ciphertexts.push_back(Ciphertext { text: text.to_owned(), version, plaintext, era });
@@ -144,18 +146,20 @@ impl KeyOwner {
         }
     }
 
-    /// Lets old versions decrypt nothing any more, and deletes them.
+    /// Disables the key's old versions for decryption, and then deletes them.
     async fn trim(&mut self) {
         let least = self.key.latest.saturating_sub(VERSIONS_KEPT);
         if least <= self.key.trimmed.max(1) {
             return;
         }
+
         self.key.maybe_trimmed = self.key.maybe_trimmed.max(least);
         let settings = json!({ "min_decryption_version": least, "min_encryption_version": least });
         let is_set = self.post("keys", "/config", settings).await.is_some_and(|(status, _)| status < 300);
         if !is_set {
             return;
         }
+
         let trimmed = self.post("keys", "/trim", json!({ "min_available_version": least })).await;
         if trimmed.is_some_and(|(status, _)| status < 300) {
             self.key.trimmed = least;
@@ -166,10 +170,12 @@ impl KeyOwner {
         if self.key.ciphertexts.is_empty() {
             return;
         }
+
         let place = self.connection.random.index(self.key.ciphertexts.len());
         let body = json!({ "ciphertext": self.key.ciphertexts[place].text });
         let node = self.connection.node();
         let Some((status, body)) = self.post_at(node, "decrypt", "", body).await else { return };
+
         let (shared, ciphertext) = (&self.connection.shared, &self.key.ciphertexts[place]);
         if let Some(finding) = self.key.judge(ciphertext, status, &body) {
             let checker = Checker::TransitKeys.name();
@@ -179,7 +185,8 @@ impl KeyOwner {
         }
     }
 
-    /// At any node. `None`: the outcome is unknown.
+    /// Posts to any node, and returns the status and the body, or `None` if the outcome is unknown. `behind`
+    /// is appended to the key's name in the path.
     async fn post(&mut self, operation: &str, behind: &str, body: Value) -> Option<(u16, Value)> {
         let node = self.connection.node();
         self.post_at(node, operation, behind, body).await

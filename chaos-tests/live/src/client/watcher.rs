@@ -1,4 +1,5 @@
-//! Clients that watch a secret of their own: each of its versions must be told once, in order, whichever nodes fail meanwhile.
+//! Clients that watch a secret of their own. Each version must be reported once and in order, whichever nodes
+//! fail meanwhile.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,11 +13,12 @@ use super::Shared;
 use super::witness::{Connection, Witness};
 use crate::node::name;
 
-/// Its random source: numbers that no other client has.
+/// The first number of the watchers' random streams.
 const FIRST_WATCHER: u64 = 4_000_000;
-/// How long it listens at a time.
+/// How long a watcher listens in one act.
 const LISTENING: Duration = Duration::from_millis(100);
-/// A stream that has been open for so long must have told of a version. A node that is cut off ends its streams earlier.
+/// A stream that has been open this long must have reported a written version. A node that is cut off ends
+/// its streams earlier.
 const TOLD_WITHIN: Duration = Duration::from_secs(40);
 const LIST_AGAIN: &str = "conclave/list-again";
 
@@ -30,11 +32,11 @@ pub struct Watcher {
 /// What the watcher knows of its secret.
 #[derive(Default)]
 struct WatchState {
-    /// The version that the last event was about; 0: any may be the next.
+    /// The version in the last event, or 0 if any version may come next.
     version: u64,
     /// The last version that was certainly written, and when.
     written: Option<(u64, Instant)>,
-    /// Where the stream goes on.
+    /// The event ID from which a new stream resumes.
     id: Option<String>,
 }
 
@@ -46,19 +48,21 @@ struct Stream {
 }
 
 impl WatchState {
-    /// The violation in this event, if there is one.
+    /// Returns the violation in this event, if any.
     fn judge(&mut self, event: &Value) -> Option<String> {
         if event["data"]["event_type"] == LIST_AGAIN {
             self.version = 0;
             return None;
         }
+
         let told = event["data"]["event"]["metadata"]["current_version"].as_str();
         let version = told.and_then(|version| version.parse().ok()).unwrap_or_default();
         let last = std::mem::replace(&mut self.version, version);
         (last != 0 && version != last + 1).then(|| format!("version {version} is told after {last}"))
     }
 
-    /// The same, of a stream that has been open since `began` and tells nothing.
+    /// Returns a violation if a stream that has been open since `began` is late in reporting a written
+    /// version.
     fn judge_silence(&mut self, began: Instant) -> Option<String> {
         let (written, at) = self.written.filter(|(written, _)| *written > self.version)?;
         let is_late = at.max(began).elapsed() > TOLD_WITHIN;
@@ -98,6 +102,7 @@ impl Watcher {
             self.told.id = self.told.id.take().or(index.map(str::to_owned));
             self.stream = Some(Stream { response, buffer: Vec::new(), node, began: Instant::now() });
         }
+
         let Some(stream) = &mut self.stream else { return };
         let (node, began) = (stream.node, stream.began);
         let mut findings = Vec::new();
@@ -120,6 +125,7 @@ impl Watcher {
             }
             Ok(_) => self.stream = None,
         }
+
         for finding in findings {
             let violation = format!("{}: {finding} at {}", Checker::Events.name(), name(node));
             self.connection.shared.accuse(violation);
@@ -134,7 +140,7 @@ impl Witness for Watcher {
         &mut self.connection
     }
 
-    /// It watches another secret from now on.
+    /// Drops the stream and its state, because the watcher uses another secret in each era.
     fn forget(&mut self) {
         (self.told, self.stream) = (WatchState::default(), None);
     }

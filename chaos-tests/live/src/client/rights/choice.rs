@@ -19,12 +19,12 @@ const CHILD_PERCENT: u64 = 40;
 const SHORT_PERCENT: u64 = 35;
 pub(super) const SHORT_MS: u64 = 5_000;
 pub(super) const LONG_MS: u64 = 120_000;
-/// How often one that lasts longer is periodic, if root makes it, in percent.
+/// How often a long-lived token that root makes is periodic, in percent.
 const PERIODIC_PERCENT: u64 = 30;
-/// Most ancestors of a token.
+/// The most ancestors that a token may have.
 const ANCESTORS_MAX: usize = 4;
 const WRAP_MS: u64 = 60_000;
-/// Policies that one client changes.
+/// The number of policies that one client changes.
 const POLICIES: usize = 2;
 
 impl Holder {
@@ -68,10 +68,12 @@ impl Holder {
             pool.alive(&mut self.random).filter(|held| wants_parent && held.ancestors.len() < ANCESTORS_MAX);
         let ttl_ms = if self.random.chance(SHORT_PERCENT) { SHORT_MS } else { LONG_MS };
         let token = pool.fresh("t");
+
         // A token can pass on only its own policy.
         let policy = parent.as_ref().map_or(policy, |parent| parent.policy.clone());
         let made_by = parent.as_ref().map(|parent| parent.name.clone());
         let access = Access::CreateToken { token, parent: made_by, policy, ttl_ms, role: None };
+
         let bearer = parent.as_ref().map_or(&self.shared.token, |parent| &parent.secret);
         let mut step = Step::new(access, bearer);
         step.periodic = parent.is_none() && ttl_ms == LONG_MS && self.random.chance(PERIODIC_PERCENT);
@@ -110,9 +112,11 @@ impl Holder {
         let pool = &self.shared.rights;
         let below: Vec<Held> = gone.iter().flat_map(|held| pool.below(&held.name)).collect();
         gone.extend(below);
+
         let node = self.node();
         let told = self.perform(vec![(node, step)]).await?;
         let done = told.iter().any(|told| matches!(told.outcome, Outcome::Ok(_)));
+
         if done && !gone.is_empty() && self.random.chance(TRIED_PERCENT) {
             let start = self.random.index(gone.len());
             gone.rotate_left(start);
@@ -121,7 +125,7 @@ impl Holder {
         Ok(())
     }
 
-    /// A policy gets its rule or loses it; a new one gets it.
+    /// Adds the rule to one of the client's policies, or removes it. A new policy always gets the rule.
     async fn change_policy(&mut self) -> anyhow::Result<()> {
         let place = self.random.index(POLICIES);
         let (policy, has_rule) = match self.policies.get(place) {
@@ -132,9 +136,11 @@ impl Holder {
             true => Access::Withdraw { policy: policy.clone() },
             false => Access::Grant { policy: policy.clone() },
         };
+
         let (node, step) = (self.node(), Step::new(access, &self.shared.token));
         let told = self.perform(vec![(node, step)]).await?;
         let done = told.iter().any(|told| matches!(told.outcome, Outcome::Ok(_)));
+
         let held = self.shared.rights.with_policy(&policy);
         if done && !held.is_empty() && self.random.chance(TRIED_PERCENT) {
             self.at_all_nodes(&held, Use::Secret).await?;
@@ -150,6 +156,7 @@ impl Holder {
         let told = self.perform(vec![(node, step)]).await?;
         let token = told.first().and_then(|told| told.body["wrap_info"]["token"].as_str()).map(str::to_owned);
         let Some(token) = token else { return Ok(()) };
+
         let nodes = self.random.order(self.shared.urls.len());
         let unwrap = |node| (node, Step::new(Access::Unwrap { name: name.clone() }, &token));
         self.perform(nodes.into_iter().take(2).map(unwrap).collect()).await.map(drop)
@@ -168,6 +175,7 @@ impl Holder {
         let Some((user, guesses)) = self.shared.rights.guess(&mut self.random, at_once) else {
             return self.add_user_if_wanted().await;
         };
+
         let nodes = self.random.order(self.shared.urls.len());
         let steps =
             nodes.into_iter().take(guesses.max(1)).map(|node| (node, logging_in(&user, guesses == 0)));

@@ -9,7 +9,7 @@ pub const PERIOD_S: u64 = 15;
 const PERIOD_US: u64 = PERIOD_S * 1_000_000;
 const DIGITS: usize = 6;
 
-/// It has no `Debug`: it holds a secret.
+/// A TOTP device. It has no `Debug`, because it holds a secret.
 #[derive(Clone)]
 pub struct Device {
     secret: Vec<u8>,
@@ -18,8 +18,8 @@ pub struct Device {
 }
 
 impl Device {
-    /// `url` is shown once, at enrolment. `time_ms` is the cluster's time, Unix milliseconds, at
-    /// the run's moment `now_us`.
+    /// Creates the device from the `url` that is shown once, at enrolment. `time_ms` is the cluster's time in
+    /// Unix milliseconds at the run's moment `now_us`.
     pub fn new(url: &str, time_ms: u64, now_us: u64) -> Option<Self> {
         let (_, query) = url.split_once('?')?;
         let secret = query.split('&').find_map(|part| part.strip_prefix("secret="))?;
@@ -27,7 +27,7 @@ impl Device {
         Some(Self { secret: BASE32_NOPAD.decode(secret.as_bytes()).ok()?, began_us })
     }
 
-    /// The number of the code that it shows at a moment of the run.
+    /// Returns the number of the code that the device shows at this moment of the run.
     pub fn number(&self, now_us: u64) -> u64 {
         (self.began_us + now_us) / PERIOD_US
     }
@@ -36,6 +36,8 @@ impl Device {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &self.secret);
         let tag = hmac::sign(&key, &number.to_be_bytes());
         let tag = tag.as_ref();
+
+        // The dynamic truncation of RFC 4226.
         let at = usize::from(tag[tag.len() - 1] & 0x0f);
         let number = tag[at..at + 4].iter().fold(0, |number: u32, byte| (number << 8) | u32::from(*byte));
         format!("{:0DIGITS$}", (number & 0x7fff_ffff) % 10_u32.pow(DIGITS as u32))

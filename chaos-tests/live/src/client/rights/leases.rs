@@ -34,11 +34,14 @@ impl Holder {
         if self.prepare(Method::POST, &format!("auth/token/roles/{role}"), &json!({})).await.is_none() {
             return Ok(());
         }
+
         let Some(step) = self.making(&role, LONG_MS) else { return Ok(()) };
         let node = self.node();
         let told = self.perform(vec![(node, step)]).await?;
         let Some(Response { step, outcome: Outcome::Ok(_), .. }) = told.first() else { return Ok(()) };
         let Access::CreateToken { token, .. } = &step.access else { return Ok(()) };
+
+        // The lease's ID is learned by listing the leases below the role's path.
         let list = Method::from_bytes(b"LIST").expect("LIST is a method");
         let path = format!("sys/leases/lookup/{}", made_by(&role));
         let listed = self.prepare(list, &path, &Value::Null).await.unwrap_or_default();
@@ -48,7 +51,7 @@ impl Holder {
         Ok(())
     }
 
-    /// Nothing: there is no policy that it could have.
+    /// Returns a step that creates a token by this role, or `None` if there is no policy for the token yet.
     fn making(&mut self, role: &str, ttl_ms: u64) -> Option<Step> {
         let pool = &self.shared.rights;
         let (token, policy) = (pool.fresh("t"), pool.policy(&mut self.random)?);
@@ -71,7 +74,8 @@ impl Holder {
         self.revoke_and_try(step, vec![held]).await
     }
 
-    /// Tokens are made at all nodes at once by a role with a quota.
+    /// Creates tokens at all nodes at once by a role with a quota, and often revokes the role's leases
+    /// afterwards.
     async fn crowd(&mut self) -> anyhow::Result<()> {
         let nodes = self.shared.urls.len();
         let most = 1 + self.random.index(nodes);
@@ -83,10 +87,12 @@ impl Holder {
                 None => return Ok(()),
             },
         };
+
         let ttl_ms = if self.random.chance(50) { SHORT_MS } else { LONG_MS };
         let steps: Option<Vec<_>> =
             (0..nodes).map(|node| Some((node, self.making(&role, ttl_ms)?))).collect();
         self.perform(steps.unwrap_or_default()).await?;
+
         if !self.random.chance(REVOKED_PERCENT) {
             return Ok(());
         }

@@ -24,12 +24,12 @@ const NEW_PERCENT: u64 = 50;
 /// A secret that is written to learn the cluster's time from the answer.
 const CLOCK: &str = "secret/data/harness/clock";
 
-/// A person with a device. It has no `Debug`: it holds a secret.
+/// A person with a TOTP device. It has no `Debug`, because it holds a secret.
 #[derive(Clone)]
 pub struct Person {
     pub name: String,
     device: Device,
-    /// The last code that was shown.
+    /// The number of the last code that was shown.
     shown: Arc<AtomicU64>,
 }
 
@@ -43,7 +43,7 @@ impl Holder {
         }
     }
 
-    /// The client's own mount trusts another key from now on. The previous one is tried at all nodes at once.
+    /// Makes the client's own mount trust a new key, and then tries the previous key at all nodes at once.
     async fn change_key(&mut self) -> anyhow::Result<()> {
         let (mount, before) = match self.signed.clone() {
             Some(signed) => signed,
@@ -52,6 +52,7 @@ impl Holder {
                 None => return Ok(()),
             },
         };
+
         let key = self.shared.fresh_value();
         let step = Step::new(Access::Trust { mount: mount.clone(), key }, &self.shared.token);
         let node = self.node();
@@ -59,6 +60,7 @@ impl Holder {
         let done = told.iter().any(|told| matches!(told.outcome, Outcome::Ok(_)));
         self.signed = Some((mount.clone(), Some(key)));
         self.share(|pool| pool.keys.add((mount.clone(), key)));
+
         if let Some(key) = before.filter(|_| done) {
             let login = || Step::new(Access::SignedLogin { mount: mount.clone(), key }, "");
             self.perform((0..self.shared.urls.len()).map(|node| (node, login())).collect()).await?;
@@ -83,12 +85,14 @@ impl Holder {
                 None => return Ok(()),
             },
         };
+
         let begun = self.random.chance(TWO_STEPS_PERCENT);
         let mut logins = Vec::new();
         for _ in 0..self.shared.urls.len() {
             logins.push(if begun { self.begin_login(&person.name).await } else { None });
         }
-        // Taken only when all logins have begun, since the code must be the current one.
+
+        // The code is chosen only when all logins have begun, because it must be the current one.
         let number = person.device.number(self.shared.recorder.now());
         let is_new = person.shown.fetch_max(number, Ordering::Relaxed) < number;
         let mut nodes = self.random.order(self.shared.urls.len());
@@ -102,7 +106,7 @@ impl Holder {
         self.perform(steps.collect()).await.map(drop)
     }
 
-    /// The id of a login that waits for its code.
+    /// Begins a login that then waits for its code, and returns the login's ID.
     async fn begin_login(&mut self, person: &str) -> Option<String> {
         let answer = self.prepare(Method::POST, &login_at(CODED), &coming(CODED_KEY, person)).await?;
         answer["auth"]["mfa_requirement"]["mfa_request_id"].as_str().map(str::to_owned)
@@ -117,17 +121,21 @@ impl Holder {
         let list = Method::from_bytes(b"LIST").expect("LIST is a method");
         let methods = self.prepare(list, "identity/mfa/method/totp", &Value::Null).await?;
         let method = &methods["data"]["keys"][0];
+
         let entity = self.prepare(post.clone(), "identity/entity", &json!({ "name": name })).await?;
         let entity = &entity["data"]["id"];
         let alias = json!({"name": name, "canonical_id": entity, "mount_accessor": accessor});
         self.prepare(post.clone(), "identity/entity-alias", &alias).await?;
         let wanted = json!({"method_id": method, "entity_id": entity});
         let made = self.prepare(post.clone(), "identity/mfa/method/totp/admin-generate", &wanted).await?;
+
+        // The device needs the cluster's time, which the answer to a write contains.
         let written = self.prepare(post, CLOCK, &json!({"data": {"value": 0}})).await?;
         let now_us = self.shared.recorder.now();
         let time: jiff::Timestamp = written["data"]["created_time"].as_str()?.parse().ok()?;
         let time_ms = u64::try_from(time.as_millisecond()).ok()?;
         let device = Device::new(made["data"]["url"].as_str()?, time_ms, now_us)?;
+
         let person = Person { name, device, shown: Arc::default() };
         self.share(|pool| pool.people.add(person.clone()));
         Some(person)
@@ -141,6 +149,7 @@ pub async fn enable_codes(api: &Api) -> anyhow::Result<()> {
     let settings = Signer::new(CODED_KEY).settings();
     api.call(post(), &format!("auth/{CODED}/config"), Some(&settings)).await?;
     api.call(post(), &format!("auth/{CODED}/role/{COMER}"), Some(&role(LOGIN_LASTS))).await?;
+
     let device = json!({"method_name": DEVICE, "issuer": "chaos", "period": PERIOD_S});
     let made = api.call(post(), "identity/mfa/method/totp", Some(&device)).await?;
     let about = api.call(Method::GET, &mount, None).await?;

@@ -66,7 +66,7 @@ struct Response {
 impl Holder {
     pub fn new(id: u32, shared: Arc<Shared>, seed: u64) -> anyhow::Result<Self> {
         let (http, timeout) = connection(id)?;
-        // A random source of its own: part 0 and the small numbers are in use elsewhere.
+        // The client has a random stream of its own. Stream 0 and the small numbers are in use elsewhere.
         let random = Random::part(seed, u64::from(FIRST_HAND + id));
         Ok(Self { id, shared, http, random, timeout, policies: Vec::new(), signed: None, era: 0 })
     }
@@ -110,6 +110,7 @@ impl Holder {
         if shared.era() != self.era {
             return Ok(Vec::new());
         }
+
         let asked = steps.into_iter().map(|(node, step)| self.ask(node, step));
         let told: Vec<Response> = futures::future::try_join_all(asked).await?;
         told.iter().for_each(|told| self.learn(told));
@@ -125,11 +126,13 @@ impl Holder {
         let invoked_us = shared.recorder.now();
         let answer = send(request).await;
         let returned_us = shared.recorder.now();
+
         let body = answer.as_ref().map(|raw| raw.body.clone()).unwrap_or_default();
         let outcome = shared.outcome(&action, answer);
         let hand = u32::try_from(node)?;
         let client = FIRST_HAND + self.id * HANDS_MAX + hand;
         let told = outcome.clone();
+
         if shared.judged.load(Ordering::Relaxed) {
             shared.recorder.record(Operation {
                 client,
@@ -151,6 +154,7 @@ impl Holder {
         let unknown = told.outcome == Outcome::Unknown;
         match &told.step.access {
             Access::CreateToken { token, policy, role, .. } if done => {
+                // Only a token that certainly exists is shared.
                 let auth = &told.body["auth"];
                 let text = |name: &str| auth[name].as_str().unwrap_or_default().to_owned();
                 pool.add_token(Held {
@@ -220,14 +224,15 @@ impl Holder {
         }
     }
 
-    /// Sends a preparing request as root at some node, outside the history. `None`: it may not have
-    /// been done.
+    /// Sends a preparing request as root to some node, outside the history. Returns the body, or `None`
+    /// unless the request has certainly succeeded.
     async fn prepare(&mut self, method: Method, path: &str, body: &Value) -> Option<Value> {
         let shared = self.shared.clone();
         let _inside = shared.gate.enter()?;
         if shared.era() != self.era {
             return None;
         }
+
         let url = format!("{}/v1/{path}", shared.urls[self.node()]);
         let mut request = self.http.request(method, url).header("X-Vault-Token", &shared.token);
         if !body.is_null() {
@@ -238,7 +243,7 @@ impl Holder {
     }
 }
 
-/// The mount of the users.
+/// Returns the name of the users' login mount, which encodes its lockout settings for the oracle.
 pub fn locks() -> String {
     format!("{}{LOCK_THRESHOLD}-{LOCK_MS}", conclave_oracle::lockout::LOCKS)
 }

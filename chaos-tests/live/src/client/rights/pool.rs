@@ -9,8 +9,9 @@ use super::logins::Person;
 use crate::client::recent::Recent;
 use crate::random::Random;
 
-/// Most tokens in use at one time, and most tokens that have ended, as far as is known, and are still tried.
+/// The most tokens that are in use at one time.
 const ALIVE_MAX: usize = 24;
+/// The most tokens that are still tried after they have ended, as far as is known.
 const ENDED_MAX: usize = 16;
 /// Most users at one time.
 const USERS_MAX: usize = 6;
@@ -19,17 +20,18 @@ const ROLES_MAX: usize = 4;
 const KEYS_MAX: usize = 12;
 const PEOPLE_MAX: usize = 6;
 
-/// It has no `Debug`: it holds a token.
+/// A token that the clients hold. It has no `Debug`, because it contains the token's secret.
 #[derive(Clone)]
 pub struct Held {
     pub name: String,
     pub secret: String,
     pub accessor: String,
     pub policy: String,
-    /// All tokens that it descends from.
+    /// The names of all tokens that this token descends from.
     pub ancestors: Vec<String>,
-    /// The role that made it, if one did, and the id of its lease, if that is known.
+    /// The role that made the token, if any.
     pub role: Option<String>,
+    /// The ID of the token's lease, if it is known.
     pub lease: Option<String>,
 }
 
@@ -82,12 +84,12 @@ struct Parts {
 }
 
 impl Pool {
-    /// An unused name.
+    /// Returns an unused name that begins with `kind`.
     pub fn fresh(&self, kind: &str) -> String {
         format!("{kind}{}", self.names.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// A restore takes back everything in the pool; none of it is used again.
+    /// Empties the pool, because a restore undoes everything in it.
     pub fn clear(&self) {
         *self.parts.lock() = Parts::default();
         self.roles.clear();
@@ -105,12 +107,12 @@ impl Pool {
         parts.alive.push_back(held);
     }
 
-    /// A token that may still be valid.
+    /// Picks a token that may still be valid.
     pub fn alive(&self, random: &mut Random) -> Option<Held> {
         pick(&self.parts.lock().alive, random)
     }
 
-    /// A token that has ended, as far as is known.
+    /// Picks a token that has ended, as far as is known.
     pub fn ended(&self, random: &mut Random) -> Option<Held> {
         pick(&self.parts.lock().ended, random)
     }
@@ -145,7 +147,7 @@ impl Pool {
             .for_each(|held| held.lease = Some(lease.to_owned()));
     }
 
-    /// A token, whether it has ended or not, with the id of its lease.
+    /// Picks a token whose lease ID is known, ended or not, and returns it with that ID.
     pub fn with_lease(&self, random: &mut Random) -> Option<(Held, String)> {
         let parts = self.parts.lock();
         let all = parts.alive.iter().chain(&parts.ended);
@@ -171,7 +173,7 @@ impl Pool {
         }
     }
 
-    /// No new token gets the policy.
+    /// Stops giving this policy to new tokens.
     pub fn drop_policy(&self, name: &str) {
         self.parts.lock().policies.retain(|known| known != name);
     }
@@ -181,7 +183,7 @@ impl Pool {
         (!parts.policies.is_empty()).then(|| parts.policies[random.index(parts.policies.len())].clone())
     }
 
-    /// Whether there is room for another user; users whose time is over are removed.
+    /// Removes the users whose time is over, and returns whether there is room for another user.
     pub fn wants_users(&self, now_us: u64) -> bool {
         let users = &mut self.parts.lock().users;
         users.retain(|user| now_us < user.until_us);
@@ -192,8 +194,8 @@ impl Pool {
         self.parts.lock().users.push(user);
     }
 
-    /// A user, and how many wrong passwords, at most `most`, to try now; they are subtracted from
-    /// those still to be tried.
+    /// Picks a user, and returns how many wrong passwords to try now, at most `most`. They are subtracted
+    /// from the user's `guesses_left`.
     pub fn guess(&self, random: &mut Random, most: usize) -> Option<(User, usize)> {
         let users = &mut self.parts.lock().users;
         let length = users.len();
@@ -203,7 +205,7 @@ impl Pool {
         Some((user.clone(), guesses))
     }
 
-    /// A wrong password that the server did not check counts as still to be tried.
+    /// Gives a guess back to the user, because the server did not check the wrong password.
     pub fn give_back_guess(&self, name: &str) {
         let users = &mut self.parts.lock().users;
         users.iter_mut().filter(|user| user.name == name).for_each(|user| user.guesses_left += 1);

@@ -4,9 +4,10 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
 
-/// The audience of its tokens.
+/// The audience of the signer's JWTs.
 const AUDIENCE: &str = "chaos";
-/// Its tokens are valid from before every run until after it: they do not test time.
+/// JWTs are valid for a day before and after their issue, which covers every run, because they do not test
+/// time.
 const DAY_S: i64 = 24 * 3_600;
 /// The prefix of an Ed25519 key in its usual form (RFC 8410).
 const KEY_HEADER: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];

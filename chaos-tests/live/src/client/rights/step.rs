@@ -17,7 +17,7 @@ pub const DEVICE: &str = "device";
 pub const COMER: &str = "comer";
 const MS_PER_S: u64 = 1_000;
 
-/// It has no `Debug`: it holds tokens and passwords.
+/// One request of an access client. It has no `Debug`, because it holds tokens and passwords.
 pub struct Step {
     pub access: Access,
     /// The token that the request carries. Logins need none.
@@ -25,7 +25,7 @@ pub struct Step {
     /// The secret in the body: a token, an accessor, a lease, a password, or the id of a login that
     /// waits for its code.
     pub named: String,
-    /// Of a new token: all tokens that it descends from.
+    /// For a request that creates a token: the names of all tokens that the new token descends from.
     pub ancestors: Vec<String>,
     /// Whether the token can be renewed without end.
     pub periodic: bool,
@@ -62,6 +62,7 @@ impl Step {
         json!({ "lease_id": self.named })
     }
 
+    /// Returns the method, the path and the body of the request.
     fn parts(&self) -> (Method, String, Value) {
         let get = |path: &str| (Method::GET, path.to_owned(), Value::Null);
         let post = |path: &str, body: Value| (Method::POST, path.to_owned(), body);
@@ -129,7 +130,7 @@ fn acl(policy: &str) -> String {
     format!("sys/policies/acl/{policy}")
 }
 
-/// The path of a user's data `what` in the user's mount.
+/// Returns the path `auth/MOUNT/WHAT/NAME` for a user who is named `MOUNT/NAME`.
 pub fn of_user(user: &str, what: &str) -> String {
     let (mount, name) = user.split_once('/').unwrap_or(("userpass", user));
     format!("auth/{mount}/{what}/{name}")
