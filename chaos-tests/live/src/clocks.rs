@@ -1,14 +1,14 @@
 //! Wall clocks of single nodes, bent by libfaketime while they run. Monotonic clocks stay right.
 //!
 //! Each node's library reads how far its clock is off from a file, at every look at the clock.
-//! Drift is made of many small steps: the library's own rates would bend what waits, too.
+//! Drift is made of many small steps, because the library's own rates would also change the length of waits.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context as _;
 
-/// Where Debian's package has it, below a folder for the architecture.
+/// Debian's package installs the library here, below a folder for the architecture.
 const LIBRARIES: &str = "/usr/lib";
 /// Where Linux has named shared memory and semaphores.
 const SHARED_MEMORY: &str = "/dev/shm";
@@ -19,7 +19,7 @@ pub struct Clocks {
     files: Vec<PathBuf>,
 }
 
-/// The library, if it is installed.
+/// Returns the path of libfaketime, if it is installed.
 pub fn library() -> Option<PathBuf> {
     let folders = std::fs::read_dir(LIBRARIES).ok()?;
     folders.filter_map(|folder| Some(folder.ok()?.path().join(LIBRARY))).find(|library| library.is_file())
@@ -34,7 +34,7 @@ impl Clocks {
         Ok(clocks)
     }
 
-    /// The command's process will see the node's clock.
+    /// Makes the command's process see the node's clock.
     pub fn bend(&self, command: &mut Command, node: usize) {
         command
             .env("LD_PRELOAD", &self.library)
@@ -55,20 +55,21 @@ impl Clocks {
         Ok(())
     }
 
+    /// Sets all clocks right again.
     pub fn right_all(&self) -> anyhow::Result<()> {
         (0..self.files.len()).try_for_each(|node| self.set(node, 0))
     }
 }
 
-/// Removes what the library keeps for a process and leaves behind if that is killed. A later
-/// process with the same number would wait for it for ever.
+/// Removes the shared memory and the semaphore that libfaketime leaves behind when a process is killed. A
+/// later process with the same ID would wait for them for ever.
 pub fn forget_clock(process: u32) {
     for name in [format!("faketime_shm_{process}"), format!("sem.faketime_sem_{process}")] {
         drop(std::fs::remove_file(Path::new(SHARED_MEMORY).join(name)));
     }
 }
 
-/// As the library reads it, in seconds.
+/// Formats an offset in seconds, as libfaketime reads it.
 fn offset(off_ms: i64) -> String {
     let sign = if off_ms < 0 { '-' } else { '+' };
     let ms = off_ms.unsigned_abs();

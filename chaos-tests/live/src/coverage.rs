@@ -28,13 +28,13 @@ pub struct Rights {
     /// Uses of revoked tokens and withdrawn rights that would be valid otherwise, at another node
     /// than the one that revoked them.
     pub tried_elsewhere: u64,
-    /// Of these, with a node that crashed in between.
+    /// The uses in `tried_elsewhere` before which a node crashed after the revocation.
     pub tried_across_ends: u64,
     /// Uses of expired tokens.
     pub tried_after_time: u64,
     /// Correct passwords of locked-out users.
     pub locked_out: u64,
-    /// Of these, with a node that crashed since the last wrong password.
+    /// The logins in `locked_out` before which a node crashed after the last wrong password.
     pub locked_across_ends: u64,
     /// Wrapped answers that two nodes were asked for at the same time.
     pub unwrapped_at_once: u64,
@@ -46,24 +46,27 @@ pub struct Rights {
     pub codes_at_once: u64,
     /// Logins by a key that the mount no longer trusts, at another node than the one that took the change.
     pub keys_tried: u64,
-    /// Runs that had enough of this.
+    /// Runs that had enough coverage for their verdict to count.
     pub runs_counted: u64,
     /// The reasons why other runs were not counted, and how many runs each.
     pub not_counted: BTreeMap<String, u64>,
 }
 
 impl Rights {
-    /// `crashed_us`: when nodes ended at fail points, which is no event of a schedule.
+    /// Counts the coverage of one run. `crashed_us` has the times at which nodes ended at fail points,
+    /// because these crashes are not among the `events`.
     pub fn of_run(events: &[Event], crashed_us: &[u64], operations: &[Operation]) -> Self {
         let killing = |event: &&Event| event.kind.ends_process() && event.not_counted.is_none();
         let killed_us = events.iter().filter(killing).map(|event| event.began_us);
         let ends: Vec<u64> = killed_us.chain(crashed_us.iter().copied()).collect();
+
         let mut rights = Self::default();
         operations.iter().for_each(|operation| rights.count(operation));
         rights.count_uses(&ends, operations);
         rights.count_lockouts(&ends, operations);
         rights.count_at_once(operations);
         rights.count_keys(operations);
+
         match rights.lacks() {
             None => rights.runs_counted = 1,
             Some(lack) => drop(rights.not_counted.insert(lack.to_owned(), 1)),
@@ -97,6 +100,7 @@ impl Rights {
             if line.iter().any(|token| token.surely_over_ms(usage.operation).is_some()) {
                 self.tried_after_time += 1;
             }
+
             let Some(ended) = tokens.ended(usage, &line) else { continue };
             let otherwise_good = line.iter().all(|token| token.surely_lasts(usage.operation));
             if otherwise_good && ended.by.node != usage.operation.node {
@@ -118,6 +122,7 @@ impl Rights {
                 _ => {}
             }
         }
+
         for (user, operation) in refused {
             self.locked_out += 1;
             let before = guesses
@@ -143,6 +148,7 @@ impl Rights {
                 _ => {}
             }
         }
+
         self.unwrapped_at_once = unwraps.values().filter(|asked| is_at_once(asked)).count() as u64;
         self.codes_at_once = codes.values().filter(|asked| is_at_once(asked)).count() as u64;
     }
@@ -156,6 +162,7 @@ impl Rights {
                 told.entry(mount).or_default().push((*key, operation));
             }
         }
+
         for operation in operations {
             let Action::Access(Access::SignedLogin { mount, key }) = &operation.action else { continue };
             let before = told.get(mount.as_str()).into_iter().flatten();
@@ -166,7 +173,8 @@ impl Rights {
         }
     }
 
-    /// The first thing missing without which the run's verdict on access control says nothing.
+    /// Returns the first missing kind of coverage without which the run's verdict on access control says
+    /// nothing.
     fn lacks(&self) -> Option<&'static str> {
         match self {
             Self { tried_elsewhere: 0, .. } => {
@@ -221,6 +229,7 @@ impl Rights {
             self.logins,
             self.unwraps
         )?;
+
         writeln!(text, "| access control, tried | times |\n|---|---|")?;
         for (what, times) in [
             ("revoked tokens and withdrawn rights, at another node", self.tried_elsewhere),
@@ -236,6 +245,7 @@ impl Rights {
         ] {
             writeln!(text, "| {what} | {times} |")?;
         }
+
         writeln!(text, "\nRuns whose verdict on access control counts: {}.", self.runs_counted)?;
         for (lack, count) in &self.not_counted {
             writeln!(text, "- does not count, {count} times: {lack}")?;
@@ -252,7 +262,7 @@ fn is_of_leases(revocation: &Operation) -> bool {
     )
 }
 
-/// Whether two of these went on at the same time at two nodes.
+/// Returns whether two consecutive operations overlapped in time at two different nodes.
 fn is_at_once(asked: &[&Operation]) -> bool {
     asked.windows(2).any(|pair| {
         pair[0].node != pair[1].node

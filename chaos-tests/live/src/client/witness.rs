@@ -1,4 +1,5 @@
-//! What clients have in common that judge the answers themselves: their connection, and the loop in which they act.
+//! The common parts of the clients that judge answers themselves: their connection, and the loop in which
+//! they act.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,25 +11,26 @@ use serde_json::Value;
 use super::{SHUT_PAUSE, Shared, connection, send};
 use crate::random::Random;
 
-/// It has no `Debug`: it holds the root token.
+/// A witness's access to the cluster. It has no `Debug`, because it holds the root token.
 pub struct Connection {
     pub shared: Arc<Shared>,
     pub random: Random,
     pub http: reqwest::Client,
     timeout: Duration,
-    /// The era that the client's knowledge is of.
+    /// The era to which the client's knowledge belongs.
     pub era: u64,
-    /// [`Shared::losses`] when it last looked.
+    /// The value of [`Shared::losses`] at the last call of `notice_loss`.
     losses: u64,
 }
 
+/// A client that judges the cluster's answers itself, instead of recording them for the oracle.
 pub trait Witness {
     /// Longest pause between two acts.
     const THINK_MAX: Duration;
 
     fn connection(&mut self) -> &mut Connection;
 
-    /// Called when a restore begins and when it has ended: forgets what that takes back.
+    /// Forgets what a restore undoes. This is called when a restore begins and when it has ended.
     fn forget(&mut self);
 
     async fn act(&mut self);
@@ -50,6 +52,7 @@ pub trait Witness {
             } else {
                 tokio::time::sleep(SHUT_PAUSE).await;
             }
+
             let pause = self.connection().random.between(Duration::ZERO, Self::THINK_MAX * shared.slower);
             tokio::time::sleep(pause).await;
         }
@@ -58,7 +61,7 @@ pub trait Witness {
 }
 
 impl Connection {
-    /// `part`: of the seed's random numbers, one that no other client has.
+    /// Creates a connection. `part` selects the client's stream of the seed's random numbers.
     pub fn new(id: u32, shared: Arc<Shared>, seed: u64, part: u64) -> anyhow::Result<Self> {
         let (http, timeout) = connection(id)?;
         Ok(Self { shared, random: Random::part(seed, part), http, timeout, era: 0, losses: 0 })
@@ -70,12 +73,12 @@ impl Connection {
         std::mem::replace(&mut self.losses, losses) != losses
     }
 
-    /// Any node.
+    /// Picks a random node.
     pub fn node(&mut self) -> usize {
         self.random.index(self.shared.urls.len())
     }
 
-    /// The answer to a read, of which more and more comes. `None`: there is none.
+    /// Sends a read whose response is a stream. Returns `None` if there is no successful response in time.
     pub async fn open(&self, node: usize, path: &str) -> Option<reqwest::Response> {
         let request = self.http.get(format!("{}/v1/{path}", self.shared.urls[node]));
         let sent = request.header("X-Vault-Token", &self.shared.token).send();
@@ -83,12 +86,12 @@ impl Connection {
         response.status().is_success().then_some(response)
     }
 
-    /// The answer to a plain read, without a token. `None`: there is none.
+    /// Sends a plain read without a token. Returns `None` if there is no response.
     pub async fn get(&self, url: &str) -> Option<reqwest::Response> {
         self.http.get(url).timeout(self.timeout).send().await.ok()
     }
 
-    /// Status and body of the answer. `None`: the outcome is unknown.
+    /// Sends a request as root, and returns the status and the body, or `None` if the outcome is unknown.
     pub async fn ask(
         &self,
         node: usize,

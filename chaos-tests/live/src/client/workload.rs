@@ -9,9 +9,9 @@ use conclave_oracle::location::{FLEETING, METADATA, PLAIN};
 use super::{LASTS_MS, Shared};
 use crate::random::Random;
 
-/// Keys that are written at one time: few, so that clients contend for them.
+/// The number of versioned keys that are written at one time. They are few, so that clients contend for them.
 const HOT_KEYS: u64 = 6;
-/// The same of each other kind of secret.
+/// The number of keys of each other kind of secret.
 const OTHER_KEYS: u64 = 3;
 /// How often a key of an earlier epoch is asked for instead, in percent.
 const COLD_PERCENT: u64 = 8;
@@ -29,6 +29,7 @@ pub fn choose(random: &mut Random, shared: &Shared, versions: &HashMap<String, u
         (shared.oldest_epoch.load(Ordering::Relaxed), shared.epoch.load(Ordering::Relaxed));
     let old = random.chance(COLD_PERCENT);
     let epoch = if old { oldest + random.below(current - oldest + 1) } else { current };
+
     match random.below(100) {
         0..12 => plain(random, shared, epoch),
         12..20 => note(random, shared, epoch),
@@ -53,7 +54,7 @@ fn versioned(random: &mut Random, shared: &Shared, epoch: u64, versions: &HashMa
     }
 }
 
-/// A version not newer than `known`.
+/// Picks one of the last `span` versions up to `known`.
 fn back(random: &mut Random, known: u64, span: u64) -> u64 {
     known - random.below(span.min(known))
 }
@@ -70,13 +71,15 @@ fn plain(random: &mut Random, shared: &Shared, epoch: u64) -> Action {
     }
 }
 
-/// The custom metadata belongs to secrets that other clients write at the same time: both change one record.
+/// Reads or writes the custom metadata of a secret that other clients write at the same time, so that both
+/// change one record.
 fn note(random: &mut Random, shared: &Shared, epoch: u64) -> Action {
     let key = format!("{METADATA}/{}", key(epoch, random.below(OTHER_KEYS)));
     if random.chance(50) { write(random, shared, key, None) } else { linearizable(key) }
 }
 
-/// Each is written once, and read by all for longer than it lasts.
+/// Writes or reads a secret that expires by itself. Each is written once, and is read by all clients for
+/// longer than it lasts.
 fn fleeting(random: &mut Random, shared: &Shared) -> Action {
     match shared.recent.pick(random) {
         Some(key) if !random.chance(FLEETING_WRITE_PERCENT) => linearizable(key),
@@ -104,7 +107,7 @@ fn write(random: &mut Random, shared: &Shared, key: String, cas: Option<u64>) ->
     Action::Write { key, value, cas, idempotency_key }
 }
 
-/// All keys of these epochs that last.
+/// Returns all keys of these epochs, except those that expire by themselves.
 pub fn keys(epochs: std::ops::RangeInclusive<u64>) -> impl Iterator<Item = String> {
     epochs.flat_map(|epoch| {
         let versioned = (0..HOT_KEYS).map(move |number| key(epoch, number));

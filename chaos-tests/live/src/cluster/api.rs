@@ -9,9 +9,9 @@ use serde_json::Value;
 
 /// Port of the API in each node's namespace.
 pub const API_PORT: u16 = 8200;
-/// How long one question may take; a node that is paused accepts it and does not answer.
+/// How long one request may take. A paused node accepts a request and does not answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A read saves the state, and a write restores it.
+/// The path of snapshots. A read saves the state, and a write restores it.
 pub const SNAPSHOT: &str = "sys/storage/raft/snapshot";
 /// Replaces the root key. The same shares open the new one.
 pub const ROTATE_ROOT: &str = "sys/rotate/root";
@@ -23,7 +23,7 @@ const RESTORE_PAUSE: Duration = Duration::from_secs(1);
 /// Time limit of a request whose answer is useless later.
 const QUICK: Duration = Duration::from_millis(700);
 
-/// `sys/health`, as its status says it.
+/// A node's state, according to the status code of `sys/health`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
     Leads,
@@ -66,7 +66,7 @@ impl Api {
         Self { token: token.to_owned(), ..self }
     }
 
-    /// Status and body; an error if there is no answer.
+    /// Sends a request, and returns the status and the body. Fails only if there is no answer.
     pub async fn ask(
         &self,
         method: Method,
@@ -76,7 +76,7 @@ impl Api {
         self.ask_within(TIMEOUT, method, path, body).await
     }
 
-    /// The body of a successful answer.
+    /// Sends a request, and returns the body. Fails unless the status is a success.
     pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
         self.call_within(TIMEOUT, method, path, body).await
     }
@@ -110,7 +110,7 @@ impl Api {
         }
     }
 
-    /// One line of the metrics: its value, 0 if it is not there.
+    /// Returns the sum of this metric over all its labels, or 0 if the node does not report it.
     pub async fn metric(&self, name: &str) -> anyhow::Result<f64> {
         Ok(metric_in(&self.text("sys/metrics?format=prometheus").await?, name))
     }
@@ -120,13 +120,15 @@ impl Api {
         Ok(String::from_utf8(self.download(path).await?)?)
     }
 
-    /// The node's wall clock, Unix milliseconds, as a range, since not every node tells it exactly.
+    /// Returns the node's wall clock in Unix milliseconds. It is a range, because not every node tells the
+    /// time exactly.
     pub async fn wall_clock_ms(&self) -> anyhow::Result<RangeInclusive<i64>> {
         let (_, answer) = self.ask_within(QUICK, Method::GET, "sys/host-info", None).await?;
         if let Some(text) = answer["data"]["timestamp"].as_str() {
             let ms = text.parse::<jiff::Timestamp>()?.as_millisecond();
             return Ok(ms..=ms);
         }
+
         // A node that cannot check our token with the cluster tells the time in whole seconds only,
         // as to strangers.
         let (_, answer) = self.ask_within(QUICK, Method::GET, "sys/health", None).await?;
@@ -169,7 +171,8 @@ impl Api {
         self.restore_once_at(path, snapshot.to_vec()).await
     }
 
-    /// The answer to a request that may be refused; `None` if there is none within `max`.
+    /// Sends a request that may be refused, and returns how it was answered, or `None` if no answer comes
+    /// within `max`.
     pub async fn probe(
         &self,
         max: Duration,
@@ -203,6 +206,7 @@ impl Api {
         if let Some(body) = body {
             request = request.body(body.to_string());
         }
+
         let response = request.send().await.with_context(|| format!("{path} at {}", self.base))?;
         let status = response.status().as_u16();
         let text = response.text().await?;
@@ -211,6 +215,7 @@ impl Api {
     }
 }
 
+/// Returns the sum of the metric `name` over all its labels in this Prometheus text.
 pub fn metric_in(text: &str, name: &str) -> f64 {
     let lines = text.lines().filter_map(|line| line.strip_prefix(name));
     let values = lines.filter(|rest| rest.starts_with([' ', '{']));

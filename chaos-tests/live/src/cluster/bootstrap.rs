@@ -20,7 +20,7 @@ const SHARES: u64 = 3;
 const THRESHOLD: u64 = 2;
 
 impl Cluster {
-    /// All nodes serve, and those vote that are meant to.
+    /// Creates a cluster, and returns when all nodes serve and the intended voters vote.
     pub async fn bootstrap(
         net: Arc<Net>,
         program: &Path,
@@ -32,6 +32,7 @@ impl Cluster {
             options;
         let clocks = bends_clocks.then(|| Clocks::new(folder, nodes).map(Arc::new)).transpose()?;
         let http = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_MAX).build()?;
+
         let cluster = Self {
             net,
             program: program.to_owned(),
@@ -50,11 +51,12 @@ impl Cluster {
             limits_files,
             has_points,
         };
+
         cluster.begin().await?;
         Ok(cluster)
     }
 
-    /// Makes a cluster with keys of its own of nodes that have no data.
+    /// Forms a cluster with new keys from nodes that have no data.
     pub(super) async fn begin(&self) -> anyhow::Result<()> {
         self.start(0, None)?;
         self.await_health(0, |health| health == Health::NotInitialized).await?;
@@ -65,9 +67,11 @@ impl Cluster {
             root_token: answer["root_token"].as_str().context("init gave no root token")?.to_owned(),
             shares: shares.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
         };
+
         self.await_health(0, |health| health == Health::Sealed).await?;
         self.unseal(0).await?;
         self.await_health(0, |health| health == Health::Leads).await?;
+
         for node in 1..self.nodes() {
             let answer = self.api(0).call(Method::POST, "sys/cluster/join-token", None).await?;
             let token = answer["data"]["token"].as_str().context("no join token")?.to_owned();
@@ -96,7 +100,7 @@ impl Cluster {
         anyhow::bail!("{} is {health:?} after {STEP_MAX:?}; see {}", name(node), self.log(node).display())
     }
 
-    /// Joined nodes become voters when they have caught up.
+    /// Waits until all intended voters vote. A joined node becomes a voter when it has caught up.
     async fn await_voters(&self) -> anyhow::Result<()> {
         let began = Instant::now();
         while began.elapsed() < STEP_MAX {

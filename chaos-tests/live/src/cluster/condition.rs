@@ -8,25 +8,25 @@ use super::{Cluster, name};
 /// The server's log message when its cluster has admitted it again.
 const TAKEN_BACK: &str = "this node was readmitted";
 
-/// One node's.
+/// The effects of faults on one node.
 #[derive(Debug, Default)]
 pub struct Condition {
-    /// A fault holds its disk or its files: nothing else may start it.
+    /// Whether a fault holds the node's disk or files, so that nothing else may start the node.
     taken: bool,
-    /// Faults that hold a process go to other nodes.
+    /// Whether faults that hold up a process must choose other nodes.
     kept_running: bool,
-    /// Its data is damaged, old or gone. It counts until the cluster has healed.
+    /// Set if the node's data is damaged, old or gone, until the cluster has healed.
     spoiled: Option<Spoiled>,
-    /// From this offset in its log on, it may end by itself and report errors of its data.
+    /// From this offset in its log on, the node may exit by itself and report errors of its data.
     excused_from: Option<u64>,
     excused: Vec<Range<u64>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Spoiled {
-    /// Its data is not to be trusted: it has to be replaced.
+    /// The node's data cannot be trusted, so the node has to be replaced.
     Untrusted,
-    /// It has started without data and is rejoining.
+    /// The node has started without data and is rejoining.
     Replaced,
 }
 
@@ -64,8 +64,8 @@ impl Cluster {
         self.conditions[node].lock().excused_from.is_some()
     }
 
-    /// Marks the node as one whose data is lost, unless that were more than a minority: no cluster
-    /// survives that.
+    /// Marks the node's data as lost, and returns true. Refuses if more than a minority would then have lost
+    /// its data, because no cluster survives that.
     pub fn spoil(&self, node: usize) -> bool {
         let others = (0..self.nodes()).filter(|other| *other != node);
         let spoiled = others.filter(|other| self.conditions[*other].lock().spoiled.is_some()).count();
@@ -80,13 +80,15 @@ impl Cluster {
         self.conditions[node].lock().spoiled
     }
 
-    /// Whether the node has noticed the loss of its data since then, and has rejoined without it.
+    /// Returns whether the node has noticed the loss of its data since it was excused, and has rejoined
+    /// without the data.
     pub fn was_taken_back(&self, node: usize) -> bool {
         let from = self.conditions[node].lock().excused_from;
         from.is_some_and(|from| self.log_since(node, from).contains(TAKEN_BACK))
     }
 
-    /// An older copy has a key that was replaced.
+    /// Returns whether the node has asked for key shares since it was excused, as an older copy does whose
+    /// key was replaced.
     pub fn asks_for_shares(&self, node: usize) -> bool {
         let from = self.conditions[node].lock().excused_from;
         from.is_some_and(|from| self.log_since(node, from).contains("for key shares, to join"))
@@ -96,7 +98,7 @@ impl Cluster {
         self.conditions[node].lock().spoiled = Some(Spoiled::Replaced);
     }
 
-    /// All nodes serve: errors from now on are violations.
+    /// Makes errors count as violations again, once all nodes serve.
     pub fn end_excuses(&self) {
         for (node, condition) in self.conditions.iter().enumerate() {
             let at = self.log_length(node);
@@ -115,7 +117,7 @@ impl Cluster {
         condition.excused.iter().cloned().chain(open).collect()
     }
 
-    /// The node's log since it had this length.
+    /// Returns the node's log from the offset `length` on.
     pub fn log_since(&self, node: usize, length: u64) -> String {
         let bytes = std::fs::read(self.log(node)).unwrap_or_default();
         let from = usize::try_from(length).unwrap_or(usize::MAX).min(bytes.len());

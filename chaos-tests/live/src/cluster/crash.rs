@@ -61,7 +61,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// When nodes ended at fail points.
+    /// Returns the moments at which nodes ended at fail points.
     pub fn crashed(&self) -> Vec<Instant> {
         self.crashed.lock().clone()
     }
@@ -70,14 +70,15 @@ impl Cluster {
         self.folder.join(format!("{}.points", name(node)))
     }
 
-    /// Whether the node's process has ended at its fail point; nothing while it works. If it is to
-    /// lose its power there, it does so now. Another end is noted as a death.
+    /// Returns whether the node's process has ended at its fail point, or `None` while it still works. If the
+    /// node is to lose its power there, the power is cut now. Any other exit is recorded as a death.
     pub async fn has_crashed(&self, node: usize, way: Way, random: Random) -> anyhow::Result<Option<bool>> {
         if way == Way::PowerCut && self.processes[node].lock().as_ref().is_some_and(Process::is_stopped) {
             let lost = self.cut_power(node, random).await?;
             self.crashed.lock().push(Instant::now());
             return Ok(Some(lost));
         }
+
         let mut process = self.processes[node].lock();
         let Some(status) = process.as_mut().and_then(Process::ended) else { return Ok(None) };
         *process = None;
@@ -90,16 +91,18 @@ impl Cluster {
         Ok(Some(crashed))
     }
 
-    /// Whether its disk really lost what it had not synced.
+    /// Cuts the node's power, and returns whether its disk really lost what was not synced.
     async fn cut_power(&self, node: usize, mut random: Random) -> anyhow::Result<bool> {
         self.rest(node).await?;
         let flush = if random.chance(JOURNAL_PERCENT) { Flush::Journal } else { Flush::Nothing };
         if random.chance(SYNC_PERCENT) {
             self.disks.sync_some(node, random).await?;
         }
+
         self.disks.cut(&[node], flush).await?;
         self.kill(node).await?;
         self.disks.remount(node).await?;
+
         if let Err(why) = self.disks.was_cut(node) {
             crate::say(format_args!("{}: not counted as a power cut: {why}", name(node)));
             return Ok(false);

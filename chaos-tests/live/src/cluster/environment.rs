@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-/// A node with one of these joins without a vote.
+/// A node that has this variable or `SPARE` joins without a vote.
 pub const NON_VOTER: &str = "CONCLAVE_NON_VOTER";
 pub const SPARE: &str = "CONCLAVE_SPARE";
 

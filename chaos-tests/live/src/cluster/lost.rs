@@ -14,7 +14,7 @@ const SNAPSHOT_FORCE: &str = "sys/storage/raft/snapshot-force";
 pub struct RecoveryKeys(Keys);
 
 impl Cluster {
-    /// Ends all nodes and removes their data. Returns the keys that can open a backup of it.
+    /// Ends all nodes and removes their data. Returns the keys that can open a backup of the lost cluster.
     pub async fn lose(&self) -> anyhow::Result<RecoveryKeys> {
         for node in 0..self.nodes() {
             self.wipe(node).await?;
@@ -38,6 +38,7 @@ impl Cluster {
         if !(200..300).contains(&restored) {
             return Ok(false);
         }
+
         self.await_health(0, |health| health == Health::Sealed).await?;
         self.unseal(0).await?;
         for node in 0..self.nodes() {
@@ -47,7 +48,8 @@ impl Cluster {
         Ok(true)
     }
 
-    /// A copy changes nothing in other systems until it is told that it has taken the place of the original.
+    /// Activates the restored cluster. A copy changes nothing in other systems until it is told that it has
+    /// replaced the original.
     async fn activate(&self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {

@@ -37,6 +37,7 @@ impl Cluster {
         // An earlier attempt may have got as far as being admitted. Removing a node that is no
         // member does nothing.
         self.remove(node).await?;
+
         let mut token = None;
         for other in self.others(node) {
             let answer = self.api(other).call(Method::POST, "sys/cluster/join-token", None).await;
@@ -47,6 +48,7 @@ impl Cluster {
         }
         let (other, token) = token.context("no other node gives a join token")?;
         let token = token.as_str().context("no join token")?;
+
         self.wipe(node).await?;
         self.start(node, Some((&self.url(other), token)))
     }
@@ -61,13 +63,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// The node's process ends, and its data directory is gone.
+    /// Kills the node's process, and deletes its data directory.
     pub async fn wipe(&self, node: usize) -> anyhow::Result<()> {
         self.kill(node).await?;
         self.disks.wipe(node)
     }
 
-    /// The number of voters, by the first node that answers.
+    /// Returns the number of voters according to the first node that answers.
     pub async fn voters(&self) -> usize {
         for node in 0..self.nodes() {
             let Ok(members) = self.members_at(node).await else { continue };
@@ -76,8 +78,8 @@ impl Cluster {
         0
     }
 
-    /// How many nodes may fail, by the first node that answers: fewer than the number of voters
-    /// suggests in the middle of a change.
+    /// Returns how many nodes may fail, according to the first node that answers. In the middle of a
+    /// membership change, these are fewer than the number of voters suggests.
     pub async fn tolerates(&self) -> usize {
         for node in 0..self.nodes() {
             let asked = self.api(node).call(Method::GET, "sys/storage/raft/autopilot/state", None).await;

@@ -36,11 +36,11 @@ pub use environment::{NON_VOTER, SPARE, Variable};
 
 /// Port for the other nodes, in each node's namespace.
 const CLUSTER_PORT: u16 = 8201;
-/// The usual default of a system.
+/// A node's limit of open files, where the run sets one. It is the usual default of a system.
 pub const OPEN_FILES_MAX: usize = 1_024;
 /// Each node's audit log. A node that cannot write it answers no request.
 pub const AUDIT_LOG: &str = "audit.log";
-/// If the run's folder has this configuration, the audit log is as it says.
+/// If the run's folder has this configuration file, it replaces the default audit settings.
 pub const AUDIT_CONFIG: &str = "audit.toml";
 /// A node that is still sealed this long after its start is not unsealed by its peers: it needs the
 /// key shares. Joining may take as long.
@@ -58,7 +58,8 @@ const REST_POLL: Duration = Duration::from_millis(1);
 /// Entries after which a node makes a snapshot, and entries that a node may miss without needing
 /// one: few, so that snapshots are made and sent during faults.
 const SNAPSHOTS: (&str, &str) = ("500", "100");
-/// The same where nodes end at fail points, so that every part of it is passed every second.
+/// The same two numbers for runs with fail points. They are so low that every step of a snapshot happens
+/// every second.
 const CRASH_SNAPSHOTS: (&str, &str) = ("60", "10");
 
 /// A cluster's settings besides its network.
@@ -67,9 +68,9 @@ pub struct ClusterOptions {
     pub syncs: Option<Syncs>,
     pub environment: Vec<Variable>,
     pub bends_clocks: bool,
-    /// How long it may take, once it was healed, until all nodes serve.
+    /// How long it may take from the end of the faults until all nodes serve.
     pub heal_max: Duration,
-    /// To [`OPEN_FILES_MAX`].
+    /// Whether each node's open files are limited to [`OPEN_FILES_MAX`].
     pub limits_files: bool,
     /// The servers have fail points.
     pub has_points: bool,
@@ -91,7 +92,7 @@ pub struct Cluster {
     clocks: Option<Arc<Clocks>>,
     /// How long a cluster that was healed may take until all nodes serve.
     heal_max: Duration,
-    /// Nothing while the node is down.
+    /// Each node's process, or `None` while the node is down.
     processes: Vec<Mutex<Option<Process>>>,
     conditions: Vec<Mutex<Condition>>,
     /// Declared after the processes, which use the disks: fields are dropped in order.
@@ -169,7 +170,8 @@ impl Cluster {
         &self.program
     }
 
-    /// The node that reports itself as leader. If several do, it is the first: they cannot be told apart.
+    /// Returns the node that reports itself as leader. If several do, this returns the first, because they
+    /// cannot be told apart.
     pub async fn leader(&self) -> Option<usize> {
         let asked = (0..self.nodes()).map(|node| async move { self.api(node).health().await });
         let healths = futures::future::join_all(asked).await;
@@ -181,12 +183,12 @@ impl Cluster {
         if self.is_taken(node) { Ok(()) } else { self.launch(node, join) }
     }
 
-    /// For the fault that holds the node's disk.
+    /// Starts the node's server on behalf of the fault that holds its disk.
     pub fn start_taken(&self, node: usize) -> anyhow::Result<()> {
         self.launch(node, None)
     }
 
-    /// A configuration that the node starts with, if the file exists.
+    /// Returns the path of a configuration file that the node starts with, if the file exists.
     pub fn config_file(&self, node: usize) -> PathBuf {
         self.log(node).with_extension("hcl")
     }
@@ -196,6 +198,7 @@ impl Cluster {
         if process.is_some() {
             return Ok(());
         }
+
         let wrapper = self.syncs.iter().flat_map(|syncs| syncs.wrapper(node));
         let limit =
             self.limits_files.then(|| ["prlimit".into(), format!("--nofile={OPEN_FILES_MAX}").into()]);
@@ -203,6 +206,7 @@ impl Cluster {
             wrapper.chain(limit.into_iter().flatten()).chain([self.program.clone().into()]).collect();
         let mut command = self.net.command(node, Path::new(&line[0]));
         command.args(&line[1..]);
+
         command.args(["server", "--tls-disable", "--node-name", &name(node), "--data-dir"]);
         command.arg(self.data(node));
         command.arg("--audit-dir").arg(self.disks.audit_dir(node));
@@ -210,14 +214,17 @@ impl Cluster {
             config if config.exists() => command.arg("--config").arg(config),
             _ => command.args(["--audit-file", AUDIT_LOG]),
         };
+
         let (address, home) = (self.net.address(node), self.net.home(node));
         command.args(["--api-listen", &format!("{address}:{API_PORT}"), "--api-addr", &self.url(node)]);
         let cluster = format!("{home}:{CLUSTER_PORT}");
         command.args(["--cluster-listen", &cluster, "--cluster-addr", &cluster]);
-        // A far site could not follow so short a log.
+
+        // Nodes without a vote may be in a far site, which could not follow so short a log.
         let (entries, kept) =
             if self.has_points && self.voteless() == 0 { CRASH_SNAPSHOTS } else { SNAPSHOTS };
         command.args(["--snapshot-after-entries", entries, "--entries-kept", kept]);
+
         if let Some(clocks) = &self.clocks {
             clocks.bend(&mut command, node);
         }
@@ -236,11 +243,12 @@ impl Cluster {
                 command.env("CONCLAVE_JOIN_TOKEN", token);
             }
         }
+
         *process = Some(Process::start(command, &self.log(node))?);
         Ok(())
     }
 
-    /// SIGKILL. Says whether that is what ended the process.
+    /// Sends SIGKILL, and returns whether this signal ended the process.
     pub async fn kill(&self, node: usize) -> anyhow::Result<bool> {
         let process = self.processes[node].lock().take();
         match process {
@@ -249,7 +257,7 @@ impl Cluster {
         }
     }
 
-    /// SIGTERM. An error unless the process ends in order.
+    /// Sends SIGTERM, and fails unless the process exits successfully.
     pub async fn terminate(&self, node: usize) -> anyhow::Result<()> {
         let process = self.processes[node].lock().take();
         let status = process.with_context(|| format!("{} does not run", name(node)))?.terminate().await?;
@@ -261,7 +269,7 @@ impl Cluster {
         self.processes[node].lock().as_ref().map(Process::id)
     }
 
-    /// SIGSTOP. Says whether the process stands still now.
+    /// Sends SIGSTOP, and returns whether the process has stopped.
     pub async fn pause(&self, node: usize) -> anyhow::Result<bool> {
         match self.processes[node].lock().as_mut() {
             Some(process) => process.pause()?,
@@ -271,13 +279,13 @@ impl Cluster {
         Ok(self.processes[node].lock().as_ref().is_some_and(Process::is_stopped))
     }
 
-    /// SIGSTOP, if it runs, before its disk is taken away. The kernel may report a sync as done
-    /// when the disk went away in that very moment; a stopped process passes that on to nobody.
+    /// Sends SIGSTOP to the node, if it runs, before its disk is taken away. The kernel may report a sync as
+    /// done when the disk went away in that very moment, and a stopped process cannot pass that on.
     pub fn halt(&self, node: usize) -> anyhow::Result<()> {
         self.processes[node].lock().as_mut().map_or(Ok(()), Process::pause)
     }
 
-    /// After [`Cluster::halt`]: returns when the process does nothing any more, not even in the kernel.
+    /// Waits after [`Cluster::halt`] until the process does nothing any more, not even in the kernel.
     pub async fn rest(&self, node: usize) -> anyhow::Result<()> {
         let began = Instant::now();
         while !self.processes[node].lock().as_ref().is_none_or(Process::is_at_rest) {
@@ -287,7 +295,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// For signals to the node's present process, which can never reach a later one.
+    /// Returns a pidfd of the node's present process. Signals sent through it can never reach a later
+    /// process.
     pub fn pidfd(&self, node: usize) -> Option<OwnedFd> {
         self.processes[node].lock().as_ref()?.pidfd()
     }
@@ -321,6 +330,7 @@ impl Cluster {
             self.resume(node)?;
             self.start(node, None)?;
         }
+
         let mut healths = Vec::new();
         let mut helped = vec![began; self.nodes()];
         while began.elapsed() < self.heal_max {
@@ -336,6 +346,7 @@ impl Cluster {
                 }
                 healths.push(health);
             }
+
             let leaders = healths.iter().filter(|health| **health == Health::Leads).count();
             let all_serve = leaders == 1 && healths.iter().all(|health| health.serves());
             let votes = all_serve && self.voters().await == self.nodes();
@@ -343,9 +354,11 @@ impl Cluster {
                 self.end_excuses();
                 return Ok(began.elapsed());
             }
+
             self.note_deaths();
             tokio::time::sleep(POLL).await;
         }
+
         let voters = self.voters().await;
         anyhow::bail!(
             "{}: not all nodes serve and vote {:?} after every fault has ended: {healths:?}, {voters} voters",
@@ -354,17 +367,17 @@ impl Cluster {
         )
     }
 
-    /// Whether a write is committed. Then so is every earlier change of the membership: in the
-    /// middle of one, a cluster that was smaller may still need each of its nodes, and could not
-    /// lose any.
+    /// Returns whether a write can be committed. If so, every earlier membership change is committed too. In
+    /// the middle of such a change, a cluster that was smaller may still need each of its nodes.
     async fn commits(&self) -> bool {
         let Some(leader) = self.leader().await else { return false };
         let body = json!({"data": {"value": 0}});
         self.api(leader).call(Method::POST, HEALED, Some(&body)).await.is_ok()
     }
 
-    /// The operator's remedy for a node that does not come back by itself, repeated until it works.
-    /// Returns whether anything was done: the remedy takes time, and interrupting it would do harm.
+    /// Applies the operator's remedy to a node that does not come back by itself. The caller repeats this
+    /// until it works. Returns whether anything was done, because the remedy takes time, and interrupting it
+    /// would do harm.
     async fn help(&self, node: usize, health: Health, waited: Duration, again: bool) -> bool {
         let helped = match health {
             _ if self.spoiled(node) == Some(Spoiled::Untrusted) => {
@@ -384,7 +397,7 @@ impl Cluster {
             }
             _ if waited < PEERS_UNSEAL => return false,
             Health::Sealed => self.unseal(node).await,
-            // It was removed, and joining again failed because of another fault.
+            // The node was removed, and joining again failed because of another fault.
             Health::Removed | Health::NotInitialized if !again || waited >= JOINING_MAX => {
                 self.join_again(node).await
             }

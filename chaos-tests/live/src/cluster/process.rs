@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 
-/// These keep a program from a cloud's metadata service.
+/// Environment variables that keep a program from contacting a cloud's metadata service.
 const NO_METADATA: [(&str, &str); 3] = [
     ("AWS_EC2_METADATA_DISABLED", "true"),
     ("GCE_METADATA_HOST", "127.0.0.1:1"),
@@ -26,7 +26,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// The command's output is appended to `log`.
+    /// Starts the command, and appends its output to `log`.
     pub fn start(mut command: Command, log: &PathBuf) -> anyhow::Result<Self> {
         let output = OpenOptions::new().create(true).append(true).open(log)?;
         let child = command
@@ -43,18 +43,18 @@ impl Process {
         self.child.id()
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status, if the process has ended.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// SIGKILL; returns when the process is gone, and whether it was this that ended it.
+    /// Sends SIGKILL, waits until the process is gone, and returns whether this signal ended it.
     pub async fn kill(self) -> anyhow::Result<bool> {
         use std::os::unix::process::ExitStatusExt as _;
         Ok(self.end(Signal::KILL).await?.signal() == Some(Signal::KILL.as_raw()))
     }
 
-    /// SIGTERM; returns when the process is gone.
+    /// Sends SIGTERM, and waits until the process is gone.
     pub async fn terminate(self) -> anyhow::Result<ExitStatus> {
         self.end(Signal::TERM).await
     }
@@ -90,7 +90,7 @@ impl Process {
         self.paused
     }
 
-    /// Linux's word for it: stopped by a signal.
+    /// Returns whether Linux reports the process as stopped by a signal.
     pub fn is_stopped(&self) -> bool {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap_or_default();
         stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" T"))
@@ -105,7 +105,7 @@ impl Process {
     }
 
     fn send(&self, signal: Signal) -> anyhow::Result<()> {
-        // Not yet waited for, so the number is still this process's, even if it has ended.
+        // The child has not been waited for, so the ID still belongs to it, even if it has ended.
         kill_process(Pid::from_child(&self.child), signal).context("cannot signal a server")
     }
 }

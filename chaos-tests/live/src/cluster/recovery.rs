@@ -1,4 +1,4 @@
-//! The operator of a cluster that does not start: types what the product prints.
+//! Plays the operator of a cluster that does not start, who runs the command that `doctor` prints.
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -17,6 +17,7 @@ impl Cluster {
         if output.status.success() {
             return Ok(false);
         }
+
         let report: Value = serde_json::from_slice(&output.stdout)
             .with_context(|| format!("doctor: {}", String::from_utf8_lossy(&output.stderr)))?;
         let advice = &report["recovery"];
@@ -24,6 +25,8 @@ impl Cluster {
         let (chosen, line) = chosen
             .zip(advice["command"].as_str())
             .with_context(|| format!("doctor has no advice: {report}"))?;
+
+        // The advice is a shell command. `$0` makes it run the server under test.
         let line = line.replacen("conclave", "\"$0\"", 1);
         let output = Command::new("sh").args(["-c", &line]).arg(&self.program).output().await?;
         anyhow::ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));

@@ -23,7 +23,8 @@ const POLL: Duration = Duration::from_millis(20);
 /// How often a new node is asked for its health.
 const POLLS_MAX: u32 = 1500;
 
-/// A mount cannot be made twice, so a node whose request took effect twice would never serve.
+/// The configuration of a node that founds a cluster by itself. A mount cannot be made twice, so a node whose
+/// request took effect twice would never serve.
 const FOUNDING: &str = r#"
 seal "static" {
   current_key_id = "chaos"
@@ -38,11 +39,11 @@ initialize "first" {
 }
 "#;
 
-/// Restores and inits together may take this part of the time that crashes under load take.
+/// Restores and inits together may take the time of the crashes under load, divided by this number.
 const SHARE: u32 = 4;
 
-/// Ends nodes at such points, each once at least and then as often as the others. Returns the
-/// violations found afterwards. The cluster is of no use then.
+/// Crashes nodes at the fail points of restores and initialisation, at least once at each, and then as often
+/// as at the other points. Returns the violations found afterwards. The cluster is unusable after this.
 pub async fn play(cluster: &Cluster, plan: &mut Plan, lasts: Duration) -> Vec<String> {
     for wanted in [Trigger::Restore, Trigger::Init, Trigger::Found] {
         let began = Instant::now();
@@ -53,6 +54,7 @@ pub async fn play(cluster: &Cluster, plan: &mut Plan, lasts: Duration) -> Vec<St
             if !goes_on {
                 break;
             }
+
             let Some((row, way)) = plan.next(|trigger| trigger == wanted) else { break };
             let stage = plan.stage(cluster, row, way);
             let began = Instant::now();
@@ -66,6 +68,7 @@ pub async fn play(cluster: &Cluster, plan: &mut Plan, lasts: Duration) -> Vec<St
                 Err(error) => return vec![format!("{}: {error:#}", stage.after())],
             }
         }
+
         if wanted == Trigger::Restore {
             let states = states::compare(cluster).await;
             if !states.violations.is_empty() {
@@ -77,11 +80,15 @@ pub async fn play(cluster: &Cluster, plan: &mut Plan, lasts: Duration) -> Vec<St
 }
 
 impl Stage<'_> {
+    /// Crashes the node during a restore, checks the state, and restores again. Returns whether the point was
+    /// hit.
     async fn restore(&self, number: u64) -> anyhow::Result<bool> {
         let write = async |path: &str| {
             let body = json!({"data": {"value": number}});
             self.cluster.api(self.node).call(Method::POST, path, Some(&body)).await
         };
+
+        // Prepare a backup with a secret, a token and a key.
         drop(
             self.cluster
                 .api(self.node)
@@ -95,15 +102,19 @@ impl Stage<'_> {
         let token = json!({"token": made["auth"]["client_token"]});
         post("transit/keys/restore", &json!({})).await?;
         let backup = self.cluster.api(self.node).download(SNAPSHOT).await?;
+
+        // A restore must undo this write, but neither the revocation nor the rotation.
         write(LATER).await?;
         post("auth/token/revoke", &token).await?;
         post("transit/keys/restore/rotate", &json!({})).await?;
         let made = post("transit/encrypt/restore", &json!({"plaintext": "YQ=="})).await?;
         let ciphertext = json!({"ciphertext": made["data"]["ciphertext"]});
+
         self.arm().await?;
         // There is no answer if the node ends.
         let (_lost, hit) = tokio::join!(api.restore_once(backup.clone()), self.ends());
         let hit = hit?;
+
         self.cluster.start(self.node, None)?;
         anyhow::ensure!(self.waits_for(self.node, Health::serves).await, "the node does not come back");
         for node in 0..self.cluster.nodes() {
@@ -112,6 +123,7 @@ impl Stage<'_> {
             anyhow::ensure!(right, "node {node} answers {kept:?} for what is in both states");
             self.keeps_promises(node, &token, &ciphertext).await?;
         }
+
         let again = (self.node + 1) % self.cluster.nodes();
         let status = self.cluster.api(again).restore(&backup).await?;
         anyhow::ensure!(matches!(status, 200 | 204), "restoring again is answered with {status}");
@@ -128,11 +140,13 @@ impl Stage<'_> {
             );
             self.keeps_promises(node, &token, &ciphertext).await?;
         }
+
         self.cluster.heal().await?;
         Ok(hit)
     }
 
-    /// The token was revoked after the backup, and the ciphertext's key made after it.
+    /// Checks that the token that was revoked after the backup stays revoked, and that the ciphertext still
+    /// decrypts, although its key version was made after the backup.
     async fn keeps_promises(&self, node: usize, token: &Value, ciphertext: &Value) -> anyhow::Result<()> {
         let api = self.cluster.api(node);
         for (checker, path, body, wanted) in [
@@ -155,6 +169,8 @@ impl Stage<'_> {
         Ok(())
     }
 
+    /// Crashes an empty node during `sys/init`, and checks that it can be initialised afterwards. Returns
+    /// whether the point was hit.
     async fn init(&self) -> anyhow::Result<bool> {
         for node in 0..self.cluster.nodes() {
             self.cluster.kill(node).await?;
@@ -163,17 +179,21 @@ impl Stage<'_> {
         self.arm().await?;
         self.cluster.start(self.node, None)?;
         self.await_health(|health| health == Health::NotInitialized).await?;
+
         let (lost, hit) = tokio::join!(self.ask_init(), self.ends());
         let hit = hit?;
         anyhow::ensure!(lost.is_err() || !hit, "a node that ended has answered");
+
         self.cluster.start(self.node, None)?;
         self.await_health(|health| matches!(health, Health::NotInitialized | Health::Sealed)).await?;
         let (status, answer) = self.ask_init().await?;
         if status == 400 {
-            // Its keys are lost with the answer. That is allowed only if the records were committed before.
+            // The keys were lost with the answer. That is allowed only if the records were committed before
+            // the crash.
             anyhow::ensure!(self.point == Point::InitCommitted, "it says that it is initialised");
             return Ok(hit);
         }
+
         anyhow::ensure!(status == 200, "init again is answered with {status}");
         let shares = answer["keys_base64"].as_array().context("init gave no shares")?;
         for share in shares.iter().filter_map(Value::as_str).take(THRESHOLD as usize) {
@@ -184,6 +204,8 @@ impl Stage<'_> {
         Ok(hit)
     }
 
+    /// Crashes an empty node while it founds a cluster from its configuration, and checks that it leads after
+    /// a restart. Returns whether the point was hit.
     async fn found(&self) -> anyhow::Result<bool> {
         for node in 0..self.cluster.nodes() {
             self.cluster.kill(node).await?;
@@ -192,6 +214,7 @@ impl Stage<'_> {
         self.arm().await?;
         let file = self.cluster.config_file(self.node);
         std::fs::write(&file, FOUNDING)?;
+
         self.cluster.start(self.node, None)?;
         let hit = self.ends().await?;
         self.cluster.start(self.node, None)?;

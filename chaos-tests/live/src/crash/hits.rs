@@ -22,7 +22,8 @@ struct Count {
 }
 
 impl Hits {
-    /// Zero for every point in every way, so that the report shows points that are never hit.
+    /// Starts a count of zero for every point in every way, so that the report shows points that are never
+    /// hit.
     pub fn wanted(points: &[&str], ways: &[Way]) -> Self {
         let counts = || ways.iter().map(|way| (*way, Count::default())).collect();
         Self(points.iter().map(|point| ((*point).to_owned(), counts())).collect())
@@ -53,7 +54,8 @@ impl Hits {
         }
     }
 
-    /// The lowest rank is next. A failed try counts half, so that tries do not go on for ever.
+    /// Returns the rank of this point and way. The lowest rank is tried next. A failed try counts half, so
+    /// that tries do not go on for ever.
     pub fn rank(&self, point: &str, way: Way) -> u64 {
         self.find(point, way).map_or(0, |count| count.hit.max(count.tried / 2))
     }
@@ -66,7 +68,7 @@ impl Hits {
         self.0.get(point)?.get(&way)
     }
 
-    /// How often each point was hit in each way, at least.
+    /// Returns the fewest hits of any point in any way.
     pub fn fewest(&self) -> u64 {
         self.counts().map(|(_, _, count)| count.hit).min().unwrap_or(0)
     }
@@ -81,6 +83,7 @@ impl Hits {
         if self.0.is_empty() {
             return Ok(());
         }
+
         let hits = |wanted: Way| -> u64 {
             self.counts().filter(|(_, way, _)| *way == wanted).map(|(_, _, count)| count.hit).sum()
         };
@@ -95,6 +98,7 @@ impl Hits {
             self.fewest(),
             seconds / (aborts + cuts).max(1) as f64
         )?;
+
         writeln!(text, "| crash at | aborts tried | hit | power cuts tried | hit | s a hit |")?;
         writeln!(text, "|---|---|---|---|---|---|")?;
         for (point, ways) in &self.0 {
@@ -112,6 +116,7 @@ impl Hits {
                 seconds / hit.max(1) as f64
             )?;
         }
+
         let never = self.counts().filter(|(_, _, count)| count.hit == 0);
         let never: Vec<String> = never.map(|(point, way, _)| format!("{point} ({})", way.name())).collect();
         if !never.is_empty() {
