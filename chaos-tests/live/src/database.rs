@@ -15,23 +15,24 @@ use tokio_postgres::{Config, NoTls};
 
 use crate::cluster::Api;
 
-/// Starts the server, and does to it what it is told.
+/// The script that starts the database server, and applies the commands that it reads from its input.
 const SCRIPT: &str = "node/tests/wire/databases.py";
-/// Enough for it to start, and for thousands of users.
+/// The size of the database's disk: enough for it to start, and for thousands of users.
 const DISK_MB: &str = "200";
 /// Longest wait for an answer of the database's.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Longest wait until a password can be replaced again.
 const ROTATION_MAX: Duration = Duration::from_secs(60);
-/// A node waits up to 45 s: a user whose creation the backup has caught halfway is dropped only a minute after it began.
+/// The timeout of a forced revocation. A node waits up to 45 s, because a user whose creation the backup has
+/// caught halfway is dropped only a minute after the creation began.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The harness's own user, whose password no cluster replaces.
 const JUDGE: (&str, &str) = ("judge", "for-the-harness");
-/// The path of the engine, and its role that makes users.
+/// The path that creates a database user.
 pub const CREDS: &str = "database/creds/app";
-/// The same for users who last a few seconds.
+/// The path that creates a user who lasts a few seconds.
 pub const BRIEF_CREDS: &str = "database/creds/brief";
-/// The same for users without a password, which are made quickly.
+/// The path that creates a user without a password, which is quick.
 pub const CROWD_CREDS: &str = "database/creds/crowd";
 /// The role of two users who exist already, and take turns.
 pub const STATIC_ROLE: &str = "shop";
@@ -43,7 +44,7 @@ pub const CREATE: &str =
 pub enum Control {
     Kill,
     Start,
-    /// It hangs, with all of its connections.
+    /// The server hangs, with all of its connections.
     Pause,
     Resume,
     /// Its disk is full.
@@ -60,7 +61,8 @@ pub enum Login {
     Unknown,
 }
 
-/// Ends with this value. It has no `Debug`: it holds a password.
+/// A running PostgreSQL, which ends when this value is dropped. It has no `Debug`, because it holds a
+/// password.
 pub struct Database {
     server: tokio::sync::Mutex<Server>,
     settings: Value,
@@ -93,9 +95,9 @@ impl Server {
 }
 
 impl Database {
-    /// At this address, by the programs that `make setup` installs into `venv`.
+    /// Starts the database at this address, with the programs that `make setup` installs into `venv`.
     pub async fn start(venv: &Path, address: &str) -> anyhow::Result<Self> {
-        // Its disk is mounted where only it can see it, and gone with it.
+        // The database's disk is mounted in a private mount namespace, so it disappears with the database.
         let mut process = Command::new("unshare")
             .arg("--mount")
             .arg(venv.join("bin/python"))
@@ -108,11 +110,13 @@ impl Database {
         let input = process.stdin.take().context("no input")?;
         let output = BufReader::new(process.stdout.take().context("no output")?).lines();
         let mut server = Server { input, output, _process: process };
+
         let settings: Value = serde_json::from_str(&server.answer().await?)?;
         let url = settings["connection_url"].as_str().context("no URL")?;
         let mut config: Config = url.replace("{{username}}:{{password}}@", "").parse()?;
         config.connect_timeout(ANSWER_MAX);
         let database = Self { server: tokio::sync::Mutex::new(server), settings, config };
+
         let root = |name: &str| database.settings[name].as_str().unwrap_or_default();
         let (name, password) = JUDGE;
         let create = format!(
@@ -143,19 +147,23 @@ impl Database {
         Ok(())
     }
 
-    /// As the manual says for a backup that was restored to another cluster, which knows neither the users that were made since,
-    /// nor the passwords that were replaced.
+    /// Hands the database over to another cluster into which a backup was restored, as the manual describes.
+    /// That cluster knows neither the users that were made since the backup, nor the passwords that were
+    /// replaced.
     pub async fn adopt(&self, api: &Api) -> anyhow::Result<()> {
         let root = |name: &str| self.settings[name].as_str().unwrap_or_default().replace('\'', "''");
-        // Agents go on meanwhile: a user who is made after the leases have gone must stay.
+        // The users are listed first, because agents go on meanwhile, and a user who is made after the leases
+        // have gone must stay.
         let drops: Vec<String> =
             self.users().await?.iter().map(|user| format!("DROP ROLE IF EXISTS \"{user}\"")).collect();
+
         let reset = format!("ALTER ROLE {} PASSWORD '{}'", root("username"), root("password"));
         self.ask_as(JUDGE, &reset).await?;
         api.call(Method::POST, "database/config/main", Some(&self.settings)).await?;
         api.call_within(REVOKE_TIMEOUT, Method::PUT, "sys/leases/revoke-force/database", None).await?;
         self.ask_as(JUDGE, &drops.join(";")).await?;
-        // One that the backup knows may not be over.
+
+        // A rotation that the backup knows may not be over, so this request is repeated.
         let (path, began) = (format!("database/rotate-role/{STATIC_ROLE}"), Instant::now());
         while let Err(error) = api.call(Method::POST, &path, None).await {
             anyhow::ensure!(began.elapsed() < ROTATION_MAX, error);
@@ -177,7 +185,7 @@ impl Database {
             Err(error) => {
                 let error = error.downcast_ref::<tokio_postgres::Error>();
                 match error.and_then(tokio_postgres::Error::code) {
-                    // The second: the user may not log in any more.
+                    // The second code means that the user may not log in any more.
                     Some(&SqlState::INVALID_PASSWORD | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION) => {
                         Login::Refused
                     }
@@ -187,17 +195,17 @@ impl Database {
         }
     }
 
-    /// Those that the cluster has made.
+    /// Returns the names of the users that the cluster has made.
     pub async fn users(&self) -> anyhow::Result<Vec<String>> {
         self.ask_as(JUDGE, "SELECT rolname FROM pg_roles WHERE rolname LIKE 'v-%'").await
     }
 
-    /// Whether it can be changed now.
+    /// Returns whether the database accepts changes now.
     pub async fn takes_changes(&self) -> bool {
         self.ask_as(JUDGE, "CREATE ROLE tried; DROP ROLE tried").await.is_ok()
     }
 
-    /// The first column of the answer.
+    /// Runs the statements as this user, and returns the first column of the result.
     async fn ask_as(
         &self,
         (username, password): (&str, &str),
@@ -212,6 +220,7 @@ impl Database {
             serves.abort();
             answer
         };
+
         let answer =
             tokio::time::timeout(ANSWER_MAX, asked).await.context("the database does not answer")??;
         let rows = answer.iter().filter_map(|message| match message {

@@ -35,7 +35,7 @@ pub struct Event {
     pub effects: Vec<Effect>,
     /// Another fault of the episode went on at the same time.
     pub overlapping: bool,
-    /// Why it is not counted.
+    /// The reason why the fault does not count, if it did not happen as meant.
     pub not_counted: Option<String>,
     /// Notable events during the fault, and violations that it found.
     pub met: Vec<String>,
@@ -75,6 +75,7 @@ pub fn keep(folder: &Path, episode: &Episode) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Plays the episode's faults concurrently, appends them to `events`, and heals the cluster.
 pub async fn play(
     cluster: &Cluster,
     episode: &Episode,
@@ -98,8 +99,10 @@ pub async fn play(
         ));
         events.push(event);
     }
+
     let healed = cluster.heal().await;
     let healed_us = shared.recorder.now();
+
     let times: Vec<(u64, u64)> =
         events[first..].iter().map(|event| (event.began_us, event.ended_us)).collect();
     for (place, event) in events[first..].iter_mut().enumerate() {
@@ -111,8 +114,8 @@ pub async fn play(
     healed.map(drop)
 }
 
-/// The node that a fault is for, chosen when it begins: an earlier fault may have moved the leader.
-/// Two faults that hold a process never get the same node, as far as there are nodes.
+/// Chooses a fault's node when the fault begins, because an earlier fault may have moved the leader. Two
+/// faults that hold a process get different nodes, as long as there are enough nodes.
 async fn choose(cluster: &Cluster, planned: &Planned, held: &Mutex<Vec<usize>>) -> usize {
     let mut leader = cluster.leader().await;
     let deadline = Instant::now() + ELECTION_MAX;
@@ -120,6 +123,7 @@ async fn choose(cluster: &Cluster, planned: &Planned, held: &Mutex<Vec<usize>>) 
         tokio::time::sleep(POLL).await;
         leader = cluster.leader().await;
     }
+
     let mut held = held.lock();
     let order = Random::new(planned.seed).order(cluster.nodes());
     let fits = |node: &&usize| match planned.aim {
@@ -128,9 +132,12 @@ async fn choose(cluster: &Cluster, planned: &Planned, held: &Mutex<Vec<usize>>) 
         Aim::All => **node as u64 == planned.id % cluster.nodes() as u64,
     };
     let free = |node: &&usize| !planned.kind.holds_process() || !held.contains(*node);
+
+    // Prefer a free node that fits the aim, then any free node, then any that need not keep running.
     let best = order.iter().filter(fits).find(free).or_else(|| order.iter().find(free));
     let kept = cluster.kept_running();
     let node = best.or_else(|| order.iter().find(|node| !kept.contains(node))).copied().unwrap_or(order[0]);
+
     if planned.kind.holds_process() {
         held.push(node);
     }
@@ -147,10 +154,12 @@ async fn act(
     let node = choose(cluster, planned, held).await;
     let scene = Scene { cluster, shared, planned, node };
     let mut fault = fault::make(planned.kind);
+
     let began_us = shared.recorder.now();
     fault.begin(&scene).await?;
     tokio::time::sleep(Duration::from_millis(planned.lasts_ms)).await;
     fault.end(&scene).await?;
+
     let noted = fault.noted();
     Ok(Event {
         episode: 0,

@@ -1,4 +1,4 @@
-//! How long writes were gone when the leader was lost, seen from clients at the other nodes.
+//! Measures how long clients at the other nodes could not write when the leader was lost.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -27,7 +27,7 @@ const LONG_MS: u64 = 2_000;
 pub struct Gaps {
     /// Milliseconds, by kind of fault.
     pub by_kind: BTreeMap<Kind, Vec<u64>>,
-    /// Those that took longer than they should, one by one.
+    /// The gaps that took longer than they should.
     pub long: Vec<LongGap>,
 }
 
@@ -60,11 +60,13 @@ pub fn gaps(seed: u64, events: &[Event], operations: &[Operation], pressure: &[S
     let is_first = |event: &&Event| {
         events.iter().all(|other| other.episode != event.episode || other.began_us >= event.began_us)
     };
+
     for event in events.iter().filter(takes_leader).filter(is_first) {
         let next = events.iter().map(|other| other.began_us).filter(|began| *began > event.began_us).min();
         if next.is_some_and(|next| next < event.began_us + UNDISTURBED_US) {
             continue;
         }
+
         let until = next.map_or(event.healed_us, |next| next.min(event.healed_us));
         let node = u32::try_from(event.node).unwrap_or(u32::MAX);
         let mut acknowledged: Vec<u64> = operations
@@ -77,6 +79,7 @@ pub fn gaps(seed: u64, events: &[Event], operations: &[Operation], pressure: &[S
             .map(|operation| operation.returned_us)
             .collect();
         acknowledged.sort_unstable();
+
         if was_writing(&acknowledged, event.began_us) {
             let (from, gap) = longest(&acknowledged, event.began_us, until);
             let gap_ms = gap / 1000;
@@ -95,8 +98,8 @@ fn was_writing(times: &[u64], at: u64) -> bool {
     times.iter().any(|time| (at.saturating_sub(WRITING_US)..=at).contains(time))
 }
 
-/// The longest time without any of `times` from `from` on, as far as they lie before `until`: its
-/// begin, and how long it was.
+/// Returns the start and the length of the longest gap from `from` to the last of the `times` up to `until`.
+/// Without any such time, the gap lasts until `until`.
 fn longest(times: &[u64], from: u64, until: u64) -> (u64, u64) {
     let mut within: Vec<u64> = times.iter().copied().filter(|time| (from..=until).contains(time)).collect();
     if within.is_empty() {
@@ -127,11 +130,13 @@ impl Gaps {
             let (p50, p99, max) = percentiles(gaps);
             writeln!(text, "| {kind:?} | {} | {p50} | {p99} | {max} |", gaps.len())?;
         }
+
         for (kind, gaps) in &self.by_kind {
             writeln!(text, "\n```text\n{kind:?}: writes gone for so long")?;
             picture(gaps, text)?;
             writeln!(text, "```")?;
         }
+
         writeln!(text)?;
         for LongGap { seed, episode, kind, gap_ms, waited } in &self.long {
             write!(
@@ -150,12 +155,13 @@ impl Gaps {
     }
 }
 
-/// A bar for each span of time.
+/// Writes a histogram of the gaps.
 fn picture(gaps: &[u64], text: &mut String) -> std::fmt::Result {
     let mut counts = [0; BARS_MS.len() + 1];
     for gap in gaps {
         counts[BARS_MS.iter().position(|bound| gap <= bound).unwrap_or(BARS_MS.len())] += 1;
     }
+
     let most = counts.iter().copied().max().unwrap_or(0).max(1);
     for (place, count) in counts.iter().enumerate() {
         let label = BARS_MS.get(place).map_or_else(|| "above".to_owned(), |bound| format!("<= {bound} ms"));

@@ -65,18 +65,19 @@ enum Trigger {
 }
 
 impl Trigger {
-    /// No client may work meanwhile, since it undoes acknowledged writes.
+    /// Returns whether clients must pause for this trigger, because it undoes acknowledged writes.
     fn needs_quiet(self) -> bool {
         matches!(self, Self::Restore | Self::Init | Self::Found)
     }
 }
 
-/// Only a cluster with two sites passes these points, so each gets a drill of its own.
+/// Returns whether only a cluster with two sites passes this point. Each such point gets a drill of its own.
 pub fn needs_sites(row: &PointRow) -> bool {
     trigger(row.point) == Trigger::Promotion
 }
 
-/// A match, so that a new point without a trigger does not compile.
+/// Returns the trigger that leads to a point. The match is exhaustive, so that a new point without a trigger
+/// does not compile.
 fn trigger(point: Point) -> Trigger {
     use Point as P;
     match point {
@@ -123,9 +124,9 @@ struct Stage<'a> {
     name: &'static str,
     way: Way,
     node: usize,
-    /// Name of the cut that this makes, if it makes one.
+    /// The ID of the network cut that this crash makes, if it needs one.
     cut: u64,
-    /// How often the point is passed before.
+    /// How often the node passes the point before it crashes there.
     passes: u64,
     /// Chooses the state in which a power cut leaves the disk.
     random: Random,
@@ -136,11 +137,13 @@ impl Stage<'_> {
         setting(self.name, self.way, self.passes)
     }
 
+    /// Describes this crash, as the context of an error.
     fn after(&self) -> String {
         format!("after {} at {} of {}", self.way.name(), self.name, crate::node::name(self.node))
     }
 }
 
+/// Returns the configuration of a fail point that ends the node after `passes` harmless passes.
 pub fn setting(point: &str, way: Way, passes: u64) -> String {
     match passes {
         0 => format!("{point}=return({})", way.action()),
@@ -148,18 +151,20 @@ pub fn setting(point: &str, way: Way, passes: u64) -> String {
     }
 }
 
-/// The points that a run is to hit, those under load first. Without a database, some cannot be reached.
+/// Returns the named points that a run is to hit. Without a database, its points cannot be reached and are
+/// left out.
 pub fn points(names: &[String], has_database: bool) -> anyhow::Result<Vec<&'static PointRow>> {
     let all = names.iter().any(|name| name == "all");
     let known = |name: &String| name == "all" || POINTS.iter().any(|row| row.name == name);
     let unknown = names.iter().find(|name| !known(name));
     anyhow::ensure!(unknown.is_none(), "there is no fail point {}", unknown.map_or("", String::as_str));
+
     let is_reached = |row: &&PointRow| has_database || trigger(row.point) != Trigger::Database;
     let is_named = |row: &&PointRow| all || names.iter().any(|name| name == row.name);
     Ok(POINTS.iter().filter(is_reached).filter(is_named).collect())
 }
 
-/// Whether the server has fail points at all.
+/// Fails unless the server was built with fail points.
 pub fn requirements(program: &Path) -> anyhow::Result<()> {
     let version = crate::cluster::version(program);
     anyhow::ensure!(

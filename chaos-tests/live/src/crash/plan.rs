@@ -15,9 +15,9 @@ use crate::say;
 const PART: u64 = 2;
 /// How often a point that every write passes may be passed before the node ends there.
 const PASSES_MAX: u64 = 25;
-/// The same of a point that every change in the database passes: so it ends in changes of all kinds.
+/// The same limit for a point that every database change passes, so that nodes crash in all kinds of changes.
 const DATABASE_PASSES_MAX: u64 = 12;
-/// The cluster runs undisturbed for so long between two crashes.
+/// How long the cluster runs undisturbed between two crashes.
 const REST: Duration = Duration::from_millis(100);
 
 /// One run's crashes.
@@ -47,7 +47,7 @@ impl Plan {
         &self.hits
     }
 
-    /// How often each point under load was hit in each way, in all runs together, at least.
+    /// Returns the fewest hits of any point under load in any way, over all runs together.
     pub fn fewest_under_load(&self) -> u64 {
         let rows = self.points.iter().filter(|row| !trigger(row.point).needs_quiet());
         let pairs = rows.flat_map(|row| self.ways.iter().map(move |way| (row.name, *way)));
@@ -62,10 +62,12 @@ impl Plan {
             tokio::time::sleep(REST).await;
             return Ok(());
         };
+
         let stage = self.stage(cluster, row, way);
         let hit = stage.perform(trigger(row.point)).await.with_context(|| stage.after())?;
         let acted = began.elapsed();
         cluster.heal().await.with_context(|| stage.after())?;
+
         self.note(&stage, hit, acted, began.elapsed());
         tokio::time::sleep(REST).await;
         Ok(())
@@ -105,6 +107,7 @@ impl Plan {
             Trigger::Database => self.random.below(DATABASE_PASSES_MAX),
             _ => 0,
         };
+
         Stage {
             cluster,
             point: row.point,
@@ -117,6 +120,8 @@ impl Plan {
         }
     }
 
+    /// Prints and counts the result of a crash. `acted` is the time of the trigger, and `all` includes
+    /// healing.
     pub(super) fn note(&mut self, stage: &Stage<'_>, hit: bool, acted: Duration, all: Duration) {
         let verdict = if hit { "hit" } else { "not reached" };
         say(format_args!(

@@ -12,7 +12,7 @@ use crate::cluster::Health;
 use crate::database::{CREDS, STATIC_ROLE};
 
 const POLL: Duration = Duration::from_millis(20);
-/// From one change of leader to the next.
+/// The pause between two changes of leader.
 const TERM: Duration = Duration::from_millis(400);
 /// Longest time for the leadership to move to the intended node, and for a node to be removed.
 const STEP_MAX: Duration = Duration::from_secs(15);
@@ -21,7 +21,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Writes of one burst, and how many are under way: few, so that most are an entry of their own.
 const BURST: u64 = 200;
 const BURST_AT_ONCE: usize = 4;
-/// A burst that finds no quorum ends.
+/// The longest time of a burst, which matters if it finds no quorum.
 const BURST_MAX: Duration = Duration::from_secs(5);
 /// Keys that bursts write to.
 const BURST_KEYS: u64 = 20;
@@ -42,6 +42,7 @@ impl Stage<'_> {
         false
     }
 
+    /// Sends a PUT to the node, and ignores the outcome.
     pub async fn ask(&self, path: &str) {
         let asked = self.cluster.api(self.node);
         drop(tokio::time::timeout(ANSWER_MAX, asked.ask(Method::PUT, path, None)).await);
@@ -52,7 +53,7 @@ impl Stage<'_> {
         self.burst_at(self.others()).await;
     }
 
-    /// The same at certain nodes.
+    /// Sends a burst of writes to the given nodes.
     pub async fn burst_at(&self, at: Vec<usize>) {
         let writes = (0..BURST).map(|number| {
             let api = self.cluster.api(at[number as usize % at.len()]);
@@ -68,13 +69,14 @@ impl Stage<'_> {
         drop(tokio::time::timeout(BURST_MAX, all).await);
     }
 
-    /// Has a database user made, renewed and revoked, and passwords replaced.
+    /// Creates, renews and revokes a database user, and rotates passwords.
     pub async fn change_users(&self) {
         let api = self.cluster.api(self.node);
         let ask = async |method: Method, path: &str, body: &Value| {
             let asked = tokio::time::timeout(ANSWER_MAX, api.ask(method, path, Some(body))).await;
             asked.ok().and_then(Result::ok).map(|(_, answer)| answer)
         };
+
         let nothing = json!({});
         let made = ask(Method::GET, CREDS, &nothing).await;
         let lease = json!({ "lease_id": made.map(|made| made["lease_id"].clone()), "sync": true });
@@ -100,7 +102,7 @@ impl Stage<'_> {
         }
     }
 
-    /// A token from another member, for a node that was removed.
+    /// Removes `node` from the cluster, and then returns a join token from the member `from`.
     pub async fn token(&self, node: usize, from: usize) -> Option<String> {
         let began = Instant::now();
         while began.elapsed() < STEP_MAX {
@@ -122,7 +124,7 @@ impl Stage<'_> {
         Some(servers.iter().any(|server| server["node_id"] == crate::node::name(node).as_str()))
     }
 
-    /// One answer's value, if there is one.
+    /// Reads a secret at `node`, and returns the status and the secret's value.
     pub async fn value_at(&self, node: usize, path: &str) -> anyhow::Result<(u16, Value)> {
         let (status, body) = self.cluster.api(node).ask(Method::GET, path, None).await?;
         Ok((status, body["data"]["data"]["value"].clone()))

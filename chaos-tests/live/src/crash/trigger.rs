@@ -18,7 +18,7 @@ const POLL: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_millis(5);
 /// Longest wait for a leader that was cut off to be replaced.
 const CUT_OFF_MAX: Duration = Duration::from_secs(3);
-/// How long the others work without it.
+/// How long the other nodes work without the isolated leader.
 const WITHOUT: Duration = Duration::from_millis(200);
 /// How long a leader that comes back may take to give up the entries that nobody else has.
 const BACK: Duration = Duration::from_millis(1500);
@@ -33,7 +33,8 @@ const TRIES: u32 = 5;
 const STAYS_SEALED: Duration = Duration::from_millis(600);
 
 impl Stage<'_> {
-    /// Whether the node ended at its point. Errors before that are ignored; those afterwards are returned.
+    /// Performs the trigger, and returns whether the node ended at its point. Errors before the crash are
+    /// ignored, and those afterwards are returned.
     pub async fn perform(&self, trigger: Trigger) -> anyhow::Result<bool> {
         match trigger {
             Trigger::Load => {
@@ -45,7 +46,8 @@ impl Stage<'_> {
                 self.ends_during(async || self.burst().await).await
             }
             Trigger::Restart => {
-                // A snapshot that it has received would serve instead; the next one of its own ends that.
+                // A snapshot that the node has received would serve instead of a checkpoint. The burst makes
+                // the node take a snapshot of its own, which ends that.
                 self.burst().await;
                 drop(self.cluster.kill(self.node).await);
                 self.arm().await?;
@@ -77,6 +79,7 @@ impl Stage<'_> {
                         break;
                     }
                 }
+
                 drop(self.cluster.kill(self.node).await);
                 self.arm().await?;
                 self.cluster.start(self.node, None)?;
@@ -111,7 +114,8 @@ impl Stage<'_> {
         self.cluster.arm(self.node, &self.setting()).await
     }
 
-    /// Waits until the node has ended at its point. Afterwards it is armed no more.
+    /// Waits until the node has ended at its point, and removes the point. Returns whether the node ended
+    /// there.
     pub async fn ends(&self) -> anyhow::Result<bool> {
         let ended = self.ends_within(DEED_MAX).await?;
         self.disarmed(ended).await
@@ -123,11 +127,13 @@ impl Stage<'_> {
         if let Some(crashed) = ended {
             return Ok(crashed);
         }
-        // It may have met the point just before it was removed.
+
+        // The node may have reached the point just before the point was removed.
         Ok(self.ends_within(Duration::ZERO).await?.unwrap_or(false))
     }
 
-    /// `None`: the node has not ended so far.
+    /// Waits up to `limit` for the node to end, and returns whether it ended at its point, or `None` if it
+    /// still runs.
     async fn ends_within(&self, limit: Duration) -> anyhow::Result<Option<bool>> {
         let began = Instant::now();
         loop {
@@ -161,7 +167,7 @@ impl Stage<'_> {
         self.ends_during(async || self.ask(path).await).await
     }
 
-    /// After a crash while leaving, a node knows that it has left; then it joins like a new one.
+    /// Checks that a node that crashed while leaving knows that it is out, and lets it join as a new node.
     async fn come_back(&self, crashed: bool) -> anyhow::Result<bool> {
         if crashed {
             self.cluster.start(self.node, None)?;
@@ -179,6 +185,7 @@ impl Stage<'_> {
                 self.cluster.api(self.node).health().await
             );
         }
+
         let member = self.others()[0];
         if let Some(token) = self.token(self.node, member).await {
             self.cluster.wipe(self.node).await?;
@@ -188,11 +195,12 @@ impl Stage<'_> {
         Ok(crashed)
     }
 
-    /// After a crash while it was sealed or unsealed, a node is sealed where its mark is on disk,
-    /// and only there; then it is unsealed by hand.
+    /// Checks that a node that crashed while it was sealed or unsealed is sealed exactly if its mark is on
+    /// disk, and then unseals it with the shares.
     async fn come_back_sealed_or_not(&self, crashed: bool) -> anyhow::Result<bool> {
         self.cluster.start(self.node, None)?;
         let here = |health| health == Health::Sealed || Health::serves(health);
+        // Whether the node must be sealed after its restart, or `None` if both states are right.
         let wanted = match self.point {
             _ if !crashed => None,
             Point::SealMarked | Point::UnsealMark => Some(true),
@@ -200,6 +208,7 @@ impl Stage<'_> {
             // The mark may be there or not: the seal was not acknowledged.
             _ => None,
         };
+
         if wanted == Some(false) {
             anyhow::ensure!(
                 self.waits_for(self.node, Health::serves).await,
@@ -207,18 +216,22 @@ impl Stage<'_> {
             );
             return Ok(crashed);
         }
+
         self.waits_for(self.node, here).await;
         if wanted == Some(true) {
             tokio::time::sleep(STAYS_SEALED).await;
             let health = self.cluster.api(self.node).health().await;
             anyhow::ensure!(health == Health::Sealed, "a node that an operator sealed is {health:?}");
         }
+
         if self.cluster.api(self.node).health().await == Health::Sealed {
             self.cluster.unseal(self.node).await.context("it was sealed by an operator")?;
         }
         Ok(crashed)
     }
 
+    /// Isolates the node as leader, and reconnects it, so that it must truncate entries that no other node
+    /// has.
     async fn truncate(&self) -> anyhow::Result<bool> {
         self.arm().await?;
         let mut ended = None;
@@ -226,12 +239,13 @@ impl Stage<'_> {
             self.lead().await;
             let cuts = Cuts::isolate(self.node, self.cluster.nodes());
             self.cluster.net.cut(self.cut, cuts).await?;
-            // Writes to it now exist on no other node.
+            // Entries that the isolated leader appends now exist on no other node.
             tokio::select! {
                 () = self.is_replaced() => {}
                 () = self.burst_at(vec![self.node]) => self.is_replaced().await,
             }
             tokio::time::sleep(WITHOUT).await;
+
             self.cluster.net.mend(self.cut).await?;
             ended = self.ends_within(BACK).await?;
             if ended.is_some() {
@@ -241,6 +255,7 @@ impl Stage<'_> {
         self.disarmed(ended).await
     }
 
+    /// Waits until another node leads, at most for `CUT_OFF_MAX`.
     async fn is_replaced(&self) {
         let began = Instant::now();
         while began.elapsed() < CUT_OFF_MAX {
@@ -253,6 +268,7 @@ impl Stage<'_> {
         }
     }
 
+    /// Keeps the node down while the log grows, so that it must install a snapshot. Each try writes more.
     async fn install(&self) -> anyhow::Result<bool> {
         let mut ended = None;
         for attempt in 0..TRIES {
@@ -262,6 +278,7 @@ impl Stage<'_> {
             }
             self.arm().await?;
             self.cluster.start(self.node, None)?;
+
             let began = Instant::now();
             while ended.is_none() && began.elapsed() < UP_MAX {
                 ended = self.ends_within(POLL).await?;
@@ -271,6 +288,7 @@ impl Stage<'_> {
                     break;
                 }
             }
+
             if ended.is_some() {
                 break;
             }
@@ -286,13 +304,15 @@ impl Stage<'_> {
         let url = self.cluster.url(member);
         self.cluster.start(self.node, Some((&url, &token)))?;
         let crashed = self.ends().await?;
-        // With the same token, it must get the same place in the cluster.
+
+        // With the same token, the node must get the same place in the cluster.
         self.cluster.start(self.node, Some((&url, &token)))?;
         let serves = self.waits_for(self.node, Health::serves).await;
         anyhow::ensure!(serves || !crashed, "the node does not join with the same token");
         Ok(crashed)
     }
 
+    /// Crashes the node as leader while it admits another node.
     async fn admit(&self) -> anyhow::Result<bool> {
         let newcomer = self.others()[0];
         self.lead().await;
@@ -301,6 +321,7 @@ impl Stage<'_> {
         self.arm().await?;
         self.cluster.start(newcomer, Some((&self.cluster.url(self.node), &token)))?;
         let crashed = self.ends().await?;
+
         // The newcomer asks again, with the same token.
         self.cluster.start(self.node, None)?;
         let serves = self.waits_for(newcomer, Health::serves).await;

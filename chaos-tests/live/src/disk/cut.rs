@@ -4,7 +4,7 @@
 //! foreign code, which this workspace does not write; Perl, a part of every Debian, has `ioctl` as
 //! a function. One process cuts all disks, so that they stop within microseconds of each other.
 //!
-//! One thing it does that no power cut does: a sync in flight at that moment may be reported as
+//! The shutdown differs from a power cut in one way: a sync in flight at that moment may be reported as
 //! done and still be lost (seen in 1 of 20 cuts under a process that syncs all the time, on Linux
 //! 6.18). So a process that uses the disk must be stopped before.
 
@@ -16,17 +16,17 @@ use super::tool::tool;
 use super::{Disk, Disks, text};
 use crate::random::Random;
 
-/// `EXT4_IOC_SHUTDOWN` for all paths, after all have been opened.
+/// A Perl script that opens all paths first, and then calls `EXT4_IOC_SHUTDOWN` on each.
 const SCRIPT: &str = r#"
 my $flag = pack("L", shift);
 my @disks = map { sysopen(my $disk, $_, 0) or die "$_: $!\n"; $disk } @ARGV;
 for (@disks) { ioctl($_, 0x8004587d, $flag) or die "this is no ext4 file system: $!\n" }
 "#;
-/// Written and synced when the disk is mounted: must be there after a cut.
+/// A file that is written and synced when the disk is mounted. It must still exist after a cut.
 const SYNCED: &str = "synced";
-/// Written just before a cut and not synced: must be gone afterwards, or there was no cut. Nothing
-/// is synced at that time: it would write the file system's journal, and with it all that the
-/// server has renamed and not synced.
+/// A file that is written just before a cut and not synced. It must be gone afterwards, or there was no cut.
+/// Nothing is synced at that time, because a sync would write the file system's journal, and with it all that
+/// the server has renamed and not synced.
 const UNSYNCED: &str = "unsynced";
 const MARK: &[u8] = b"on disk";
 /// How often a file is synced just before the cut, in percent: the server's last writes then survive in part.
@@ -40,9 +40,9 @@ const TORN_SECTORS_MAX: usize = 40;
 /// The fate of the file system's own unwritten data, its journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flush {
-    /// It is lost as well.
+    /// The journal is lost as well.
     Nothing,
-    /// It reaches the disk: names and sizes of files are there, and not what was written to them.
+    /// The journal reaches the disk, so files have their names and sizes, but not their new contents.
     Journal,
 }
 
@@ -83,13 +83,15 @@ impl Disks {
         let mut logs = files(&self.data(node).join("log"));
         logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
         let Some(log) = logs.pop() else { return Ok(false) };
+
         let end = torn_end(&std::fs::read(&log)?, random)?;
         let mut log = File::options().append(true).open(log)?;
         log.write_all(&end)?;
         Ok(log.sync_all().map(|()| true)?)
     }
 
-    /// After [`Disks::remount`]: whether synced data survived the cut, and data that was not synced is lost.
+    /// Fails unless synced data survived the cut and unsynced data was lost. Call it after
+    /// [`Disks::remount`].
     pub fn was_cut(&self, node: usize) -> Result<(), String> {
         self.disks[node].found.lock().clone()
     }
@@ -103,6 +105,7 @@ impl Disks {
             (false, _) => Err("the disk lost what was synced".to_owned()),
             (true, true) => Err("the disk kept what was not synced".to_owned()),
         };
+
         drop(std::fs::remove_file(mount.join(UNSYNCED)));
         mark(mount, SYNCED)?.sync_all()?;
         Ok(File::open(mount)?.sync_all()?)
@@ -111,15 +114,18 @@ impl Disks {
 
 /// The end of a log after an interrupted sync: a record with sectors that were never written.
 fn torn_end(written: &[u8], random: &mut Random) -> anyhow::Result<Vec<u8>> {
-    // Zeros at the end are what the cut itself took. A disk writes no part of a sector, so the rest
-    // of theirs is gone, too.
+    // Zeros at the end are data that the cut itself took. A disk writes only whole sectors, so the rest of
+    // their sector is lost too.
     let taken =
         if written.ends_with(&[0]) { written.len().next_multiple_of(SECTOR_BYTES) } else { written.len() };
+
     let sectors = TORN_SECTORS_MIN + random.index(TORN_SECTORS_MAX - TORN_SECTORS_MIN);
     let mut record = vec![7; sectors * SECTOR_BYTES];
-    // RocksDB's header: a checksum, a length, and that it is whole.
+    // RocksDB's record header has a checksum, a length, and the type of an unfragmented record.
     let length = u8::try_from((record.len() >> 8) - 1)?;
     record[..7].copy_from_slice(&[7, 7, 7, 7, 0, length, 1]);
+
+    // Zero one sector after the header.
     let lost = SECTOR_BYTES - taken % SECTOR_BYTES + SECTOR_BYTES * random.index(sectors - 2);
     record[lost..lost + SECTOR_BYTES].fill(0);
     Ok([vec![0; taken - written.len()], record].concat())

@@ -13,7 +13,7 @@ const FLIPS_MAX: u64 = 8;
 /// Prefix of files that a server has set aside after it noticed damage: it never reads them again.
 const SET_ASIDE: &str = "damaged-";
 
-/// Which of the server's files, by the names that RocksDB and the server give them.
+/// A kind of the server's files, recognized by the names that RocksDB and the server give them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     /// A write-ahead log, of the Raft log or of the state.
@@ -37,7 +37,7 @@ pub enum Way {
 
 pub const WAYS: [Way; 4] = [Way::Flip, Way::Truncate, Way::Older, Way::Remove];
 
-/// Damages one file of that part, and says which. Nothing if there is none, or nothing about it changed.
+/// Damages one file of this part, and returns its path, or `None` if no file could be changed.
 ///
 /// `older` is a copy of `data` from before.
 pub fn damage(data: &Path, older: &Path, part: Part, way: Way, random: &mut Random) -> Option<PathBuf> {
@@ -45,6 +45,7 @@ pub fn damage(data: &Path, older: &Path, part: Part, way: Way, random: &mut Rand
     found.retain(|path| {
         !is_set_aside(path) && std::fs::metadata(path).is_ok_and(|metadata| metadata.len() > 0)
     });
+
     while !found.is_empty() {
         let path = found.swap_remove(random.index(found.len()));
         let before = std::fs::read(&path).ok()?;
@@ -67,6 +68,7 @@ pub fn damage(data: &Path, older: &Path, part: Part, way: Way, random: &mut Rand
             }
             Way::Remove => std::fs::remove_file(&path).ok()?,
         }
+
         if std::fs::read(&path).ok().is_none_or(|after| after != before) {
             return Some(path);
         }
@@ -78,7 +80,7 @@ fn is_set_aside(path: &Path) -> bool {
     path.components().any(|folder| folder.as_os_str().to_string_lossy().starts_with(SET_ASIDE))
 }
 
-/// Returns how many files of that part there were below `folder`.
+/// Deletes all files of this part below `folder`, and returns how many it deleted.
 pub fn delete_all(folder: &Path, part: Part) -> usize {
     files(folder).iter().filter(|path| is_part(path, part) && std::fs::remove_file(path).is_ok()).count()
 }
@@ -127,7 +129,7 @@ pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Names and contents of two folders are the same.
+/// Returns whether two folders have the same files with the same contents.
 pub fn same(left: &Path, right: &Path) -> bool {
     let content = |folder: &Path| -> Vec<(PathBuf, Option<Vec<u8>>)> {
         let paths = files(folder).into_iter();

@@ -17,8 +17,9 @@ pub struct Frozen(Child);
 impl Disks {
     pub async fn freeze(&self, node: usize) -> anyhow::Result<Frozen> {
         let mount = &self.disks[node].mount;
-        // Of a plain folder, the machine's own file system would be frozen.
+        // For a plain folder, `fsfreeze` would freeze the machine's own file system.
         anyhow::ensure!(mounted(mount)?, "{} is no disk of its own", mount.display());
+
         let mut command = Command::new("sh");
         command.args(["-c", SCRIPT]).arg(mount).process_group(0);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;

@@ -42,10 +42,12 @@ pub fn remove(run: &str) {
             std::thread::sleep(PAUSE);
         }
     }
+
     for mount in below(&base).iter().rev() {
-        // A process still uses it: the mount goes when the process ends.
+        // A process still uses the mount. A lazy unmount takes effect when that process ends.
         drop(Command::new("umount").arg("-q").arg("-l").arg(mount).output());
     }
+
     drop(std::fs::remove_dir(&base));
     net::unlock(&format!("{run}{LOCK}"));
 }

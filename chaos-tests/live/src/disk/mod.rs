@@ -30,16 +30,16 @@ pub use freeze::Frozen;
 pub use leftover::remove_leftovers;
 pub use probe::limit;
 
-/// Folders of mounts, one a run.
+/// The directory with one folder of mounts for each run.
 const MOUNTS: &str = "/run/conclave-chaos-disks";
 /// Size of a node's file system; the file is sparse.
 const IMAGE_BYTES: u64 = 512 * 1024 * 1024;
-/// The same with room for floods of large writes.
+/// The size of a file system that has room for floods of large writes.
 pub const LARGE_IMAGE_BYTES: u64 = 8 * IMAGE_BYTES;
 /// Longest wait until the kernel has let go of a file system that nobody uses any more.
 const RELEASE_MAX: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(20);
-/// Takes all free space while a disk is to be full.
+/// The file that takes up all free space while a disk is to be full.
 const BALLAST: &str = "ballast";
 /// Free space is taken in ever smaller pieces, down to a block.
 const PIECES_BYTES: [u64; 4] = [64 << 20, 4 << 20, 256 << 10, 4 << 10];
@@ -52,10 +52,10 @@ const OLDER: &str = "older";
 
 /// All disks of a run. Dropping it unmounts them; the images stay.
 pub struct Disks {
-    /// Name of the folder of its mounts.
+    /// The name of the run's folder of mounts.
     run: String,
     disks: Vec<Disk>,
-    /// Held while the run lives, as for its network. Nothing where the disks are plain folders.
+    /// A lock that is held while the run lives, as for its network. `None` if the disks are plain folders.
     lock: Option<File>,
 }
 
@@ -73,7 +73,7 @@ impl Disk {
 }
 
 impl Disks {
-    /// Makes and mounts an image a node, which lie in `folder`.
+    /// Creates an image for each node in `folder`, and mounts it.
     pub async fn new(run: &str, nodes: usize, folder: &Path) -> anyhow::Result<Self> {
         Self::of_size(run, nodes, folder, IMAGE_BYTES).await
     }
@@ -83,14 +83,15 @@ impl Disks {
         let base = Path::new(MOUNTS).join(&run);
         let disk = |node| Disk::new(image(folder, node), base.join(name(node)));
         let disks = Self { run, disks: (0..nodes).map(disk).collect(), lock: Some(lock) };
+
         std::fs::create_dir_all(&base)?;
         tool("mount", &["-t", "tmpfs", "-o", "size=1m", "conclave-chaos", text(&base)?]).await?;
         tool("mount", &["--make-shared", text(&base)?]).await?;
+
         for (node, disk) in disks.disks.iter().enumerate() {
             std::fs::create_dir(&disk.mount)?;
             File::create(&disk.image)?.set_len(bytes)?;
-            // Nothing kept back for root, since the server under test may be root; no journal
-            // larger than needed.
+            // No blocks are reserved for root, because the server under test may run as root.
             tool("mkfs.ext4", &["-q", "-F", "-m", "0", text(&disk.image)?]).await?;
             disks.mount(node).await?;
         }
@@ -131,6 +132,7 @@ impl Disks {
             }
             tokio::time::sleep(POLL).await;
         }
+
         // A copy of the mount elsewhere would keep the file system as it was.
         while !tool("losetup", &["-j", text(&disk.image)?]).await?.trim().is_empty() {
             anyhow::ensure!(Instant::now() < deadline, "{} is still in use", disk.image.display());
@@ -160,7 +162,7 @@ impl Disks {
         self.look(node)
     }
 
-    /// Takes all free space of the node's disk; says how much that was.
+    /// Takes all free space of the node's disk, and returns how many bytes that was.
     pub fn fill(&self, node: usize) -> anyhow::Result<u64> {
         let ballast = File::create(self.disks[node].mount.join(BALLAST))?;
         let mut taken = 0;

@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 
-/// The program's output; if it failed, an error with its error output.
+/// Runs a program, and returns its output. If the program fails, the error contains its error output.
 pub async fn tool(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = tokio::process::Command::new(program).args(arguments).output().await;
     let output = output.with_context(|| format!("cannot run {program}"))?;

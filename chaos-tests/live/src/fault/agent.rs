@@ -10,11 +10,13 @@ use super::quorum::NoQuorum;
 use super::{Effect, Fault, Kind, Observations, Scene};
 use crate::agents::Observer;
 
-/// The quorum stays away until the files are back, at most so long: enough for the oracle to decide.
+/// How long the quorum stays away at most while the agents' files are not back. This is long enough for the
+/// oracle to decide.
 const OUTAGE_MAX: Duration = Duration::from_micros(2 * CACHE_GRACE_US);
-/// It stays away until the applications have seen them, too.
+/// How much longer the quorum stays away, so that the applications see the files.
 const NOTICED: Duration = Duration::from_secs(2);
-/// After a revocation the next episode waits as well: a restart would cure an agent that does not recover by itself.
+/// How long the next episode waits for the agents after a revocation. It must wait, because a restart would
+/// cure an agent that does not recover by itself.
 const RECOVERY_MAX: Duration = Duration::from_micros(2 * GRACE_US);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -32,11 +34,13 @@ impl AgentFault {
     async fn play(&mut self, scene: &Scene<'_>) -> anyhow::Result<()> {
         let (agents, api) = (&scene.shared.agents.all, scene.cluster.api(scene.node));
         if let Some(outage) = &mut self.outage {
-            // An empty cache would show nothing.
+            // The outage waits until the agents' caches are filled, because an empty cache would prove
+            // nothing.
             let began = Instant::now();
             wait(RECOVERY_MAX, || agents.iter().all(|observer| observer.has_worked_since(began))).await;
             outage.begin(scene).await?;
         }
+
         for observer in agents {
             self.met |= match self.kind {
                 Kind::AgentToken => observer.revoke_token(&api).await,
@@ -48,6 +52,7 @@ impl AgentFault {
                 }
             };
         }
+
         let done = Instant::now();
         if self.outage.is_some() {
             wait(OUTAGE_MAX, || agents.iter().all(Observer::has_files)).await;
@@ -59,7 +64,7 @@ impl AgentFault {
     }
 }
 
-/// Whether it came to hold in time is the oracle's business.
+/// Waits until the condition holds, at most for `max`. The oracle judges whether it held in time.
 async fn wait(max: Duration, holds: impl Fn() -> bool) {
     let began = Instant::now();
     while !holds() && began.elapsed() < max {

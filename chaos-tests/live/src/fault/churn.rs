@@ -8,12 +8,12 @@ use futures::future::BoxFuture;
 use super::{Effect, Fault, Scene, down};
 use crate::cluster::{Cluster, Health};
 
-/// The request is repeated for so long, as an operator would: another fault may have stopped all nodes.
+/// How long the request is repeated, as an operator would, because another fault may have stopped all nodes.
 const REPEATED_MAX: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Churn {
-    /// It is asked to leave itself; else another node is asked to remove it.
+    /// Whether the node is asked to leave. Otherwise another node is asked to remove it.
     leaves: bool,
     met: bool,
     removed: Result<(), &'static str>,
@@ -37,7 +37,7 @@ impl Churn {
     async fn take_out(&self, cluster: &Cluster, node: usize) -> Result<(), &'static str> {
         let began = Instant::now();
         while began.elapsed() < REPEATED_MAX {
-            // While another fault holds its disk, it could not be wiped.
+            // While another fault holds the node's disk, the node could not be wiped.
             if !cluster.is_taken(node) {
                 let gone = if self.leaves { cluster.leave(node).await } else { cluster.remove(node).await };
                 if gone.is_ok() || cluster.api(node).health().await == Health::Removed {
@@ -65,7 +65,7 @@ impl Fault for Churn {
 
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move {
-            // If it cannot join now, because of another fault, healing lets it join.
+            // If another fault keeps the node from joining now, healing lets it join later.
             self.joined = self.removed.is_ok() && scene.cluster.join_again(scene.node).await.is_ok();
             Ok(())
         }
