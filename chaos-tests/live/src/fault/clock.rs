@@ -15,9 +15,10 @@ use crate::clocks::Clocks;
 use crate::cluster::Api;
 use crate::random::Random;
 
-/// From a tenth of a second to a day: each of these, up to ten times as much, is as likely as the others.
+/// The lower bounds of a clock's offset. Each is equally likely, and the offset is up to ten times the bound,
+/// so offsets range from a tenth of a second to a day.
 const DECADES_MS: [u64; 6] = [100, 1_000, 10_000, 100_000, 1_000_000, 8_640_000];
-/// A drifting clock runs so many thousandths as fast as a right one.
+/// The speed of a drifting clock, in thousandths of the right speed.
 const RATES: std::ops::Range<u64> = 500..2000;
 const DRIFT_STEP: Duration = Duration::from_millis(40);
 const JUMP_PAUSE: std::ops::Range<u64> = 150..1200;
@@ -27,7 +28,7 @@ const MINUTE_MS: u64 = 60_000;
 pub struct Clock {
     kind: Kind,
     bending: Option<JoinHandle<()>>,
-    /// How far the node's clock was off for sure, as the node itself told.
+    /// The largest offset that the node's own answers have proved.
     seen_off_ms: Option<i64>,
 }
 
@@ -72,7 +73,7 @@ impl Fault for Clock {
             self.measure(scene).await;
             if let Some(bending) = self.bending.take() {
                 bending.abort();
-                // So that its last step does not come after the clock is right again.
+                // The task is awaited, so that its last step does not come after the clock is right again.
                 drop(bending.await);
             }
             scene.cluster.clocks().context("the run does not bend clocks")?.set(scene.node, 0)
@@ -128,7 +129,7 @@ async fn jump(clocks: Arc<Clocks>, node: usize, mut random: Random) {
     }
 }
 
-/// How far the node's clock is off at least; nothing if it may be right.
+/// Returns the least offset that the node's clock must have, or `None` if the clock may be right.
 async fn surely_off(api: &Api) -> Option<i64> {
     let before = now_ms();
     let told = api.wall_clock_ms().await.ok()?;

@@ -11,9 +11,11 @@ use super::{Effect, Fault, Scene, down, exercised_if};
 use crate::cluster::Health;
 
 const DAY_MS: u64 = 86_400_000;
-/// A server that has run for less cannot tell a jump from a long outage.
+/// How long the servers run before the leap. A server that has run for less cannot tell a jump from a long
+/// outage.
 const SETTLED: Duration = Duration::from_secs(6);
-/// With the fault's own time, longer than clocks must agree for a small jump.
+/// How long the clocks stay ahead before the fault's own time begins. Both together are longer than clocks
+/// must agree for a small jump to be accepted.
 const AGREED: Duration = Duration::from_secs(6);
 
 #[derive(Default)]
@@ -28,20 +30,23 @@ impl Fault for ClockLeap {
             let (cluster, mut random) = (scene.cluster, scene.random());
             let clocks = cluster.clocks().context("the run does not bend clocks")?;
             let ahead_ms = i64::try_from((40 + random.below(1_000)) * DAY_MS)?;
+
             self.is_at_start = random.chance(50);
             if self.is_at_start {
-                // Their credentials are rightly refused meanwhile.
+                // The clients pause, because their credentials are rightly refused meanwhile.
                 scene.shared.gate.shut().await?;
                 cluster.stop().await?;
             } else {
                 sleep(SETTLED).await;
             }
+
             scene.all().try_for_each(|node| clocks.set(node, ahead_ms))?;
             if self.is_at_start {
                 scene.all().try_for_each(|node| cluster.start(node, None))?;
                 cluster.await_health(0, |health| health == Health::Sealed).await?;
                 cluster.unseal(0).await?;
             }
+
             sleep(AGREED).await;
             let told_ms = *cluster.api(0).wall_clock_ms().await?.start();
             self.was_seen = told_ms > jiff::Timestamp::now().as_millisecond() + ahead_ms / 2;

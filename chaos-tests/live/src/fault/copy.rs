@@ -24,6 +24,7 @@ impl Fault for BootCopy {
         async move {
             let (cluster, node) = (scene.cluster, scene.node);
             self.met = scene.meets_its_aim().await;
+
             let data = cluster.disks.older(node);
             cluster.halt(node)?;
             cluster.rest(node).await?;

@@ -14,12 +14,12 @@ use crate::cluster::Health;
 use crate::disk::damage::{PARTS, WAYS, Way, copy, damage, same};
 use crate::random::Random;
 
-/// How long a node goes on after a copy of its data was made, to which it goes back.
+/// How long a node keeps running after the copy of its data was made to which it is later rolled back.
 const GOES_ON_MIN: Duration = Duration::from_millis(500);
 const GOES_ON_MAX: Duration = Duration::from_secs(4);
 /// The server's log message for data that it does not trust.
 const NOTICED: &str = "cannot be used";
-/// Kinds of damage that are tried until one can be done.
+/// How many kinds of damage are tried until one can be done.
 const TRIES: u32 = 20;
 
 pub struct Damage {
@@ -41,6 +41,7 @@ impl Damage {
         Self { kind, met: false, undone, came_up_empty: false, hit, logged_before: 0, answer: "" }
     }
 
+    /// Kills the node and damages its data. The error says why nothing was damaged.
     async fn spoil(&mut self, scene: &Scene<'_>) -> Result<(), String> {
         let (cluster, node) = (scene.cluster, scene.node);
         let (data, older) = (cluster.data(node), cluster.disks.older(node));
@@ -96,12 +97,14 @@ impl Fault for Damage {
                 self.undone = Some("the disk was in another fault's hands".to_owned());
                 return Ok(());
             }
+
             if cluster.spoil(node) {
                 cluster.excuse(node);
                 self.undone = self.spoil(scene).await.err();
             } else {
                 self.undone = Some("a minority is damaged already".to_owned());
             }
+
             self.logged_before = cluster.log_length(node);
             cluster.give_back(node);
             cluster.start(node, None)
@@ -120,12 +123,14 @@ impl Fault for Damage {
                 _ if health.serves() => "did not notice, and served",
                 _ => "did not notice",
             };
+
             if cluster.was_taken_back(node) {
                 cluster.note_replaced(node);
             } else if cluster.spoiled(node).is_some() && self.answer != "noticed" {
-                // If it cannot be replaced now, because of another fault, healing replaces it.
+                // If another fault keeps the node from being replaced now, healing replaces it later.
                 drop(cluster.replace(node).await);
             }
+
             drop(std::fs::remove_dir_all(cluster.disks.older(node)));
             Ok(())
         }

@@ -12,7 +12,7 @@ use crate::disk::damage::{Part, delete_all};
 /// A running server looks at its files once a second. This leaves room for a busy machine.
 const NOTICED: Duration = Duration::from_secs(5);
 
-/// `*.log` goes while the server runs, which is killed later; or after a clean stop.
+/// Deletes a node's `*.log` files, either after a clean stop, or while the server runs, which is then killed.
 #[derive(Default)]
 pub struct DeleteLogs {
     met: bool,
@@ -51,7 +51,8 @@ impl Fault for DeleteLogs {
     }
 }
 
-/// All nodes are stopped, and their folders `log` are taken for logs of messages. Only the states are left.
+/// Stops all nodes and deletes their `log` folders, as somebody would who mistakes them for logs of messages.
+/// Only the states are left.
 #[derive(Default)]
 pub struct DeleteLogFolders {
     was_recovered: bool,

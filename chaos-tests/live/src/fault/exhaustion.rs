@@ -17,10 +17,10 @@ use crate::cluster::{Api, OPEN_FILES_MAX};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const MOUNT: &str = "filler";
 const VALUE_BYTES: usize = 400_000;
-/// Far more than the disks take.
+/// The most writes that are tried, far more than fit on the disks.
 const WRITES_MAX: usize = 3_000;
 const NO_SPACE: u16 = 507;
-/// The manual promises it.
+/// The time after a purge within which the manual promises that writes succeed again.
 const RECLAIMED: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -87,9 +87,11 @@ impl Fault for FillDisks {
             let (cluster, root) = (scene.cluster, scene.cluster.api(scene.node));
             scene.all().try_for_each(|node| cluster.disks.shrink(node))?;
             mount(&root).await?;
+
             let made = root.call(Method::POST, "auth/token/create", Some(&json!({ "ttl": "1h" }))).await?;
             let token = made["auth"]["client_token"].as_str().context("no token")?;
             let writer = self.writer.insert(root.with_token(token));
+
             for number in 0..WRITES_MAX {
                 let answer =
                     writer.ask(Method::POST, &format!("{MOUNT}/{number}"), Some(&large_value())).await;
@@ -108,6 +110,7 @@ impl Fault for FillDisks {
             let writer = self.writer.as_ref().context("the fault has not begun")?;
             purge(&root).await?;
             mount(&root).await?;
+
             let purged = Instant::now();
             while let Err(error) =
                 writer.call(Method::POST, &format!("{MOUNT}/again"), Some(&large_value())).await
@@ -115,6 +118,7 @@ impl Fault for FillDisks {
                 anyhow::ensure!(purged.elapsed() < RECLAIMED, "{RECLAIMED:?} after a purge: {error:#}");
                 sleep(Duration::from_secs(1)).await;
             }
+
             purge(&root).await?;
             scene.all().try_for_each(|node| scene.cluster.disks.drain(node))
         }
@@ -125,7 +129,7 @@ impl Fault for FillDisks {
         Vec::new()
     }
 
-    /// It has failed the run otherwise.
+    /// Always counts the fault, because it has already failed the run if it did not happen as meant.
     fn exercised(&self) -> Result<(), String> {
         Ok(())
     }

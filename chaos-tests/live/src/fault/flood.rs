@@ -10,7 +10,8 @@ use tokio::task::JoinHandle;
 use super::{Effect, Fault, Scene, exercised_if};
 
 const CONNECTIONS: usize = 400;
-/// Few enough for a node's disk, where each is in the log, the state and snapshots.
+/// The most large writes of one flood. They must fit on a node's disk, where each is in the log, the state
+/// and snapshots.
 const WRITES_MAX: u64 = 600;
 
 pub struct Flooding {
@@ -52,7 +53,7 @@ impl Fault for Flooding {
             if let Some(running) = self.running.take() {
                 self.served = running.await??.served;
             }
-            // Else each later snapshot of the run would be large.
+            // The large values are shrunk, or each later snapshot of the run would be large.
             let node = scene.cluster.leader().await.unwrap_or(scene.node);
             self.flood(scene).shrink(&scene.cluster.url(node), &scene.shared.users.neighbour).await
         }

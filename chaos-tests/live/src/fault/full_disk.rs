@@ -9,6 +9,7 @@ use crate::cluster::SNAPSHOT;
 
 /// The kernel's error message, which the server must pass on, and its own refusal to start.
 const STOPPED: [&str; 2] = ["No space left on device", "reserve is used up"];
+/// The server's log message when it keeps running on a full disk.
 const GOES_ON: &str = "gives up a part of its reserve";
 /// How often the server is started again on the full disk, in percent: it then has not even its
 /// log's spare space.
@@ -18,7 +19,9 @@ const RESTARTED_PERCENT: u64 = 50;
 pub struct FullDisk {
     met: bool,
     taken: bool,
+    /// The length of the node's log when the fault began.
     logged_before: u64,
+    /// Whether the server has logged that it lacks space.
     said: bool,
 }
 
@@ -31,10 +34,12 @@ impl Fault for FullDisk {
             if !self.taken {
                 return Ok(());
             }
+
             cluster.excuse(node);
             self.logged_before = cluster.log_length(node);
             cluster.disks.fill(node)?;
             cluster.give_back(node);
+
             if scene.random().chance(RESTARTED_PERCENT) {
                 cluster.kill(node).await?;
                 cluster.start(node, None)?;
@@ -53,12 +58,13 @@ impl Fault for FullDisk {
             if !self.taken {
                 return Ok(());
             }
+
             cluster.disks.drain(node)?;
             let log = cluster.log_since(node, self.logged_before);
             let has_stopped = STOPPED.iter().any(|words| log.contains(words));
             self.said = has_stopped || log.contains(GOES_ON);
             if has_stopped {
-                // It has stopped, or stopped writing, until it is started again.
+                // The server has stopped, or stopped writing, until it is restarted.
                 cluster.kill(node).await?;
                 cluster.start(node, None)?;
             }

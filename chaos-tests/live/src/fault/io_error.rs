@@ -17,7 +17,9 @@ pub struct IoError {
     met: bool,
     taken: bool,
     logged_before: u64,
+    /// Whether the server has logged the I/O error.
     said: bool,
+    /// The reason why the disk did not behave as after a cut, if it did not.
     kept: Option<String>,
 }
 
@@ -30,7 +32,7 @@ impl Fault for IoError {
             if self.taken {
                 cluster.excuse(node);
                 self.logged_before = cluster.log_length(node);
-                // Not while a sync is in flight: the kernel could report it as successful.
+                // The node is halted first, because the kernel could report a sync in flight as successful.
                 cluster.halt(node)?;
                 cluster.rest(node).await?;
                 cluster.disks.cut(&[node], Flush::Nothing).await?;
@@ -47,6 +49,7 @@ impl Fault for IoError {
             if !self.taken {
                 return Ok(());
             }
+
             cluster.kill(node).await?;
             self.said = cluster.log_since(node, self.logged_before).contains(WORDS);
             cluster.disks.remount(node).await?;

@@ -44,6 +44,7 @@ impl Fault for Kill {
             if quiet {
                 scene.shared.gate.open();
             }
+
             let killed = killed?;
             // When all are killed, one may be down already: it is enough that none runs.
             self.killed = killed.iter().any(|killed| *killed);

@@ -1,5 +1,5 @@
-//! Links become long: packets are late by times that differ, so that they overtake each other, and
-//! some come twice. That is so for one node, or for all.
+//! Lengthens the links of one node or of all nodes. Packets are delayed by varying times, so that they
+//! overtake each other, and some arrive twice.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::net::Wire;
 
 /// One way, in milliseconds: from another building to another continent.
 const DELAY_MS: std::ops::Range<u64> = 1..90;
-/// In so many of a hundred cases all nodes are far from each other.
+/// How often all nodes are far from each other, in percent.
 const ALL_PERCENT: u64 = 40;
 const DOUBLED_MAX: u64 = 3;
 /// Round trips of [`Kind::LongLinks`], each of which passes four wires, and their jitter.
@@ -37,6 +37,7 @@ impl Fault for Latency {
             let all = long.is_some() || random.chance(ALL_PERCENT);
             self.met = all || scene.meets_its_aim().await;
             self.nodes = if all { (0..scene.cluster.nodes()).collect() } else { vec![scene.node] };
+
             for node in &self.nodes {
                 let delay_ms = DELAY_MS.start + random.below(DELAY_MS.end - DELAY_MS.start);
                 let jitter_ms = random.below(delay_ms + 1);

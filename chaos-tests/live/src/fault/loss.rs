@@ -10,9 +10,10 @@ use crate::net::Cuts;
 
 /// How many of a thousand packets are lost: from a bad line to one on which TCP hardly moves.
 const LOST: std::ops::Range<u16> = 20..350;
-/// TCP doubles its pause with each loss in a row, so a link that loses more is silent for seconds at times.
+/// The most losses per thousand at which a link counts as usable. TCP doubles its pause with each loss in a
+/// row, so a link that loses more is at times silent for seconds.
 const USABLE_LOST: u16 = 100;
-/// TCP's first pause, which a round trip may take longer.
+/// TCP's first pause before a retransmission, by which a round trip may take longer.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 
 #[derive(Default)]

@@ -189,7 +189,7 @@ pub struct Planned {
     /// From the beginning of its episode.
     pub after_ms: u64,
     pub lasts_ms: u64,
-    /// For all other choices: which follower, how much loss.
+    /// The seed of all other choices, such as which follower is hit, or how many packets are lost.
     pub seed: u64,
 }
 
@@ -211,7 +211,7 @@ impl Scene<'_> {
         0..self.cluster.nodes()
     }
 
-    /// Whether the node still leads: a fault that was meant for the leader must meet it.
+    /// Returns false if the fault was meant for the leader, and its node no longer leads.
     async fn meets_its_aim(&self) -> bool {
         match self.planned.aim {
             Aim::Leader => self.cluster.leader().await == Some(self.node),
@@ -223,7 +223,7 @@ impl Scene<'_> {
 /// A fault's own observations.
 #[derive(Debug, Default)]
 pub struct Observations {
-    /// What must not be.
+    /// The violations that the fault has found itself.
     pub violations: Vec<String>,
     /// Notable events, in a few words that are counted.
     pub met: Vec<String>,
@@ -231,19 +231,21 @@ pub struct Observations {
     pub waits_ms: Vec<u64>,
 }
 
-/// One fault, from its begin to its end.
+/// One fault, from its start to its end.
 pub trait Fault: Send {
     fn begin<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>>;
 
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>>;
 
-    /// Called after its end: what it did to nodes and links. For all that it does not declare, the cluster must serve as ever.
+    /// Returns what the fault did to nodes and links. This is called after its end. Apart from the declared
+    /// effects, the cluster must serve as usual.
     fn effects(&self, scene: &Scene<'_>) -> Vec<Effect>;
 
-    /// Called after its end: `Ok` if it happened as meant, else the reason why it does not count.
+    /// Returns `Ok` if the fault happened as meant, or else the reason why it does not count. This is called
+    /// after its end.
     fn exercised(&self) -> Result<(), String>;
 
-    /// Called once, after its end.
+    /// Returns the fault's own observations. This is called once, after its end.
     fn noted(&mut self) -> Observations {
         Observations::default()
     }
@@ -253,7 +255,7 @@ fn down(nodes: impl IntoIterator<Item = usize>) -> Vec<Effect> {
     nodes.into_iter().map(Effect::Down).collect()
 }
 
-/// For a fault that must have met its aim and had an effect.
+/// Returns `Ok` if a fault has met its aim and had an effect. `otherwise` is the reason if it had no effect.
 fn exercised_if(met: bool, had_effect: bool, otherwise: &str) -> Result<(), String> {
     match (met, had_effect) {
         (false, _) => Err("the node did not lead any more".to_owned()),
@@ -323,7 +325,7 @@ pub fn make(kind: Kind) -> Box<dyn Fault> {
 }
 
 impl Kind {
-    /// As the reports spell it.
+    /// Returns the kind's name as the reports spell it.
     pub fn name(self) -> String {
         match serde_json::to_value(self) {
             Ok(serde_json::Value::String(name)) => name,
@@ -335,7 +337,7 @@ impl Kind {
     pub fn nodes_min(self) -> usize {
         match self {
             Self::Ring => 4,
-            // With fewer, it is one node.
+            // With fewer nodes, a minority is a single node.
             Self::PowerCutMinority => 5,
             Self::Isolate
             | Self::Mute
@@ -356,7 +358,8 @@ impl Kind {
         }
     }
 
-    /// Whether it is done to one node, and no other kind does the same to all.
+    /// Whether the fault can be applied to all nodes at once: it hits one node, and no other kind does the
+    /// same to all.
     pub fn can_hit_all(self) -> bool {
         let of_links = matches!(self, Self::Isolate | Self::Mute | Self::Deafen | Self::Slow);
         let of_disks = matches!(
@@ -367,12 +370,12 @@ impl Kind {
         of_links || of_disks || of_load || matches!(self, Self::Seal | Self::BootCopy | Self::SnapshotSave)
     }
 
-    /// Whether it is pointless at a node that does not lead.
+    /// Whether the fault is pointless at a node that does not lead.
     pub fn is_for_leaders(self) -> bool {
         self == Self::KillTakeover
     }
 
-    /// Whether it can be made only where each node has a disk of its own.
+    /// Whether the fault needs a disk of its own for each node.
     pub fn needs_disks(self) -> bool {
         matches!(
             self,
@@ -386,7 +389,8 @@ impl Kind {
         )
     }
 
-    /// Whether it changes what a node's process does, so that two of them on one node would undo each other.
+    /// Whether the fault changes what a node's process does, so that two such faults on one node would undo
+    /// each other.
     pub fn holds_process(self) -> bool {
         match self {
             Self::Kill | Self::KillAll | Self::Pause | Self::Suspend | Self::Relocate => true,
@@ -410,24 +414,25 @@ impl Kind {
         }
     }
 
-    /// Whether it ends a node's process in the middle of any operation.
+    /// Whether the fault ends a node's process in the middle of any operation.
     pub fn ends_process(self) -> bool {
         let killed = matches!(self, Self::Kill | Self::KillAll | Self::KillSnapshot | Self::KillTakeover);
         let cut = matches!(self, Self::PowerCut | Self::PowerCutMinority | Self::PowerCutAll);
         killed || cut || matches!(self, Self::ClockBoot | Self::Relocate | Self::RestoreKill)
     }
 
-    /// Whether it is done to the database in which the cluster makes users, and to no node.
+    /// Whether the fault hits the database in which the cluster makes users, and no node.
     pub fn breaks_database(self) -> bool {
         matches!(self, Self::DatabaseDown | Self::DatabaseHangs | Self::DatabaseFull)
     }
 
-    /// Whether it can be made only in a run with a database.
+    /// Whether the fault needs a run with a database.
     pub fn needs_database(self) -> bool {
         self.breaks_database() || self == Self::AgentLease
     }
 
-    /// Whether it costs a node its data, or its place in the cluster. Only a minority may lose that at a time.
+    /// Whether the fault costs a node its data, or its place in the cluster. Only a minority may lose these
+    /// at a time.
     pub fn spoils_node(self) -> bool {
         matches!(
             self,
@@ -449,7 +454,8 @@ impl Kind {
         )
     }
 
-    /// Whether it must go on for longer than a request may wait: else a cluster could pass by waiting for its end.
+    /// Whether the fault must last longer than a request may wait. Otherwise a cluster could pass by waiting
+    /// for its end.
     pub fn is_lasting(self) -> bool {
         let links = matches!(self, Self::CutLink | Self::OneWayLink | Self::LongLinks);
         let load = matches!(self, Self::Throttle | Self::LoginFlood | Self::WriteFlood);
@@ -459,7 +465,7 @@ impl Kind {
             || matches!(self, Self::FrozenDisk | Self::ClockLeap | Self::LeakConnections)
     }
 
-    /// Whether it bends a node's wall clock.
+    /// Whether the fault bends a node's wall clock.
     pub fn bends_clock(self) -> bool {
         matches!(
             self,
@@ -467,7 +473,7 @@ impl Kind {
         )
     }
 
-    /// Whether it can be made only while nothing else is done: it holds many nodes, or all clients.
+    /// Whether the fault must not overlap any other, because it holds many nodes, or all clients.
     pub fn is_alone(self) -> bool {
         matches!(
             self,
@@ -487,7 +493,7 @@ impl Kind {
         )
     }
 
-    /// Whether it stops all nodes at once.
+    /// Whether the fault stops all nodes at once.
     fn stops_all(self) -> bool {
         matches!(self, Self::KillAll | Self::PowerCutAll)
     }
@@ -508,22 +514,23 @@ impl Kind {
     /// Whether the harness cannot make `other` meanwhile.
     fn hinders(self, other: Self) -> bool {
         match self {
-            // A node has one wire.
+            // Both faults need the node's one wire.
             Self::LongLinks => other == Self::Latency,
-            // A process that waits for it can be neither stopped nor killed.
+            // A process that waits for a frozen disk can be neither stopped nor killed.
             Self::FrozenDisk => other.holds_process(),
-            // It would wake a node that must stand still while its disk goes away.
+            // Throttling would wake a node that must stand still while its disk goes away.
             Self::Throttle => matches!(other, Self::PowerCutMinority | Self::PowerCutAll),
             _ => false,
         }
     }
 
-    /// Whether it is made at times for much longer than others.
+    /// Whether the fault sometimes lasts much longer than other faults.
     pub fn lasts_long(self) -> bool {
         self == Self::Pause
     }
 
-    /// Whether a leader it hits is lost to its cluster, so that the time without writes is a failover.
+    /// Whether a leader that this fault hits is lost to its cluster, so that the time without writes is a
+    /// failover.
     pub fn takes_leader(self) -> bool {
         let by_itself = matches!(self, Self::Kill | Self::Pause | Self::Isolate | Self::Mute | Self::Deafen);
         let by_its_disk =

@@ -27,7 +27,7 @@ impl Fault for Seal {
         async move {
             self.met = scene.meets_its_aim().await;
             let api = scene.cluster.api(scene.node);
-            // Another fault may keep it from answering; then it does not count.
+            // Another fault may keep the node from answering. The fault then does not count.
             drop(api.ask(Method::PUT, "sys/seal", None).await);
             self.sealed = api.health().await == Health::Sealed;
             Ok(())
@@ -107,6 +107,7 @@ impl Fault for StepDown {
         async move {
             let Some(before) = scene.cluster.leader().await else { return Ok(()) };
             drop(scene.cluster.api(before).ask(Method::PUT, "sys/step-down", None).await);
+
             let deadline = tokio::time::Instant::now() + STEP_DOWN_MAX;
             while tokio::time::Instant::now() < deadline {
                 if scene.cluster.leader().await.is_some_and(|leader| leader != before) {

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::{Aim, Effect, Fault, Observations, Scene, down};
 
-/// After so long without its leader a cluster has another, on a busy machine too.
+/// A cluster that has lacked its leader for this long has elected another, even on a busy machine.
 const ELECTION: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl Fault for Pause {
 
     fn end<'a>(&'a mut self, scene: &'a Scene<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         async move {
-            // A paused node does not answer.
+            // A paused node does not answer, so any leader that is found is another node.
             self.followed = self.leads && scene.cluster.leader().await.is_some();
             self.lasted = self.began.map_or(Duration::ZERO, |began| began.elapsed());
             scene.cluster.resume(scene.node)

@@ -10,7 +10,7 @@ use crate::disk::Flush;
 
 /// How often the file system still writes its journal, in percent.
 const JOURNAL_PERCENT: u64 = 25;
-/// How often it comes in the middle of a sync of the log, in percent.
+/// How often the cut comes in the middle of a sync of the log, in percent.
 const TORN_PERCENT: u64 = 50;
 
 pub struct PowerCut {
@@ -26,7 +26,7 @@ impl PowerCut {
         Self { kind, met: false, wanted: 0, cut: Vec::new(), kept: Ok(()) }
     }
 
-    /// The node it is for, and others by chance.
+    /// Returns the nodes whose power is cut: the fault's node, and random others.
     fn nodes(&self, scene: &Scene<'_>) -> Vec<usize> {
         let nodes = scene.cluster.nodes();
         let count = match self.kind {
@@ -47,12 +47,15 @@ impl Fault for PowerCut {
             self.wanted = nodes.len();
             let cluster = scene.cluster;
             self.cut = nodes.into_iter().filter(|node| cluster.take(*node)).collect();
+
             let mut random = scene.random();
             let flush = if random.chance(JOURNAL_PERCENT) { Flush::Journal } else { Flush::Nothing };
             for node in &self.cut {
                 cluster.excuse(*node);
                 cluster.disks.sync_some(*node, random.clone()).await?;
             }
+
+            // The nodes are halted first, because the kernel could report a sync in flight as successful.
             self.cut.iter().try_for_each(|node| cluster.halt(*node))?;
             cluster.disks.cut(&self.cut, flush).await?;
             let killed = self.cut.iter().map(|node| cluster.kill(*node));
@@ -75,6 +78,7 @@ impl Fault for PowerCut {
                 }
                 scene.cluster.give_back(*node);
             }
+
             self.cut.iter().try_for_each(|node| scene.cluster.start(*node, None))
         }
         .boxed()

@@ -15,9 +15,9 @@ use crate::node::name;
 
 /// An isolated leader may answer from its leader lease for a moment; after this time the lease is long over.
 const LEASE_OVER: Duration = Duration::from_secs(2);
-/// How long a request waits at most, as the server states it by its settings, and what a busy
-/// machine may add.
+/// How long a request waits at most, according to the server's settings.
 const STATED_WAIT: Duration = Duration::from_secs(5);
+/// The time that a busy machine may add to that wait.
 const SLACK: Duration = Duration::from_secs(3);
 
 const STATUS_UNAVAILABLE: u16 = 503;
@@ -50,6 +50,7 @@ impl NoQuorum {
         self.way = [Way::Kill, Way::Pause, Way::Cut][random.index(3)];
         let majority = cluster.nodes() / 2 + 1;
         self.lost = random.order(cluster.nodes()).into_iter().take(majority).collect();
+
         match self.way {
             Way::Kill => {
                 for node in &self.lost {
@@ -84,6 +85,7 @@ impl NoQuorum {
             .await;
             (*node, answers)
         });
+
         for (node, answers) in futures::future::join_all(probes).await {
             for (what, answer) in ["a read", "a list", "a write"].into_iter().zip(answers) {
                 self.asked += 1;
@@ -96,7 +98,7 @@ impl NoQuorum {
     }
 }
 
-/// The violation in an answer, or in its absence.
+/// Returns the violation in an answer, or in its absence.
 fn wrong(what: &str, answer: &Option<Probe>) -> Option<String> {
     let Some(answer) = answer else {
         return Some(format!("{what} was not answered within {:?}", STATED_WAIT + SLACK));

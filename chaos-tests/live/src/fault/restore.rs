@@ -28,14 +28,14 @@ use crate::invariant::{audit_logs, serves};
 
 /// How long clients go on between the saving and the restore.
 const WORK: Duration = Duration::from_secs(2);
-/// A restore takes at most about as long as so many dry runs, on a quick machine as on a slow one.
+/// A restore takes at most about as long as this many dry runs, on a fast machine as on a slow one.
 const DRY_RUNS: u32 = 3;
 /// How often the root key is replaced after the saving, in percent.
 const NEW_ROOT_KEY_PERCENT: u64 = 40;
 
 #[derive(Default)]
 pub struct Restore {
-    /// In another cluster than the one it was saved in.
+    /// Whether the snapshot is restored in another cluster than the one that saved it.
     elsewhere: bool,
     interrupted: bool,
     saved: bool,
@@ -53,7 +53,8 @@ impl Restore {
         Self { interrupted: true, ..Self::default() }
     }
 
-    /// Kills the node that restores, the leader, or all. Clients then meet whichever state that has left.
+    /// Kills the node that restores, the leader, or all nodes during a restore. Clients then meet whichever
+    /// state this has left.
     async fn interrupt(&mut self, scene: &Scene<'_>, snapshot: &[u8]) -> anyhow::Result<()> {
         let (cluster, mut random) = (scene.cluster, scene.random());
         let victims = match random.index(3) {
@@ -61,6 +62,8 @@ impl Restore {
             1 => vec![cluster.leader().await.unwrap_or(scene.node)],
             _ => scene.all().collect(),
         };
+
+        // A dry run measures the machine, so that the kill can fall within the restore.
         let (api, began) = (cluster.api(scene.node), Instant::now());
         drop(api.restore_at(&format!("{SNAPSHOT}-dry-run"), snapshot).await);
         let after = random.between(Duration::ZERO, began.elapsed() * DRY_RUNS);
@@ -70,6 +73,7 @@ impl Restore {
         };
         let (answer, killed) = tokio::join!(api.restore_once(snapshot.to_vec()), kill);
         killed?;
+
         let met = match answer {
             Ok(200..300) => "a restore was completed before a kill, or despite it",
             _ => "a kill interrupted a restore",
@@ -85,6 +89,7 @@ impl Restore {
         let Ok(snapshot) = api.download(SNAPSHOT).await else { return Ok(()) };
         let saved_us = shared.recorder.now();
         self.saved = true;
+
         // The agents' logins and users are then newer than the snapshot, and are lost in the restore.
         for observer in &shared.agents.all {
             observer.revoke_token(&api).await;
@@ -95,12 +100,15 @@ impl Restore {
             self.noted.met.push("the root key was replaced between a backup and its restore".to_owned());
         }
         tokio::time::sleep(WORK).await;
+
+        // End the first era with a read of everything. Writes are not judged until the restore is over.
         shared.gate.shut().await?;
         let missing = serves::everywhere(scene.cluster, shared).await?;
         self.noted.violations.extend(missing);
         let first = shared.oldest_epoch.load(Ordering::Relaxed)..=shared.epoch.load(Ordering::Relaxed);
         let begin_era = if self.elsewhere { Shared::begin_era } else { Shared::begin_era_of_restore };
         begin_era(shared, false);
+
         if self.elsewhere {
             let audit_logs = audit_logs::verify(scene.cluster, scene.cluster.folder()).await?;
             self.noted.violations.extend(audit_logs.violations);
@@ -116,6 +124,8 @@ impl Restore {
             self.restored = matches!(api.restore(&snapshot).await, Ok(200..300));
         }
         shared.agents.all.iter().for_each(|observer| observer.doubt(Credential::Token));
+
+        // The first era's keys must now show the state at the time of the snapshot.
         shared.gate.shut().await?;
         if self.restored {
             let destroyed = destroyed_since(shared, began_us)?;
@@ -131,16 +141,19 @@ impl Restore {
                 }
             }
         }
+
         if let (true, true, Some(database)) = (self.elsewhere, self.restored, &shared.database) {
             database.adopt(&api).await?;
         }
+
         begin_era(shared, true);
         shared.gate.open();
         Ok(())
     }
 }
 
-/// Keys of which a version may have been destroyed after that time. No restore brings it back.
+/// Returns the keys of which a version may have been destroyed after `time_us`. No restore brings such a
+/// version back.
 fn destroyed_since(shared: &Shared, time_us: u64) -> anyhow::Result<BTreeSet<String>> {
     let all = shared.recorder.operations()?.into_iter();
     let later = all.filter(|one| one.returned_us >= time_us || one.outcome == Outcome::Unknown);
@@ -156,11 +169,11 @@ fn finds_nothing_at(read: &Operation, keys: &BTreeSet<String>) -> bool {
         && read.action.key().is_some_and(|key| keys.contains(key))
 }
 
-/// An operation of now, dated as if it had been sent while the snapshot was saved.
+/// Dates an operation back, as if it had been sent while the snapshot was saved.
 fn as_of(mut operation: Operation, (began_us, saved_us): (u64, u64)) -> Operation {
     (operation.invoked_us, operation.returned_us) = (began_us, saved_us);
     if let Outcome::Ok(answer) = &mut operation.outcome {
-        // It counts entries of the log, which a restore does not take back.
+        // The index counts entries of the log, which a restore does not rewind.
         answer.index = None;
     }
     operation

@@ -34,7 +34,8 @@ impl Fault for Slow {
     }
 
     fn effects(&self, scene: &Scene<'_>) -> Vec<Effect> {
-        // Its link may not carry the load, and its own clients use it too.
+        // The node counts as down, because its link may not carry the load, and its own clients use that link
+        // too.
         vec![Effect::Down(scene.node), Effect::Delay(scene.node, QUEUE / 2)]
     }
 
