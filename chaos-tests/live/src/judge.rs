@@ -2,10 +2,11 @@
 
 use conclave_oracle::history::Operation;
 
-/// Further findings of one checker add nothing new.
+/// The most findings of one checker that are reported. Further findings add nothing new.
 const FINDINGS_MAX: usize = 20;
 
-/// Answers that no correct server could give, and undecided cases, which are no better. Empty is good.
+/// Returns a message for each answer that no correct server could give, and for each undecided case, which is
+/// no better.
 pub fn judge(operations: &[Operation]) -> Vec<String> {
     let report = conclave_oracle::judge::judge(operations);
     let findings = report.verdicts.iter().flat_map(|verdict| {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use conclave_faults::Checker;
 
-/// The nodes compare their state hashes themselves.
+/// A node's log message when its state hash differs from a peer's. The nodes compare their hashes themselves.
 const STATE_DIFFERS: &str = "state differs from a peer's";
 /// Log messages of a faulty server, whatever its clients saw.
 const ALARMS: &[&str] =
@@ -16,7 +16,7 @@ const COMPLAINTS: &[&str] = &["is damaged"];
 /// Most lines of one log that are reported.
 const REPORTED_MAX: usize = 5;
 
-/// Lines with such messages, unless the log excuses them at that place.
+/// Returns the log's lines with alarms, and those with complaints outside the `excused` offsets.
 pub fn search(log: &Path, excused: &[Range<u64>]) -> anyhow::Result<Vec<String>> {
     let name = log.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut found = Vec::new();
@@ -25,6 +25,7 @@ pub fn search(log: &Path, excused: &[Range<u64>]) -> anyhow::Result<Vec<String>>
         let line = line?;
         let (place, text) = (at, String::from_utf8_lossy(&line));
         at += line.len() as u64 + 1;
+
         let excused = excused.iter().any(|range| range.contains(&place));
         let alarming = ALARMS.iter().any(|alarm| text.contains(alarm));
         let complains = !excused && COMPLAINTS.iter().any(|complaint| text.contains(complaint));

@@ -58,7 +58,8 @@ use crate::run::Settings;
 const NO_FAKETIME: &str = "libfaketime is missing, so no clock is bent: apt-get install libfaketime";
 
 fn main() -> ExitCode {
-    // The HTTP client wants one even for plain HTTP. Fails only if there is one already.
+    // The HTTP client needs a TLS provider even for plain HTTP. Installing fails only if there is one
+    // already.
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     match chaos(&Arguments::parse()) {
         Ok(report) => {
@@ -72,7 +73,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one after another until the time is over; returns them added up.
+/// Performs runs one after another until the time is over, and returns the sum of their reports.
 fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
     net::probe::requirements().context("cannot run here")?;
     anyhow::ensure!(
@@ -83,12 +84,14 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
     if !arguments.crash_points.is_empty() {
         crash::requirements(&arguments.conclave)?;
     }
+
     for run in net::remove_leftovers()? {
         say(format_args!("removed what run {run} had left"));
     }
     for run in disk::remove_leftovers()? {
         say(format_args!("unmounted what run {run} had left"));
     }
+
     let diskless =
         if arguments.soak { None } else { tokio::runtime::Runtime::new()?.block_on(disk::limit()) };
     let began = Instant::now();
@@ -98,6 +101,7 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
         if number > 0 && left.is_zero() {
             break;
         }
+
         let mut settings = arguments.settings(number, left, diskless.clone())?;
         settings.earlier = sum.crashes.clone();
         let unbent = settings.bends_clocks() && clocks::library().is_none();
@@ -106,6 +110,8 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
             anyhow::ensure!(!settings.kinds.is_empty(), NO_FAKETIME);
         }
         let limits = unbent.then(|| NO_FAKETIME.to_owned()).into_iter().collect();
+
+        // Points that only a cluster with two sites passes get a drill each, in the first run only.
         let at_sites: Vec<_> = settings.points.extract_if(.., |row| crash::needs_sites(row)).collect();
         for point in at_sites.iter().filter(|_| number == 0) {
             let plan = Plan::draw(settings.seed, Some(Drill::CrashedPromotion));
@@ -115,6 +121,7 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
         if settings.points.is_empty() && !at_sites.is_empty() {
             break;
         }
+
         if !arguments.only_sites {
             sum.add(one(arguments, &settings, nodes, limits)?);
             sum.write(&arguments.out)?;
@@ -123,6 +130,7 @@ fn chaos(arguments: &Arguments) -> anyhow::Result<Report> {
             sum.add(drill(arguments, &settings, plan)?);
             sum.write(&arguments.out)?;
         }
+
         let has_enough = arguments.crash_hits.is_some_and(|wanted| sum.crashes.fewest() >= wanted);
         if has_enough || settings.is_soak || (arguments.until_violation && !sum.violations.is_empty()) {
             break;
@@ -137,6 +145,7 @@ fn drill(arguments: &Arguments, settings: &Settings, plan: Plan) -> anyhow::Resu
     one(arguments, &Settings { drill: Some(plan), kinds: Vec::new(), ..settings.clone() }, nodes, Vec::new())
 }
 
+/// Performs one run in a new network and folder, and writes its report.
 fn one(
     arguments: &Arguments,
     settings: &Settings,
@@ -150,22 +159,26 @@ fn one(
     for limit in &limits {
         say(limit);
     }
-    // Threads live where the thread that starts them does, so this comes before the runtime.
+
+    // A thread inherits the network namespace of the thread that starts it, so this comes before the runtime.
     net.enter()?;
     let runtime = tokio::runtime::Runtime::new()?;
     let mut report = runtime.block_on(async {
         tokio::select! {
             report = broken(arguments, settings, net.clone(), &folder) => report,
-            // Only what returns is dropped, and dropping ends the servers and removes the network.
+            // A signal must make this function return, because dropping ends the servers and removes the
+            // network.
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
             () = terminated() => Err(anyhow::anyhow!("terminated")),
         }
     })?;
+
     report.setting.limits = limits;
     report.setting.version = cluster::version(&arguments.conclave);
     report.setting.machine = machine::describe();
     report.setting.command = std::env::args().collect::<Vec<_>>().join(" ");
     report.write(&folder)?;
+
     if report.violations.is_empty() {
         // A long outage is a defect, and so may be a needless election: the files that explain it are kept.
         let is_suspect = !report.failover.long.is_empty() || report.calm.elections > 0;
@@ -182,17 +195,19 @@ fn one(
     Ok(report)
 }
 
+/// Sets up the database, the disks and the cluster, and then runs the faults or the drill.
 async fn broken(
     arguments: &Arguments,
     settings: &Settings,
     net: Arc<Net>,
     folder: &Path,
 ) -> anyhow::Result<Report> {
-    // Before there are disks: it would see them mounted for as long as it lives.
+    // The database starts before the disks exist, or it would see them mounted for as long as it lives.
     let database = match arguments.venv.as_ref().filter(|_| settings.drill.is_none()) {
         Some(venv) => Some(Arc::new(Database::start(venv, &net.clients_address().to_string()).await?)),
         None => None,
     };
+
     let disks = match settings.diskless {
         Some(_) => Disks::plain(net.nodes(), folder)?,
         // An image would keep the paths of deleted audit logs.
@@ -203,6 +218,7 @@ async fn broken(
         }
         None => Disks::new(net.run(), net.nodes(), folder).await?,
     };
+
     let delays_syncs = settings.points.is_empty() && settings.kinds.iter().any(|kind| kind.delays_syncs());
     let mut environment = arguments.env.clone();
     if settings.is_soak {
@@ -211,9 +227,11 @@ async fn broken(
     if let Some(plan) = &settings.drill {
         environment.extend(sites::lay_out(plan, &net).await?);
     }
-    // For the connections that are leaked.
+
+    // The fault that leaks connections needs many open files in the harness.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+
     let options = ClusterOptions {
         disks,
         syncs: delays_syncs.then(|| Syncs::new(folder)).transpose()?,
@@ -223,6 +241,7 @@ async fn broken(
         limits_files: settings.kinds.contains(&Kind::LeakConnections),
         has_points: !settings.points.is_empty(),
     };
+
     if settings.is_soak {
         soak::rotate_audit_logs(folder, settings.lasts)?;
     }
@@ -230,6 +249,7 @@ async fn broken(
         Some(earlier) => soak::upgrade::install(earlier, folder)?,
         None => arguments.conclave.clone(),
     };
+
     let cluster = Cluster::bootstrap(net, &program, folder, options).await?;
     client::create_mounts(&cluster.api(0)).await?;
     say("the cluster serves");
@@ -271,7 +291,7 @@ async fn terminated() {
     }
 }
 
-/// Progress goes to standard error: standard output is the report.
+/// Prints progress to standard error, because standard output is the report.
 fn say(line: impl std::fmt::Display) {
     eprintln!("chaos: {line}");
 }

@@ -1,8 +1,8 @@
 //! How much programs waited for a processor or a disk of this machine, as Linux tells it (pressure
 //! stall information).
 //!
-//! An outage is held against this before a server is blamed: no cluster elects a leader while all
-//! of its nodes stand in a queue for two processors.
+//! An outage is compared with these figures before a server is blamed, because no cluster elects a leader
+//! while all of its nodes wait for a processor.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::client::Shared;
 
-/// The kernel adds up every two seconds.
+/// The pause between two samples. The kernel adds up its figures every two seconds.
 const PAUSE: Duration = Duration::from_secs(1);
 const SPAN_US: u64 = 2_000_000;
 
@@ -26,7 +26,7 @@ pub struct Sample {
     disk_us: u64,
 }
 
-/// In percent of the time.
+/// How long programs waited for a processor and for a disk, in percent of the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Waited {
     pub for_processor: u64,
@@ -60,7 +60,7 @@ impl Watch {
     }
 }
 
-/// `None` where the kernel does not tell.
+/// Reads the current totals, or returns `None` if the kernel does not report them.
 fn sample(at_us: u64) -> Option<Sample> {
     let total =
         |resource: &str| total_in(&std::fs::read_to_string(format!("/proc/pressure/{resource}")).ok()?);
@@ -71,7 +71,7 @@ fn total_in(text: &str) -> Option<u64> {
     text.lines().find(|line| line.starts_with("some "))?.rsplit_once("total=")?.1.parse().ok()
 }
 
-/// Around the time from `from` to `until`.
+/// Returns how much programs waited around the time from `from` to `until`.
 pub fn around(samples: &[Sample], (from, until): (u64, u64)) -> Option<Waited> {
     let first = samples.iter().rev().find(|sample| sample.at_us <= from).or(samples.first())?;
     let last = samples.iter().find(|sample| sample.at_us >= until + SPAN_US).or(samples.last())?;

@@ -26,8 +26,8 @@ impl Random {
         conclave_oracle::random::next(&mut self.state)
     }
 
-    /// A number from 0 to `end`, without `end`, which is not 0. The bias of a remainder is far
-    /// below what could matter.
+    /// Returns a number below `end`, which must not be 0. The bias of a remainder is far below what could
+    /// matter.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end
     }

@@ -34,7 +34,7 @@ impl Recorder {
         self.at(Instant::now())
     }
 
-    /// The same at another moment of the run.
+    /// Returns the microseconds from the start of the run to `moment`.
     pub fn at(&self, moment: Instant) -> u64 {
         let since = moment.saturating_duration_since(self.began);
         u64::try_from(since.as_micros()).expect("no run lasts for ages")
@@ -49,7 +49,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// All so far, on disk too.
+    /// Flushes the history's file, and returns all operations so far.
     pub fn operations(&self) -> anyhow::Result<Vec<Operation>> {
         let mut inner = self.inner.lock();
         inner.file.flush()?;

@@ -1,4 +1,5 @@
-//! Syncs are slow, or hang: of one node, of the followers or of all; of the data, the audit log or both.
+//! Makes syncs slow, or lets them hang, at one node, the followers or all nodes. The fault hits the data, the
+//! audit log, or both.
 
 use std::time::Duration;
 
@@ -44,10 +45,12 @@ impl SlowDisk {
             Reach::One => vec![scene.node],
             Reach::Followers | Reach::All => scene.all().filter(|node| Some(*node) != spared).collect(),
         };
+
         let hangs = matches!(kind, Kind::HungDisk | Kind::HungDiskMajority | Kind::HungAudit);
         let delay =
             if hangs { HUNG } else { Duration::from_millis(DELAYS_MS[random.index(DELAYS_MS.len())]) };
         let is_shared = random.chance(SHARED_PERCENT);
+
         self.held_before = self.count(scene)?;
         for node in self.nodes.iter().copied() {
             let (data, audit) = (Effect::Sync(node, delay), Effect::AuditSync(node, delay));

@@ -10,10 +10,11 @@ use super::{Effect, Fault, Scene, down};
 
 /// Where a server receives snapshots, below its data directory.
 const INCOMING: &str = "incoming";
-/// Longest wait until one comes.
+/// The longest wait until a snapshot begins to arrive.
 const COMES_MAX: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(1);
-/// The kill comes up to so long after the first byte: while it is received, checked or installed.
+/// The longest time from the first byte to the kill, which then falls while the snapshot is received, checked
+/// or installed.
 const AFTER_MAX: Duration = Duration::from_millis(80);
 
 #[derive(Default)]
@@ -29,6 +30,7 @@ impl KillSnapshot {
             return Err("a minority is damaged already".to_owned());
         }
         cluster.replace(node).await.map_err(|_| "the node could not join again at once".to_owned())?;
+
         let incoming = cluster.data(node).join(INCOMING);
         let deadline = Instant::now() + COMES_MAX;
         while !holds_something(&incoming) {
@@ -37,6 +39,7 @@ impl KillSnapshot {
             }
             tokio::time::sleep(POLL).await;
         }
+
         tokio::time::sleep(random.between(Duration::ZERO, AFTER_MAX)).await;
         let leader = cluster.leader();
         let victims = match random.below(3) {
@@ -44,12 +47,14 @@ impl KillSnapshot {
             1 => leader.await.into_iter().collect(),
             _ => leader.await.into_iter().chain([node]).collect(),
         };
+
         let receives = holds_something(&incoming);
         for victim in victims {
             if cluster.kill(victim).await.map_err(|error| error.to_string())? {
                 self.killed.push(victim);
             }
         }
+
         match (receives, self.killed.is_empty()) {
             (false, _) => Err("the snapshot was there before the kill".to_owned()),
             (_, true) => Err("a process had ended already".to_owned()),

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 use super::{Effect, Fault, Scene, down};
 
-/// The second kill comes up to so long after the first: during the election or just after it.
+/// The longest time between the two kills. The second falls during the election or just after it.
 const AFTER_MAX: Duration = Duration::from_millis(1200);
 
 #[derive(Default)]
@@ -26,6 +26,7 @@ impl Fault for KillTakeover {
             if cluster.kill(scene.node).await? {
                 self.killed.push(scene.node);
             }
+
             tokio::time::sleep(random.between(Duration::ZERO, AFTER_MAX)).await;
             let new = cluster.leader().await;
             self.too_early = new == Some(scene.node);

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::{Effect, Fault, Scene, exercised_if};
 
 const PERIOD: Duration = Duration::from_millis(100);
-/// It runs for a half, a fifth or a tenth of the time.
+/// The node runs for a half, a fifth or a tenth of the time.
 const SLOWER: [u32; 3] = [2, 5, 10];
 
 #[derive(Default)]
@@ -55,7 +55,7 @@ impl Fault for Throttle {
     }
 }
 
-/// Returns how often the process was stopped.
+/// Lets the process run only for `runs` in each period, and returns how often it was stopped.
 async fn throttle(process: OwnedFd, runs: Duration, until: Instant) -> u64 {
     let mut stops = 0;
     while Instant::now() < until && pidfd_send_signal(&process, Signal::STOP).is_ok() {

@@ -16,7 +16,8 @@ use crate::node::name;
 
 /// The chain heads that the cluster has recorded, as its API returns them.
 const ANCHORS: &str = "anchors.json";
-/// A request that its client gave up may still be logged. A real violation stays one.
+/// How often a log is verified. A request that its client gave up may still be logged meanwhile, whereas a
+/// real violation persists.
 const TRIES: u32 = 3;
 const TRY_PAUSE: Duration = Duration::from_secs(2);
 /// Most findings of one audit log that are reported.
@@ -31,11 +32,12 @@ pub struct Verified {
     pub violations: Vec<String>,
 }
 
-/// To be called while all nodes serve and no client sends requests.
+/// Verifies every node's audit log. All nodes must serve, and no client may send requests meanwhile.
 pub async fn verify(cluster: &Cluster, folder: &Path) -> anyhow::Result<Verified> {
     let noted = cluster.api(0).call(Method::GET, "sys/audit-anchors", None).await?;
     let anchors = folder.join(ANCHORS);
     std::fs::write(&anchors, noted.to_string())?;
+
     let mut verified = Verified::default();
     for node in 0..cluster.nodes() {
         let mut report = audited(cluster, &anchors, node).await?;
@@ -51,6 +53,7 @@ pub async fn verify(cluster: &Cluster, folder: &Path) -> anyhow::Result<Verified
     Ok(verified)
 }
 
+/// Runs `conclave audit verify` on a node's audit log, and returns its report.
 async fn audited(cluster: &Cluster, anchors: &Path, node: usize) -> anyhow::Result<Value> {
     let mut command = std::process::Command::new(cluster.program());
     command
@@ -64,7 +67,7 @@ async fn audited(cluster: &Cluster, anchors: &Path, node: usize) -> anyhow::Resu
         .map_err(|_| anyhow::anyhow!("the audit log of {} cannot be verified: {}", name(node), said.trim()))
 }
 
-/// The files before the present one, the oldest first.
+/// Returns the rotated files of a node's audit log, the oldest first.
 fn rotated(cluster: &Cluster, node: usize) -> std::io::Result<Vec<PathBuf>> {
     let prefix = format!("{AUDIT_LOG}-");
     let all = std::fs::read_dir(cluster.disks.audit_dir(node))?.flatten();
@@ -82,6 +85,7 @@ impl Verified {
         if lines == 0 {
             self.violations.push(format!("{}: {node}: its audit log is empty", Checker::Trail));
         }
+
         if report["whole"] == true {
             return;
         }

@@ -11,13 +11,15 @@ use crate::cluster::Cluster;
 use crate::database::{Database, Login, STATIC_ROLE};
 use crate::node::name;
 
-/// An unfinished creation is undone after a minute, and a revocation that has failed comes again within ten.
+/// How long users and leases may differ. An unfinished creation is undone after a minute, and a failed
+/// revocation is retried within ten minutes.
 const SETTLED_MAX: Duration = Duration::from_secs(700);
 const POLL: Duration = Duration::from_secs(1);
 const ROLES: [&str; 3] = ["app", "brief", "crowd"];
 
-/// To be called while all nodes and the database serve, and no client sends requests. Returns the number of users
-/// that were compared, and the violations.
+/// Compares the database's users with the leases, and then revokes all leases. Returns the number of users
+/// that were compared, and the violations. All nodes and the database must serve, and no client may send
+/// requests meanwhile.
 pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u64, Vec<String>)> {
     let mut violations = Vec::new();
     let began = Instant::now();
@@ -32,6 +34,7 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
         }
         tokio::time::sleep(POLL).await;
     };
+
     for node in 0..cluster.nodes() {
         let path = format!("database/static-creds/{STATIC_ROLE}");
         let answer = cluster.api(node).call(Method::GET, &path, None).await?;
@@ -42,7 +45,8 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
             violations.push(format!("{checker}: the static role's password at {}: {login:?}", name(node)));
         }
     }
-    // Each user must be known to its lease: with the leases, all go.
+
+    // Each user must belong to a lease, so revoking all leases must drop all users.
     cluster.api(0).call_within(SETTLED_MAX, Method::PUT, "sys/leases/revoke-prefix/database", None).await?;
     let began = Instant::now();
     loop {

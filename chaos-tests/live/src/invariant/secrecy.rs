@@ -23,7 +23,7 @@ const WINDOW_BYTES: usize = 1024 * 1024;
 /// The name of a canary's path in a finding.
 const PATH: &str = "a canary path";
 
-/// Words that must appear nowhere. It has no `Debug`: it holds the root token.
+/// Words that must appear nowhere in clear. It has no `Debug`, because it holds the root token.
 pub struct Canary {
     words: Vec<(&'static str, String)>,
 }
@@ -34,6 +34,7 @@ impl Canary {
         let mark = format!("{:016x}", Random::part(seed, u64::from(u32::MAX)).next());
         let word = |what: &str| format!("canary-{what}-{mark}");
         let (path, value, note) = (word("path"), word("value"), word("note"));
+
         let api = cluster.api(0);
         let data = json!({"data": {"password": value}});
         api.call(Method::POST, &format!("secret/data/{path}/leaf"), Some(&data)).await?;
@@ -41,6 +42,7 @@ impl Canary {
         api.call(Method::POST, &format!("secret/metadata/{path}/leaf"), Some(&metadata)).await?;
         let plain = json!({"password": value});
         api.call(Method::POST, &format!("{PLAIN}/{path}"), Some(&plain)).await?;
+
         let mut words = vec![
             (PATH, path),
             ("a canary value", value),
@@ -51,7 +53,8 @@ impl Canary {
         Ok(Self { words })
     }
 
-    /// The canary is still there, at every node; and no node's metrics show any of the words.
+    /// Checks that every node still serves the canary, and returns the findings in the nodes' metrics and
+    /// host information.
     pub async fn look(&self, cluster: &Cluster) -> anyhow::Result<Vec<String>> {
         let mut found = Vec::new();
         for node in 0..cluster.nodes() {
@@ -87,6 +90,7 @@ impl Canary {
 
     fn search_file(&self, path: &PathBuf, found: &mut Vec<String>) -> anyhow::Result<u64> {
         let mut file = File::open(path)?;
+        // Windows overlap by the longest word, so that a word on their border is found.
         let overlap = self.words.iter().map(|(_, word)| word.len()).max().unwrap_or(0);
         let (mut window, mut read) = (Vec::new(), 0);
         loop {
@@ -97,6 +101,7 @@ impl Canary {
             if more == 0 {
                 return Ok(read);
             }
+
             // Most of a disk's image is empty, and comparing is much quicker than searching.
             if window[1..] == window[..window.len() - 1] && window[0] == 0 {
                 continue;
@@ -105,7 +110,8 @@ impl Canary {
             if path.to_string_lossy().ends_with(LOG_SUFFIX) {
                 news.retain(|new| !new.contains(PATH));
             }
-            // What lies in the overlap is found twice.
+
+            // A word in the overlap is found twice, and reported once.
             found.extend(news.into_iter().filter(|new| !found.contains(new)).collect::<Vec<_>>());
         }
     }

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub async fn everywhere(cluster: &Cluster, shared: &Arc<Shared>) -> anyhow::Result<Vec<String>> {
     let each = (0..cluster.nodes()).map(|node| async move {
         let mut client = Client::observer(node, shared.clone())?;
-        // Only the time of failures counts: after hours there is much to read.
+        // Only the time of failed requests counts, because after hours there is much to read.
         let mut lost = Duration::ZERO;
         for action in everything(epochs(shared)) {
             let (began, lost_before) = (Instant::now(), lost);
@@ -42,7 +42,7 @@ pub async fn everywhere(cluster: &Cluster, shared: &Arc<Shared>) -> anyhow::Resu
     Ok(futures::future::try_join_all(each).await?.into_iter().flatten().collect())
 }
 
-/// A node's answers for these epochs, without recording them; `None` if it does not answer in time.
+/// Returns a node's answers for these epochs without recording them, or `None` if it does not answer in time.
 /// Each answer has a client number of its own.
 pub async fn observed(
     node: usize,

@@ -35,11 +35,13 @@ pub async fn compare(cluster: &Cluster) -> Compared {
             Ok(_) => {}
             Err(error) => compared.violations.push(format!("{error:#}")),
         }
+
         match cluster.api(node).call(Method::GET, "sys/host-info", None).await {
             Ok(answer) => hashes.push((name(node), by_index(&answer["data"]["state"]["hashes"]))),
             Err(error) => compared.violations.push(format!("{error:#}")),
         }
     }
+
     compare_hashes(&hashes, &mut compared);
     compared
 }

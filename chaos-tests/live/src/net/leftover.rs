@@ -16,7 +16,7 @@ use super::{PREFIX, ip, names};
 const LOCKS: &str = "/run/conclave-chaos";
 /// Names that are tried until one is free.
 const NAMES_MAX: usize = 64;
-/// Processes that were killed get this long to go, before their namespace loses its name.
+/// How long killed processes get to exit before their namespace loses its name.
 const GONE: Duration = Duration::from_millis(200);
 
 /// Takes the first of these names whose lock, with `suffix` after it, is free; returns both. A lock
@@ -38,7 +38,7 @@ fn take_in(
     anyhow::bail!("other runs hold all names that this one could have")
 }
 
-/// `None` if a living run holds it.
+/// Takes the lock of this name, or returns `None` if a living run holds it.
 pub fn lock(run: &str) -> anyhow::Result<Option<File>> {
     lock_in(Path::new(LOCKS), run)
 }
@@ -50,6 +50,7 @@ fn lock_in(folder: &Path, name: &str) -> anyhow::Result<Option<File>> {
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         return Ok(None);
     }
+
     // The previous holder may have removed the file: then the next run makes a new one, and locks that.
     let ours = file.metadata()?;
     let is_there = std::fs::metadata(path).is_ok_and(|there| there.ino() == ours.ino());
@@ -84,6 +85,7 @@ pub fn remove(run: &str) {
             }
         }
     }
+
     std::thread::sleep(GONE);
     for space in &spaces {
         drop(ip(&["netns", "delete", space]));
@@ -96,7 +98,7 @@ pub fn unlock(run: &str) {
     drop(std::fs::remove_file(path(run)));
 }
 
-/// Every process in one of the run's namespaces was started by the run.
+/// Returns the processes in one of the run's namespaces. The run has started all of them.
 fn pids(space: &str) -> Vec<i32> {
     let Ok(output) = Command::new("ip").args(["netns", "pids", space]).output() else { return Vec::new() };
     String::from_utf8_lossy(&output.stdout).lines().filter_map(|line| line.trim().parse().ok()).collect()

@@ -38,10 +38,10 @@ const TABLE: &str = "chaos";
 const NETWORK: [u8; 3] = [10, 213, 77];
 const CLIENTS: u8 = 254;
 const PREFIX_BITS: u8 = 16;
-/// Where nodes reach each other: a third byte for each of their homes, one after another.
+/// The third byte of the addresses at which nodes reach each other. Each relocation takes the next value.
 const HOMES: std::ops::Range<u8> = 100..200;
 
-/// The namespaces, removed when this is dropped, with whatever still runs in them.
+/// A run's network namespaces. Dropping this value removes them, with whatever still runs in them.
 pub struct Net {
     run: String,
     nodes: usize,
@@ -57,9 +57,9 @@ pub struct Net {
 struct Links {
     cuts: BTreeMap<u64, Cuts>,
     dropped: BTreeMap<u64, u64>,
-    /// Of nodes that are far away.
+    /// The wires of the nodes that are far away.
     wires: BTreeMap<usize, wire::Wired>,
-    /// Anything was done to any link since all were whole.
+    /// Whether any link was changed since all links were last mended.
     touched: bool,
 }
 
@@ -84,6 +84,7 @@ impl Net {
         ip(&["-n", &hub, "link", "add", "br0", "type", "bridge"])?;
         ip(&["-n", &hub, "address", "add", &own(address(CLIENTS)), "dev", "br0"])?;
         ip(&["-n", &hub, "link", "set", "br0", "up"])?;
+
         for node in 0..self.nodes {
             let (space, port) = (self.space(node), format!("n{}", node + 1));
             ip(&["netns", "add", &space])?;
@@ -113,17 +114,17 @@ impl Net {
         self.nodes
     }
 
-    /// Where the clients are, and the servers that are no nodes.
+    /// Returns the address of the clients, and of the servers that are not nodes.
     pub fn clients_address(&self) -> Ipv4Addr {
         address(CLIENTS)
     }
 
-    /// Where clients reach the node, always.
+    /// Returns the address at which clients reach the node. It never changes.
     pub fn address(&self, node: usize) -> Ipv4Addr {
         node_address(node)
     }
 
-    /// Where the other nodes reach it now.
+    /// Returns the address at which the other nodes reach the node now.
     pub fn home(&self, node: usize) -> Ipv4Addr {
         let moves = self.moves.load(Ordering::Relaxed) % (HOMES.end - HOMES.start);
         let [first, second, _, last] = node_address(node).octets();
@@ -142,7 +143,8 @@ impl Net {
         Ok(())
     }
 
-    /// A command that runs in the node's namespace, under the process number it is started with.
+    /// Returns a command that runs `program` in the node's namespace, and keeps the ID of the spawned
+    /// process.
     pub fn command(&self, node: usize, program: &Path) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.space(node)]).arg(program);
@@ -158,7 +160,7 @@ impl Net {
         self.apply(&links.cuts).await
     }
 
-    /// Takes back the cuts of one fault; says how many packets they dropped.
+    /// Removes the cuts of one fault, and returns how many packets they dropped.
     pub async fn mend(&self, fault: u64) -> anyhow::Result<u64> {
         let mut links = self.links.lock().await;
         self.count(&mut links).await?;
@@ -172,6 +174,7 @@ impl Net {
         if !links.touched {
             return Ok(());
         }
+
         links.cuts.clear();
         links.dropped.clear();
         for node in std::mem::take(&mut links.wires).into_keys() {
@@ -180,6 +183,7 @@ impl Net {
         for node in 0..self.nodes {
             self.quicken(node).await?;
         }
+
         self.apply(&links.cuts).await?;
         links.touched = false;
         Ok(())
@@ -194,6 +198,7 @@ impl Net {
             let mut input = child.stdin.take().context("nft has no standard input")?;
             input.write_all(text.as_bytes()).await?;
             drop(input);
+
             let output = child.wait_with_output().await?;
             let said = String::from_utf8_lossy(&output.stderr);
             anyhow::ensure!(output.status.success(), "nft refused the rules: {}", said.trim());
@@ -201,7 +206,8 @@ impl Net {
         Ok(())
     }
 
-    /// Notes what was dropped since the rules were last written: writing them again begins at zero.
+    /// Adds up the packets that were dropped since the rules were last written, because writing resets the
+    /// counters.
     async fn count(&self, links: &mut Links) -> anyhow::Result<()> {
         for node in 0..self.nodes {
             let mut command = tokio::process::Command::from(self.command(node, Path::new("nft")));

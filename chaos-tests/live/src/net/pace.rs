@@ -9,7 +9,7 @@ const BURST: &str = "16kb";
 pub const QUEUE: Duration = Duration::from_millis(500);
 
 impl Net {
-    /// The node sends no faster than this from now on.
+    /// Limits the rate at which the node sends.
     pub async fn slow(&self, node: usize, kilobits: u64) -> anyhow::Result<()> {
         self.links.lock().await.touched = true;
         let (rate, queue) = (format!("{kilobits}kbit"), format!("{}ms", QUEUE.as_millis()));
@@ -24,10 +24,10 @@ impl Net {
         Ok(())
     }
 
-    /// The node sends as fast as it can again. Says how many packets had to wait.
+    /// Removes the node's rate limit, and returns how many packets had to wait.
     pub async fn quicken(&self, node: usize) -> anyhow::Result<u64> {
         let listing = self.tc(node, &["-s", "qdisc", "show", "dev", "eth0"]).await?;
-        // Fails only if there is none.
+        // Deleting fails only if there is no limit.
         drop(self.tc(node, &["qdisc", "delete", "dev", "eth0", "root"]).await);
         Ok(waited(&listing))
     }
@@ -41,7 +41,7 @@ impl Net {
     }
 }
 
-/// `overlimits` of a listing of tc's.
+/// Returns the `overlimits` counter in the output of `tc`.
 fn waited(listing: &str) -> u64 {
     let mut words = listing.split_whitespace();
     let _found = words.find(|word| *word == "overlimits");

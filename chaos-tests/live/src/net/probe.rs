@@ -15,12 +15,13 @@ const TOOLS: &[(&str, &str)] = &[
     ("wirefilter", "vde-wirefilter"),
 ];
 
-/// An error with the first missing requirement, if there is one.
+/// Fails with the first missing requirement, if there is one.
 pub fn requirements() -> anyhow::Result<()> {
     anyhow::ensure!(
         rustix::process::geteuid().is_root(),
         "the run needs root: it makes network namespaces and firewall rules in them"
     );
+
     for (tool, package) in TOOLS {
         let found = Command::new(tool)
             .arg("--help")
@@ -30,7 +31,8 @@ pub fn requirements() -> anyhow::Result<()> {
             .status();
         anyhow::ensure!(found.is_ok(), "the program '{tool}' is missing: apt-get install {package}");
     }
-    // Not named like a run: its lock would be free, and another run would remove it as a dead run's remains.
+
+    // The namespace is not named like a run's, or another run would remove it as the remains of a dead run.
     let space = format!("{PREFIX}-probe-{}", std::process::id());
     ip(&["netns", "add", &space]).context("network namespaces cannot be made here")?;
     ip(&["netns", "delete", &space])

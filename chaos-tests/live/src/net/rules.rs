@@ -13,7 +13,7 @@ use conclave_oracle::availability::Effect;
 /// All packets of a link, in thousandths.
 pub const EVERY: u16 = 1000;
 
-/// A node has several addresses, which differ in the third byte.
+/// The mask that matches all addresses of a node, which differ in the third byte.
 const ANY_HOME: Ipv4Addr = Ipv4Addr::new(255, 255, 0, 255);
 
 /// What happens to packets from one node to another.
@@ -104,10 +104,11 @@ pub fn ruleset(
     cuts: &BTreeMap<u64, Cuts>,
     address: impl Fn(usize) -> Ipv4Addr,
 ) -> String {
-    // Named before it is deleted: deleting a table that is not there is an error.
+    // The table is declared before it is deleted, because deleting a missing table is an error.
     let mut text = format!("table inet {table}\ndelete table inet {table}\n");
     let _infallible = writeln!(text, "table inet {table} {{");
     text.push_str("  chain input {\n    type filter hook input priority 0; policy accept;\n");
+
     for (fault, cuts) in cuts {
         for cut in cuts.0.iter().filter(|cut| cut.to == to) {
             let some = match cut.lost {
@@ -123,6 +124,7 @@ pub fn ruleset(
             );
         }
     }
+
     text.push_str("  }\n}\n");
     text
 }

@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 
 use super::{Net, ip};
 
-/// How long VDE's programs may take to be there.
+/// How long VDE's programs may take to start.
 const READY_MAX: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(10);
 
@@ -22,9 +22,9 @@ const POLL: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone, Copy)]
 pub struct Wire {
     pub delay_ms: u64,
-    /// Packets take up to so much less or more, and so overtake each other.
+    /// Packets take up to this much less or more time, and so overtake each other.
     pub jitter_ms: u64,
-    /// How many of a hundred come twice.
+    /// The percentage of packets that arrive twice.
     pub doubled: u64,
 }
 
@@ -43,6 +43,7 @@ impl Net {
         if links.wires.contains_key(&node) {
             return Ok(());
         }
+
         let hub = self.hub();
         let [port, own, near, far] = names(node);
         for tap in [&near, &far] {
@@ -51,6 +52,7 @@ impl Net {
         ip(&["-n", &hub, "link", "add", &own, "type", "bridge"])?;
         ip(&["-n", &hub, "link", "set", &near, "master", &own, "up"])?;
         ip(&["-n", &hub, "link", "set", &own, "up"])?;
+
         let folder = std::env::temp_dir().join(format!("{hub}-{port}"));
         let wired = self.start_wire(&folder, &near, &far, wire).await;
         let wired = wired.with_context(|| format!("no wire for {port}"));
@@ -59,6 +61,7 @@ impl Net {
             ip(&["-n", &hub, "link", "set", &port, "master", &own])?;
             Ok(wired)
         });
+
         match moved {
             Ok(wired) => drop(links.wires.insert(node, wired)),
             Err(error) => {
@@ -75,14 +78,15 @@ impl Net {
         let (hub, [port, ..], [_, site, ..]) = (self.hub(), names(node), names(first));
         let (clients, own) = (self.clients_address().to_string(), self.address(node).to_string());
         let mac = format!("02:00:00:00:00:{first:02x}");
+
         ip(&["-n", &hub, "link", "set", &site, "address", &mac])?;
         ip(&["-n", &hub, "link", "set", &port, "master", &site])?;
         ip(&["-n", &hub, "route", "add", &own, "dev", &site, "src", &clients])?;
-        // Every bridge would answer for the clients' address.
+        // The neighbour entry is fixed, because every bridge would answer for the clients' address.
         ip(&["-n", &self.space(node), "neighbour", "replace", &clients, "lladdr", &mac, "dev", "eth0"])
     }
 
-    /// Takes the node's wire away. Says how many packets went through it.
+    /// Removes the node's wire, and returns how many packets went through it.
     pub async fn shorten(&self, node: usize) -> anyhow::Result<u64> {
         let mut links = self.links.lock().await;
         let Some(wired) = links.wires.remove(&node) else { return Ok(0) };
@@ -106,13 +110,14 @@ impl Net {
 
     async fn start_wire(&self, folder: &Path, near: &str, far: &str, wire: Wire) -> anyhow::Result<Wired> {
         drop(std::fs::remove_dir_all(folder));
-        // Both read commands from standard input, and end when it closes.
+        // Both programs read commands from standard input, and end when it closes.
         let start = |program: &str, arguments: &[&str]| {
             let mut command = Command::new("ip");
             command.args(["netns", "exec", &self.hub(), program]).args(arguments).kill_on_drop(true);
             command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
             command.spawn().with_context(|| format!("cannot run {program}"))
         };
+
         let socket = folder.to_str().context("a folder whose name is text")?;
         let switch = start("vde_switch", &["--hub", "--tap", near, "--sock", socket])?;
         let ready = async {
@@ -121,10 +126,11 @@ impl Net {
             }
         };
         tokio::time::timeout(READY_MAX, ready).await.context("vde_switch does not answer")?;
+
         let delay = format!("{}+{}", wire.delay_ms, wire.jitter_ms);
         let (plugs, doubled) = (format!("{socket}:tap://{far}"), wire.doubled.to_string());
         let mut arguments = vec!["-v", &plugs, "-d", &delay, "-D", &doubled];
-        // It would shuffle the packets of a burst even without jitter.
+        // With `--nofifo`, wirefilter would shuffle the packets of a burst even without jitter.
         arguments.extend((wire.jitter_ms > 0).then_some("--nofifo"));
         let filter = start("wirefilter", &arguments)?;
         Ok(Wired { _switch: switch, _filter: filter, folder: folder.to_owned() })
