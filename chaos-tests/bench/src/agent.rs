@@ -1,4 +1,4 @@
-//! Agents beside programs: reads through the proxy, with an answer that it has already, and what an agent costs that has nothing to do.
+//! Measures agents: reads that the proxy answers from its cache, and the cost of an idle agent.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -27,13 +27,13 @@ const IDLE: Duration = Duration::from_secs(20);
 struct Idle {
     templates: u32,
     resident_bytes: u64,
-    /// While nothing changes.
+    /// The processor time that the agent used while nothing changed.
     processor_time: Duration,
     during: Duration,
 }
 
 struct Agent {
-    /// Ends with this.
+    /// The agent's process, which ends when this value is dropped.
     _process: Process,
     address: String,
     token: String,
@@ -46,16 +46,17 @@ pub struct Proxies {
 }
 
 impl Proxies {
-    /// Both clusters have the secrets of the load already.
+    /// Starts an agent for each cluster. Both clusters must already have the secrets of the load.
     pub async fn start(arguments: &Arguments, ours: &Cluster, theirs: &Cluster) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
         let both = [
             proxy(ours, &arguments.conclave, "cache_static_secrets = true", folder.path()).await?,
             proxy(theirs, &arguments.bao(), "", folder.path()).await?,
         ];
+
         let first = &both[0];
         let read = |key| (format!("secret/data/bench/{key}"), None);
-        // Fills the cache.
+        // Reading each secret once fills the cache of Conclave's agent.
         Api::new(&first.address, &first.token).many(16, KEYS.into(), read).await?;
         Ok(Self { both, folder })
     }
@@ -81,6 +82,7 @@ pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -
     let theirs = Cluster::openbao(&arguments.bao(), Audit::File).await?;
     fill(&ours).await?;
     fill(&theirs).await?;
+
     let agents = Proxies::start(arguments, &ours, &theirs).await?;
     let sample = Api::new(&agents.both[0].address, &agents.both[0].token).get("secret/data/bench/1").await?;
     for &connections in &arguments.connections {
@@ -88,6 +90,7 @@ pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -
         let ceiling = ceiling::bare_http(sample.clone(), connections, arguments.seconds, cores).await?;
         add_proxy_row(report, connections, &measured, &ceiling);
     }
+
     drop(agents);
     theirs.stop();
     add_idle_rows(report, &idle(&ours, &arguments.conclave, folder.path()).await?);
@@ -102,6 +105,7 @@ async fn proxy(cluster: &Cluster, program: &Path, cache: &str, folder: &Path) ->
         "listener \"tcp\" {{\n  address = \"127.0.0.1:{port}\"\n  tls_disable = true\n}}\ncache {{\n  {cache}\n}}\n"
     );
     let process = start(cluster, program, &folder.join(format!("{}.hcl", cluster.name)), &config)?;
+
     let address = format!("http://127.0.0.1:{port}");
     let token = watching_token(cluster).await?;
     let api = Api::new(&address, &token);
@@ -110,7 +114,7 @@ async fn proxy(cluster: &Cluster, program: &Path, cache: &str, folder: &Path) ->
     Ok(Agent { _process: process, address, token })
 }
 
-/// For the secrets of the load, and the events about them.
+/// Creates a token that may read the secrets of the load, and subscribe to the events about them.
 async fn watching_token(cluster: &Cluster) -> anyhow::Result<String> {
     let rules = "path \"secret/data/bench/*\" { capabilities = [\"read\"] }\n\
                  path \"sys/events/subscribe/*\" { capabilities = [\"read\"] }";
@@ -134,7 +138,7 @@ pub fn start(cluster: &Cluster, program: &Path, path: &Path, config: &str) -> an
     Process::start(arguments, &path.with_extension("log"))
 }
 
-/// The part of a configuration by which an agent logs in.
+/// Returns the part of an agent's configuration by which it logs in.
 pub async fn login(cluster: &Cluster, folder: &Path) -> anyhow::Result<String> {
     let token_file = folder.join("token");
     std::fs::write(&token_file, watching_token(cluster).await?)?;
@@ -144,7 +148,7 @@ pub async fn login(cluster: &Cluster, folder: &Path) -> anyhow::Result<String> {
     ))
 }
 
-/// The part by which it keeps a secret's value in a file.
+/// Returns the part of an agent's configuration by which it keeps a secret's value in a file.
 pub fn template(secret: &str, file: &Path) -> String {
     format!(
         "template {{\n  contents = \"{{{{ with secret \\\"{secret}\\\" }}}}{{{{ .Data.data.value }}}}{{{{ end }}}}\"\n  \
@@ -159,12 +163,14 @@ async fn idle(cluster: &Cluster, program: &Path, folder: &Path) -> anyhow::Resul
     for number in 0..TEMPLATES.min(KEYS) {
         config += &template(&format!("secret/data/bench/{number}"), &folder.join(format!("files/{number}")));
     }
+
     let mut process = start(cluster, program, &folder.join("idle.hcl"), &config)?;
     let last = folder.join(format!("files/{}", TEMPLATES - 1));
     eventually("the agent writes its files", async || {
         Ok(last.metadata().is_ok_and(|file| file.len() >= VALUE_BYTES as u64))
     })
     .await?;
+
     tokio::time::sleep(SETTLE).await;
     let before = process.processor_time()?;
     tokio::time::sleep(IDLE).await;
@@ -174,7 +180,8 @@ async fn idle(cluster: &Cluster, program: &Path, folder: &Path) -> anyhow::Resul
     Ok(Idle { templates: TEMPLATES, resident_bytes, processor_time, during: IDLE })
 }
 
-/// Reads through the proxies, beside a server that answers with the same bytes.
+/// Adds the row for reads through the proxies, beside the rate of a bare server that answers with the same
+/// bytes.
 fn add_proxy_row(report: &mut Report, connections: u32, measured: &Measured, ceiling: &Rate) {
     let most = ceiling.per_second;
     let share = 100.0 * measured.rate(0).per_second / most;

@@ -19,7 +19,7 @@ use crate::failover::Gaps;
 use crate::fault::Aim;
 use crate::percentiles::percentiles;
 
-/// Runs without an event bound its probability by this over their number, with 95 % confidence.
+/// If an event never happened in n trials, its probability is below this number over n, with 95 % confidence.
 const RULE_OF_THREE: f64 = 3.0;
 
 /// One run, or several that were added up.
@@ -67,7 +67,7 @@ pub struct Compared {
     pub external_users: u64,
     /// Folders that were read back after a move, a restore from the trash, and a restore from a backup.
     pub transfers: [u64; 3],
-    /// Answers of OCSP that said "revoked".
+    /// How many OCSP responses said "revoked".
     pub revocations: u64,
     /// Refusals of withdrawn credentials, and decryptions of earlier ciphertexts, after a restore.
     pub still_withdrawn: u64,
@@ -142,12 +142,14 @@ pub struct Totals {
     /// Answers to stale reads that did not say how old they may be.
     pub stale_without_age: u64,
     pub version_reads: u64,
-    /// With undeletes and destructions.
+    /// Deletes, including undeletes and destructions.
     pub deletes: u64,
     pub lists: u64,
-    /// Of KV v1 secrets, of metadata, and of secrets that are deleted by themselves.
+    /// Operations on KV v1 secrets.
     pub plain: u64,
+    /// Operations on custom metadata.
     pub metadata: u64,
+    /// Operations on secrets that expire by themselves.
     pub fleeting: u64,
     /// Operations on tokens, policies, logins and wrapped answers.
     pub rights: u64,
@@ -163,12 +165,14 @@ impl Totals {
                 Outcome::Failed { .. } => totals.failed += 1,
                 Outcome::Unknown => totals.unknown += 1,
             }
+
             match operation.action.key().map(Location::of) {
                 Some(Location::Plain { .. }) => totals.plain += 1,
                 Some(Location::Metadata { .. }) => totals.metadata += 1,
                 Some(Location::Fleeting { .. }) => totals.fleeting += 1,
                 Some(Location::Versioned { .. }) | None => {}
             }
+
             match &operation.action {
                 Action::ReadVersion { .. } => totals.version_reads += 1,
                 Action::Read { freshness: Freshness::Linearizable, .. } => totals.linearizable_reads += 1,
@@ -231,11 +235,13 @@ impl Report {
             violations,
             ..Self::default()
         };
+
         for event in events {
             for met in &event.met {
                 *report.met.entry(met.clone()).or_default() += 1;
             }
             report.without_quorum_ms.extend(&event.waits_ms);
+
             let counts = report.faults.entry(event.kind.name()).or_default();
             counts.made += 1;
             match &event.not_counted {
@@ -248,6 +254,7 @@ impl Report {
                 }
             }
         }
+
         report.add_episodes(events);
         report
     }
@@ -316,7 +323,7 @@ impl Report {
 
     pub fn markdown(&self) -> String {
         let mut text = String::new();
-        // Writing to a text does not fail.
+        // Writing to a `String` cannot fail.
         let _infallible = self.write_markdown(&mut text);
         text
     }
@@ -336,6 +343,7 @@ impl Report {
         for limit in &self.setting.limits {
             writeln!(text, "- not exercised: {limit}")?;
         }
+
         writeln!(text, "\n| fault | made | counted | of these at the leader |\n|---|---|---|---|")?;
         for (kind, counts) in &self.faults {
             writeln!(text, "| {kind} | {} | {} | {} |", counts.made, counts.counted, counts.at_leader)?;
@@ -346,6 +354,7 @@ impl Report {
             writeln!(text, "| {pair} | {count} |")?;
         }
         self.crashes.write_markdown(text)?;
+
         let totals = &self.operations;
         writeln!(text, "\n| operations | ok | failed | unknown |\n|---|---|---|---|")?;
         writeln!(text, "| {} | {} | {} | {} |\n", totals.all, totals.ok, totals.failed, totals.unknown)?;
@@ -353,6 +362,7 @@ impl Report {
         self.rights.write_markdown(text)?;
         self.availability.write_markdown(text)?;
         self.failover.write_markdown(text)?;
+
         if !self.healing_ms.is_empty() {
             let (p50, p99, max) = percentiles(&self.healing_ms);
             writeln!(text, "All nodes served again after p50 {p50} ms, p99 {p99} ms, at most {max} ms.\n")?;
@@ -365,6 +375,7 @@ impl Report {
                 "Without a quorum {count} requests were answered after p50 {p50} ms, p99 {p99} ms, at most {max} ms.\n"
             )?;
         }
+
         self.compared.write_markdown(text)?;
         self.delivered.write_markdown(text)?;
         self.calm.write_markdown(text)?;
@@ -378,6 +389,7 @@ impl Report {
         for (reason, count) in &self.not_counted {
             writeln!(text, "- not counted, {count} times: {reason}")?;
         }
+
         writeln!(text, "\n## Violations\n")?;
         if self.violations.is_empty() {
             let bound = RULE_OF_THREE / totals.all.max(1) as f64;

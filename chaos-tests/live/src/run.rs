@@ -34,7 +34,7 @@ use crate::say;
 use crate::schedule::Schedule;
 use crate::soak::{self, Soak};
 
-/// Load before the first fault, and after the last.
+/// How long clients work before the first fault, and after the last.
 const SETTLE: Duration = Duration::from_secs(3);
 /// Once its folder has this file, a run begins no further episode, and is judged.
 const STOP_FILE: &str = "stop";
@@ -44,12 +44,12 @@ const STOP_FILE: &str = "stop";
 pub struct Settings {
     pub seed: u64,
     pub lasts: Duration,
-    /// It takes the place of the faults and their clients.
+    /// A drill, which takes the place of the faults and their clients.
     pub drill: Option<conclave_drills::Plan>,
     pub is_soak: bool,
     /// The factor for the clients' pauses.
     pub slower: u32,
-    /// The server under test, if the cluster begins with another.
+    /// The server under test, if the cluster begins with an earlier server.
     pub upgrade_to: Option<PathBuf>,
     pub clients_per_node: usize,
     pub kinds: Vec<Kind>,
@@ -58,9 +58,9 @@ pub struct Settings {
     pub heal_max: Duration,
     /// Why the nodes have no disks of their own, if they have none.
     pub diskless: Option<String>,
-    /// If there are any, nodes end at these, and there are no other faults.
+    /// The fail points at which nodes crash. If there are any, the run has no other faults.
     pub points: Vec<&'static PointRow>,
-    /// In which ways.
+    /// The ways in which nodes crash at these points.
     pub ways: Vec<Way>,
     /// Crashes of the runs before this one: the point with the fewest hits is next.
     pub earlier: Hits,
@@ -82,6 +82,7 @@ impl Settings {
     }
 }
 
+/// Performs one run on a cluster that serves, and returns its report.
 pub async fn run(
     cluster: &Cluster,
     settings: &Settings,
@@ -99,21 +100,27 @@ pub async fn run(
     let users = Users::create(&cluster.url(0), &cluster.token()).await?;
     let shared =
         Arc::new(Shared::new(urls, cluster.token(), users, recorder, database, agents, settings.slower));
+
     if let Some(program) = &settings.upgrade_to {
         soak::upgrade::roll(cluster, &shared, program, settings.seed).await?;
     }
     let agent = Arc::new(Agent::start(cluster.program(), &shared, folder).await?);
+
     let mut soak = if settings.is_soak {
         Some(Soak::begin(cluster, &shared, agent.process.id(), settings.lasts).await?)
     } else {
         None
     };
+
+    // Start the load.
     let watch = Watch::begin(shared.clone())?;
     let mut clients = start_clients(cluster, settings, &shared, agent).await?;
     cluster.restart_with(late_env).await?;
     let modest = ModestClients::start(&shared, folder)?;
     let began = Instant::now();
     tokio::time::sleep(SETTLE).await;
+
+    // Crash nodes at fail points, or else play the schedule of faults.
     let mut events = Vec::new();
     let mut violations = Vec::new();
     let mut crashes = settings.crashes();
@@ -129,6 +136,8 @@ pub async fn run(
         let played = play(cluster, settings, &shared, began, (&mut events, &mut calm), soak.as_mut()).await;
         violations.extend(played.err().map(|error| format!("{error:#}")));
     }
+
+    // Stop the load.
     tokio::time::sleep(SETTLE).await;
     shared.stop.store(true, Ordering::Relaxed);
     while let Some(ended) = clients.join_next().await {
@@ -138,6 +147,8 @@ pub async fn run(
     }
     let (availability, unavailable) = modest.end(&shared).await?.judge(&events);
     let pressure = watch.end()?;
+
+    // These checks need a cluster that serves, so they are skipped if the faults ended in a violation.
     let mut compared = Compared::default();
     if violations.is_empty() {
         let looked = look(cluster, settings, &shared, &canary, (&mut compared, &mut violations)).await;
@@ -147,6 +158,8 @@ pub async fn run(
     if violations.is_empty() {
         violations.extend(crash::epilogue(cluster, &mut crashes, settings.lasts).await);
     }
+
+    // Stop the servers, and judge everything that was recorded.
     cluster.stop().await?;
     audit_logs::keep(cluster, folder)?;
     violations.extend(events.iter().flat_map(|event| event.violations.clone()));
@@ -169,6 +182,7 @@ pub async fn run(
         violations.extend(availability.is_mostly_starved().then(|| soak::STARVED.to_owned()));
         say(format_args!("the plots and the table of growth: {}", folder.join("growth.md").display()));
     }
+
     let crashed_us: Vec<u64> =
         cluster.crashed().into_iter().map(|moment| shared.recorder.at(moment)).collect();
     let about = (settings.seed, cluster.nodes(), began.elapsed());
@@ -207,13 +221,14 @@ async fn play(
         shared.epoch.fetch_add(1, Ordering::Relaxed);
         let healed = episode::play(cluster, &planned, shared, events).await;
         match healed.with_context(|| format!("episode {}", planned.number)) {
-            // The run has failed, but its other hours can still show something.
+            // The soak has failed, but its remaining hours can still show something.
             Err(error) if settings.is_soak => {
                 shared.violations.lock().push(format!("{error:#}"));
                 cluster.heal().await?;
             }
             healed => healed?,
         }
+
         calm.rest(cluster, &planned, &shared.recorder).await;
         if let Some(soak) = &mut soak {
             soak.measure(cluster, shared).await?;
@@ -222,7 +237,7 @@ async fn play(
     Ok(())
 }
 
-/// They end once [`Shared::stop`] is set.
+/// Starts all clients. They end once [`Shared::stop`] is set.
 async fn start_clients(
     cluster: &Cluster,
     settings: &Settings,
@@ -234,11 +249,12 @@ async fn start_clients(
     for home in 0..cluster.nodes() {
         for place in 0..settings.clients_per_node {
             let id = u32::try_from(place * cluster.nodes() + home)?;
-            // The second client of each node.
+            // The second client of each node uses AWS's API.
             let aws_key = (place == 1).then(|| aws_key.clone());
             clients.spawn(Client::new(id, home, shared.clone(), settings.seed)?.with_aws_key(aws_key).run());
         }
     }
+
     for home in if settings.is_soak { soak::WITNESSES } else { 0..cluster.nodes() } {
         clients.spawn(Holder::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
         clients.spawn(KeyOwner::new(u32::try_from(home)?, shared.clone(), settings.seed)?.run());
@@ -253,6 +269,7 @@ async fn start_clients(
             clients.spawn(Consumer::new(id, shared, database, settings.seed)?.run());
         }
     }
+
     let shared = shared.clone();
     clients.spawn(async move {
         let found = shared.agents.observe(&shared.stop, shared.slower).await?;
@@ -273,15 +290,18 @@ async fn look(
     say("healed; reading everything at every node");
     violations.extend(serves::everywhere(cluster, shared).await?);
     Holder::new(u32::try_from(cluster.nodes())?, shared.clone(), settings.seed)?.sweep().await?;
+
     let states = states::compare(cluster).await;
     compared.state_hashes = states.pairs;
     violations.extend(states.violations);
     violations.extend(canary.look(cluster).await?);
+
     if let Some(database) = &shared.database {
         let (users, found) = external_users::check(cluster, database).await?;
         compared.external_users = users;
         violations.extend(found);
     }
+
     let audit_logs = audit_logs::verify(cluster, cluster.folder()).await?;
     (compared.trail_lines, compared.trail_anchors) = (audit_logs.lines, audit_logs.anchors);
     violations.extend(audit_logs.violations);

@@ -22,11 +22,11 @@ const LASTS_MAX: Duration = Duration::from_secs(6);
 const LONG_PERCENT: u64 = 5;
 const LONG_MAX: Duration = Duration::from_secs(25);
 const VERY_LONG_MAX: Duration = Duration::from_secs(60);
-/// Added for the lasting kinds.
+/// The time that is added to the faults that must outlast a request.
 const LASTING: Duration = Duration::from_secs(10);
 /// A second fault begins within this time of the first.
 const STAGGER_MAX: Duration = Duration::from_secs(3);
-/// The cluster runs undisturbed for so long between two episodes.
+/// The shortest and the longest time for which the cluster runs undisturbed between two episodes.
 const REST_MIN: Duration = Duration::from_millis(500);
 const REST_MAX: Duration = Duration::from_secs(3);
 
@@ -37,7 +37,7 @@ pub struct Episode {
     pub faults: Vec<Planned>,
 }
 
-/// Endless: a run takes as many episodes as it has time for.
+/// An endless series of episodes. A run takes as many as it has time for.
 pub struct Schedule {
     random: Random,
     kinds: Vec<Kind>,
@@ -48,13 +48,13 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// `kinds` must not be empty.
+    /// Creates the schedule of a seed. `kinds` must not be empty.
     pub fn new(seed: u64, nodes: usize, kinds: &[Kind]) -> Self {
         let kinds = kinds.iter().copied().filter(|kind| kind.nodes_min() <= nodes).collect();
         Self { random: Random::part(seed, PART), kinds, nodes, all_percent: 0, episodes: 0, faults: 0 }
     }
 
-    /// How often a fault that can hit all nodes does so.
+    /// Sets how often a fault that can hit all nodes does so, in percent.
     pub fn hitting_all(self, all_percent: u64) -> Self {
         Self { all_percent, ..self }
     }
@@ -66,9 +66,11 @@ impl Schedule {
             _ if draw < THREE_PERCENT + TWO_PERCENT => 2,
             _ => 1,
         };
+
         let mut faults: Vec<Planned> = Vec::new();
         for place in 0..count {
             let fault = self.fault(place > 0);
+            // A fault that hits all nodes is repeated for each node, and is alone in its episode.
             if place == 0 && self.nodes > 1 && fault.kind.can_hit_all() && fault.seed % 100 < self.all_percent
             {
                 self.faults += self.nodes as u64 - 1;
@@ -79,6 +81,7 @@ impl Schedule {
                 }));
                 break;
             }
+
             // Two faults must not hold the same process.
             if faults.iter().chain([&fault]).filter(|fault| fault.kind.holds_process()).count() > self.nodes {
                 continue;
@@ -89,6 +92,7 @@ impl Schedule {
                 faults.push(fault);
             }
         }
+
         self.episodes += 1;
         let rest_ms = milliseconds(self.random.between(REST_MIN, REST_MAX));
         Episode { number: self.episodes, rest_ms, faults }
@@ -100,10 +104,12 @@ impl Schedule {
         let kind = self.kinds[random.index(self.kinds.len())];
         let leader = random.chance(LEADER_PERCENT) || kind.is_for_leaders() || self.nodes == 1;
         let aim = if leader { Aim::Leader } else { Aim::Follower };
+
         let after = if staggered { random.between(Duration::ZERO, STAGGER_MAX) } else { Duration::ZERO };
         let longest = if kind.lasts_long() { VERY_LONG_MAX } else { LONG_MAX };
         let most = if random.chance(LONG_PERCENT) { longest } else { LASTS_MAX };
         let added = if kind.is_lasting() { LASTING } else { Duration::ZERO };
+
         Planned {
             id: self.faults,
             kind,

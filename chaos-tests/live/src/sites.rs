@@ -45,13 +45,14 @@ pub async fn lay_out(plan: &Plan, net: &Net) -> Result<Vec<Variable>> {
 
 pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder: &Path) -> Result<Report> {
     let seed = settings.seed;
-    // By default a power cut, which asks more than an abort.
+    // The last way is by default a power cut, which demands more of a node than an abort.
     let crash = settings.points.first().zip(settings.ways.last().copied());
     if let Some((point, way)) = crash {
         for node in 0..cluster.nodes() {
             cluster.arm(node, &crash::setting(point.name, way, 0)).await?;
         }
     }
+
     let canary = Canary::plant(&cluster, seed).await?;
     let (recorder, ended) = (Recorder::new(&folder.join("history.jsonl"))?, Arc::new(AtomicBool::new(false)));
     let watch = tokio::spawn(stalls::watch(folder.join("stalls"), Arc::clone(&ended)));
@@ -70,11 +71,13 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder
     };
     let own = plan.clone();
     let mut findings = tokio::task::spawn_blocking(move || conclave_drills::run(&own, &mut sites)).await?;
+
     ended.store(true, Ordering::Relaxed);
     let excused = excuse(&mut findings, recorder.began(), &watch.await??);
     for operation in &findings.history {
         recorder.record(operation.clone())?;
     }
+
     let complaint = findings.complaint().map(|complaint| format!("{plan}, from {origin} on: {complaint}"));
     let about = (seed, cluster.nodes(), recorder.began().elapsed());
     let mut report =
@@ -88,6 +91,7 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder
         report.violations.extend((hits == 0).then(|| format!("no node has passed {}", point.name)));
     }
     report.sites_ms = findings.times_ms;
+
     if findings.violations.is_empty() {
         let states = states::compare(&cluster).await;
         report.compared.state_hashes = states.pairs;
@@ -96,6 +100,7 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder
         (report.compared.trail_lines, report.compared.trail_anchors) = (logs.lines, logs.anchors);
         report.violations.extend(logs.violations);
     }
+
     cluster.stop().await?;
     audit_logs::keep(&cluster, folder)?;
     for node in 0..cluster.nodes() {
@@ -121,7 +126,7 @@ fn excuse(findings: &mut Findings, began: Instant, stalls: &[Sample]) -> u64 {
     (all - findings.misses.len()) as u64
 }
 
-/// It is used on a thread of the runtime that may block.
+/// The real servers as a drill's testbed. It is used on a thread of the runtime that may block.
 struct Sites {
     cluster: Arc<Cluster>,
     began: Instant,
@@ -167,6 +172,7 @@ impl Testbed for Sites {
         if let Some(cutting) = self.cutting.take_if(|cutting| cutting.is_finished()) {
             Handle::current().block_on(cutting)??;
         }
+
         match self.crash {
             Some(way) => self.restart_crashed(way)?,
             None => self.cluster.note_deaths(),
@@ -186,6 +192,7 @@ impl Testbed for Sites {
         for (name, value) in request.headers {
             http = http.header(name, value);
         }
+
         let (client, pending) = sync_channel(1);
         self.tasks.spawn(async move { drop(client.send(exchange(http).await.unwrap_or_default())) });
         Ok(pending)

@@ -8,15 +8,15 @@ use conclave_faults::Checker;
 
 use super::sample::{Quantity, Sample, Series, end_s};
 
-/// In each quarter that is judged.
+/// The fewest samples that each judged quarter must have.
 const SAMPLES_MIN: usize = 3;
 /// The share of the tolerance that each of the two steps must exceed.
 const STEP_SHARE: f64 = 0.25;
 
-/// How far the level may rise from `first` without a cause. `None`: it is only shown.
+/// Returns how far the level may rise from `first` without a cause, or `None` if the quantity is not judged.
 fn tolerance(quantity: Quantity, first: f64, is_lasting: bool) -> Option<f64> {
     match quantity {
-        // The clients add to it all the time.
+        // The clients add to the state all the time.
         Quantity::State => None,
         // Each new process warms up again.
         Quantity::Memory | Quantity::Files | Quantity::Threads if !is_lasting => None,
@@ -28,18 +28,20 @@ fn tolerance(quantity: Quantity, first: f64, is_lasting: bool) -> Option<f64> {
     }
 }
 
-/// A table in Markdown, and the violations.
+/// Judges the growth of each process, and returns a table in Markdown and the violations.
 pub fn judge(all: &[Series]) -> (String, Vec<String>) {
     let mut rows = vec![
         "| process | quantity | second quarter | third | fourth | rise allowed |\n|---|---|---|---|---|---|\n".to_owned(),
     ];
     let mut violations = Vec::new();
+
     let quarter_s = end_s(all) / 4.0;
     for Series { name, is_lasting, samples } in all {
         let mut accuse =
             |text: String| violations.push(format!("{}: {name}: {text}", Checker::Growth.name()));
         let until = |quarter: f64| samples.partition_point(|sample| sample.at_s <= quarter * quarter_s);
         let quarters = [1.0, 2.0, 3.0].map(|before| &samples[until(before)..until(before + 1.0)]);
+
         if quarters.iter().any(|quarter| quarter.len() < SAMPLES_MIN) {
             accuse(format!("undecided: a quarter of the run has fewer than {SAMPLES_MIN} samples"));
             continue;
@@ -47,6 +49,7 @@ pub fn judge(all: &[Series]) -> (String, Vec<String>) {
         if *is_lasting && samples.iter().any(|sample| sample.pid != samples[0].pid) {
             accuse("undecided: it was restarted, which hides leaks".to_owned());
         }
+
         for &quantity in samples[0].values.keys() {
             let levels = quarters.map(|quarter| level(quarter, |sample| sample.values.get(&quantity)));
             let causes = quarters.map(|quarter| level(quarter, |sample| sample.causes.get(&quantity)));
@@ -66,7 +69,7 @@ pub fn judge(all: &[Series]) -> (String, Vec<String>) {
     (rows.concat(), violations)
 }
 
-/// The lower quartile; 0 if there is nothing.
+/// Returns the lower quartile of the samples' values, or 0 if there are none.
 fn level(samples: &[Sample], of: impl Fn(&Sample) -> Option<&f64>) -> f64 {
     let mut values: Vec<f64> = samples.iter().filter_map(of).copied().collect();
     values.sort_by(f64::total_cmp);

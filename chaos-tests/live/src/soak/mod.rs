@@ -22,7 +22,7 @@ use crate::node::name;
 use crate::say;
 use sample::{Sample, Series, end_s};
 
-/// Those that end no process but the one they are aimed at, and leave the load as it is.
+/// The faults of a soak. They end no process but the one that they are aimed at, and leave the load as it is.
 pub const KINDS: &[Kind] = &[
     Kind::Kill,
     Kind::Pause,
@@ -53,28 +53,29 @@ pub const KINDS: &[Kind] = &[
     Kind::AgentToken,
     Kind::AgentLease,
 ];
-/// The numbers of the clients, of each kind, that ask all nodes. Number 0 would save backups all the time: a load that grows
-/// with the state.
+/// The IDs of each kind of client that asks all nodes. ID 0 is left out, because its mover would save backups
+/// all the time, a load that grows with the state.
 pub const WITNESSES: Range<usize> = 1..3;
 pub const STARVED: &str =
     "availability, undecided: the machine was starved for most requests: stop other work, or raise --slower";
-/// Of each process. A sample is itself a load.
+/// The most samples of each process. They are limited because taking a sample is itself a load.
 const SAMPLES_MAX: u32 = 240;
-/// The size of an audit log's file, for each second of the run: so short runs delete old files too.
+/// The size at which an audit log is rotated, for each second of the run, so that short runs delete old files
+/// too.
 const AUDIT_BYTES_PER_S: u64 = 3_000;
-/// The smallest budget of a node's caches. With so little, they need excuse no growth.
+/// The smallest budget of a node's caches. Caches this small cannot excuse any growth.
 const CACHE_MIB: f64 = 16.0;
-/// The share of it for the changes that are kept for watchers.
+/// The part of that budget for the changes that are kept for watchers.
 const CHANGE_FEED_BYTES: f64 = CACHE_MIB * sample::MIB / 16.0;
 const WARM_UP_SECRETS: usize = 64;
 const WARM_UP_ROUNDS_MAX: usize = 1_000;
 
-/// As variables, which an earlier release ignores.
+/// Returns the nodes' small cache budget as environment variables, which an earlier release ignores.
 pub fn small_caches(nodes: usize) -> impl Iterator<Item = Variable> {
     (0..nodes).map(|node| Variable::of(node, "CONCLAVE_CACHE_MIB", &CACHE_MIB.to_string()))
 }
 
-/// Hours of audit records would take gigabytes.
+/// Configures the rotation of audit logs, because hours of audit records would take gigabytes.
 pub fn rotate_audit_logs(folder: &Path, lasts: Duration) -> std::io::Result<()> {
     let device = format!("[[audit]]\ntype = \"file\"\npath = \"{AUDIT_LOG}\"\n");
     let bytes = (lasts.as_secs() * AUDIT_BYTES_PER_S).max(1 << 20);
@@ -84,17 +85,19 @@ pub fn rotate_audit_logs(folder: &Path, lasts: Duration) -> std::io::Result<()> 
     )
 }
 
-/// Slow clients would take most of the run for that, and what it costs the allocator would look like a leak.
+/// Writes until the change feeds are full. Slow clients would take most of the run to fill them, and the
+/// memory that this costs would look like a leak.
 async fn fill_change_feeds(cluster: &Cluster) -> anyhow::Result<()> {
     let (api, body) = (&cluster.api(0), &json!({"data": {"value": 0}}));
     for _ in 0..WARM_UP_ROUNDS_MAX {
         if api.metric("conclave_change_feed_bytes").await? > 0.99 * CHANGE_FEED_BYTES {
             return Ok(());
         }
+
         let writes = (0..WARM_UP_SECRETS).map(|number| async move {
             api.call(Method::POST, &format!("secret/data/harness/warm-up-{number}"), Some(body)).await
         });
-        // One that fails only takes another round.
+        // A write that fails only costs another round.
         futures::future::join_all(writes).await;
     }
     anyhow::bail!("the writes of the warm-up do not fill the changes that are kept for watchers")
@@ -102,7 +105,7 @@ async fn fill_change_feeds(cluster: &Cluster) -> anyhow::Result<()> {
 
 pub struct Soak {
     began: Instant,
-    /// Between two samples, at least.
+    /// The least time between two samples.
     pause: Duration,
     /// The agent that applications read through.
     proxy_pid: u32,
@@ -119,7 +122,7 @@ impl Soak {
         proxy_pid: u32,
         lasts: Duration,
     ) -> anyhow::Result<Self> {
-        // Else the CRL, and the work for it, would grow to the end.
+        // Certificates must expire and be tidied, or the CRL and the work for it would grow until the end.
         let ttl = CERTIFICATES_KEPT.as_secs() * 3 / 2;
         for (path, body) in [
             ("pki/roles/any", json!({"allow_any_name": true, "key_type": "ec", "ttl": ttl})),
@@ -128,6 +131,7 @@ impl Soak {
             cluster.api(0).call(Method::POST, path, Some(&body)).await?;
         }
         fill_change_feeds(cluster).await?;
+
         let lasting = minority(cluster.nodes());
         (0..lasting).for_each(|node| cluster.keep_running(node));
         let nodes = (0..cluster.nodes()).map(|node| (name(node), node < lasting));
@@ -144,22 +148,26 @@ impl Soak {
         })
     }
 
-    /// To be called between two episodes. The files are written each time, so a run can be watched, or ended early.
+    /// Samples all processes, between two episodes. The files are written each time, so that a run can be
+    /// watched, or ended early.
     pub async fn measure(&mut self, cluster: &Cluster, shared: &Shared) -> anyhow::Result<()> {
         let at_s = self.began.elapsed().as_secs_f64();
         for violation in &shared.violations.lock()[self.told..] {
             say(format_args!("VIOLATION before second {at_s:.0}: {violation}"));
             self.told += 1;
         }
+
         if at_s < end_s(&self.series) + self.pause.as_secs_f64() {
             return Ok(());
         }
+
         let nodes = (0..cluster.nodes()).map(|node| Sample::of_node(cluster, node, at_s));
         let nodes = futures::future::join_all(nodes).await;
         let agents = shared.agents.all.iter().map(|observer| {
             Sample::of_process(observer.agent.pid(), Some(&observer.agent.folder().join("cache")), at_s)
         });
         let agents = agents.chain([Sample::of_process(Some(self.proxy_pid), None, at_s)]);
+
         let mut file =
             std::fs::File::options().create(true).append(true).open(cluster.folder().join("growth.jsonl"))?;
         for (series, sample) in self.series.iter_mut().zip(nodes.into_iter().chain(agents)) {
@@ -172,6 +180,7 @@ impl Soak {
                 Err(error) => say(format_args!("{} was not measured: {error:#}", series.name)),
             }
         }
+
         std::fs::write(cluster.folder().join("growth.svg"), plot::svg(&self.series)?)?;
         self.judge(cluster.folder()).map(drop)
     }

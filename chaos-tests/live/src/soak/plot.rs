@@ -4,7 +4,7 @@ use std::fmt::{Error, Write as _};
 
 use super::sample::{Quantity, Series, end_s};
 
-/// Of a chart's area, in pixels.
+/// The size of a chart's area, in pixels.
 const WIDTH: f64 = 860.0;
 const HEIGHT: f64 = 140.0;
 const MARGIN: f64 = 60.0;
@@ -33,7 +33,8 @@ fn chart(text: &mut String, all: &[Series], quantity: Quantity) -> Result<(), Er
             .collect()
     };
     let highest = all.iter().flat_map(points).map(|(_, value)| value).fold(1.0, f64::max);
-    // So that each tick is a whole number.
+
+    // The highest value is rounded up, so that each tick is a whole number.
     let (end_s, highest) = (end_s(all).max(1.0), (highest / 4.0).ceil() * 4.0);
     writeln!(text, r#"<text y="-8" font-weight="bold">{}</text>"#, quantity.title())?;
     for tick in TICKS {
@@ -43,6 +44,7 @@ fn chart(text: &mut String, all: &[Series], quantity: Quantity) -> Result<(), Er
         let minutes = tick * end_s / 60.0;
         writeln!(text, r#"<text x="{x}" y="{HEIGHT}" dy="16" text-anchor="middle">{minutes:.1} min</text>"#)?;
     }
+
     for (place, series) in all.iter().enumerate().filter(|(_, series)| !points(series).is_empty()) {
         // The golden angle keeps any number of hues apart.
         let colour = format!("hsl({},70%,40%)", place * 137 % 360);

@@ -15,7 +15,7 @@ use crate::percentiles::percentiles;
 
 const KIB: f64 = 1024.0;
 pub const MIB: f64 = KIB * KIB;
-/// Requests whose median is a sample.
+/// The number of requests whose median time is one sample.
 const PROBES: usize = 9;
 /// The state is on disk as itself, and as a snapshot.
 const COPIES_ON_DISK: f64 = 2.0;
@@ -52,7 +52,7 @@ impl Quantity {
 /// All samples of one node or agent.
 pub struct Series {
     pub name: String,
-    /// It must have one process throughout.
+    /// Whether the node or agent must keep one process throughout the run.
     pub is_lasting: bool,
     pub samples: Vec<Sample>,
 }
@@ -75,8 +75,9 @@ impl Sample {
             let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok());
             number.with_context(|| format!("its status has no {name}"))
         };
+
         let mut values = BTreeMap::from([
-            // Without the program's own pages, which come and go with the machine's cache.
+            // The program's own pages are left out, because they come and go with the machine's page cache.
             (Quantity::Memory, (field("RssAnon:")? + field("VmSwap:")?) / KIB),
             (Quantity::Threads, field("Threads:")?),
             (Quantity::Files, std::fs::read_dir(format!("/proc/{pid}/fd"))?.count() as f64),
@@ -91,6 +92,7 @@ impl Sample {
         let mut sample = Self::of_process(cluster.pid(node), Some(&cluster.data(node)), at_s)?;
         let api = cluster.api(node);
         let metrics = api.text("sys/metrics?format=prometheus").await?;
+
         let mib = |names: &[&str]| -> f64 {
             names
                 .iter()
@@ -100,6 +102,7 @@ impl Sample {
         let state = mib(&["state_files", "state_memtables"]);
         let indexes = mib(&["state_table_readers"]);
         sample.causes.extend([(Quantity::Memory, indexes), (Quantity::Disk, state * COPIES_ON_DISK)]);
+
         let secret = format!("secret/data/harness/probe-{node}");
         let write = median_ms(&api, Method::POST, &secret, Some(&json!({"data": {"value": 0}}))).await?;
         let read = median_ms(&api, Method::GET, &secret, None).await?;
@@ -123,7 +126,8 @@ async fn median_ms(api: &Api, method: Method, path: &str, body: Option<&Value>) 
     Ok(percentiles(&times_us).0 as f64 / 1000.0)
 }
 
-/// A file with several links counts once. What is deleted meanwhile counts as nothing.
+/// Returns the size of all files below `folder`. A file with several links counts once, and a file that is
+/// deleted meanwhile does not count.
 fn bytes_below(folder: &Path, seen: &mut BTreeSet<u64>) -> std::io::Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(folder)?.flatten() {
