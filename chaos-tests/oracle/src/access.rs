@@ -1,6 +1,7 @@
 //! Operations of access control: tokens, policies, logins, wrapped answers.
 //!
-//! Everything has a name of its own within the run; no history holds a token or a password.
+//! Tokens, policies and users are identified by names that are unique within the run, so no history contains
+//! a real token or password.
 
 use std::fmt;
 
@@ -9,9 +10,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Access {
-    /// Makes a token that lasts for `ttl_ms`, and as long again from each renewal on. It is made by
-    /// its parent, and ends with it; without a parent, root makes it. If a role makes it, its lease
-    /// lies below the role's path. The role's name may state a quota: see [`crate::lease_count`].
+    /// Creates a token that expires `ttl_ms` after its creation or its last renewal. The parent creates the
+    /// token, and the token ends with its parent. Without a parent, root creates it. If it is created through
+    /// a role, its lease lies below the role's path. The role's name may state a quota: see
+    /// [`crate::lease_count`].
     CreateToken {
         token: String,
         parent: Option<String>,
@@ -24,18 +26,18 @@ pub enum Access {
     RenewToken { token: String },
     /// A linearizable read with the token.
     UseToken { token: String, what: Use },
-    /// All descendants of the token end with it.
+    /// Revokes the token and all its descendants.
     RevokeToken { token: String, way: Way },
     /// Revokes all leases below the path of this role, and with them the tokens that it has made.
     RevokeLeases { role: String },
-    /// The policy contains its rule from now on.
+    /// Adds the rule to the policy.
     Grant { policy: String },
-    /// The policy's rule is taken away.
+    /// Removes the rule from the policy.
     Withdraw { policy: String },
-    /// With the user's password or with another one. The user's name states the lockout's rules:
-    /// see [`crate::lockout`].
+    /// A login with the user's password if `right` is set, or else with a wrong one. The user's name states
+    /// the lockout's rules: see [`crate::lockout`].
     Login { user: String, right: bool },
-    /// With a code of the person's device: the current one when the request is sent.
+    /// A login with the code that the person's device shows when the request is sent.
     SecondFactor { person: String, code: u64 },
     /// From now on, the mount trusts tokens that were signed with this key, and no others.
     Trust { mount: String, key: u64 },
@@ -75,13 +77,13 @@ pub enum Way {
 }
 
 impl Access {
-    /// The token that authorises the request, if that is not root's.
+    /// Returns the token that authorises the request, unless that is the root token.
     #[must_use]
     pub fn bearer(&self) -> Option<&str> {
         match self {
             Self::RenewToken { token } | Self::UseToken { token, .. } => Some(token),
             Self::CreateToken { parent, .. } => parent.as_deref(),
-            // Its only possible effect is the token's end.
+            // A revocation is not judged as a use of a token: its only possible effect is the token's end.
             Self::RevokeToken { .. } | Self::RevokeLeases { .. } => None,
             Self::Grant { .. } | Self::Withdraw { .. } | Self::Trust { .. } => None,
             Self::Login { .. } | Self::SecondFactor { .. } | Self::SignedLogin { .. } => None,

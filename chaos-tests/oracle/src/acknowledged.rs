@@ -13,6 +13,7 @@ use crate::order::Order;
 use crate::register::{Read, Register};
 use crate::verdict::Verdict;
 
+/// Checks that the final reads of each key show the last acknowledged change.
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::LostWrites.name());
@@ -21,6 +22,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
         let marks = register.marks.iter().map(|mark| mark.operation);
         let ended_us = attempts.chain(marks).map(|change| change.returned_us).max().unwrap_or(0);
         let order = Order::of(register);
+
         let mut finals = 0;
         for read in &register.reads {
             let Some(moment_us) = moment(read).filter(|&moment_us| moment_us > ended_us) else { continue };
@@ -38,6 +40,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
             }
         }
         verdict.checked += finals;
+
         let acknowledged = register.writes.iter().filter(|write| write.acknowledged_us.is_some()).count();
         if finals == 0 && acknowledged > 0 {
             let reason = format!("{acknowledged} acknowledged writes, and no read after the last change");
@@ -47,7 +50,8 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     verdict
 }
 
-/// The time from which on a read must show the last acknowledged change.
+/// Returns the earliest time whose state the read may show: a change that was acknowledged before then must
+/// be visible. Returns `None` for a stale read that does not state its age.
 pub(crate) fn moment(read: &Read<'_>) -> Option<u64> {
     match read.freshness {
         Freshness::Linearizable => Some(read.operation.invoked_us),

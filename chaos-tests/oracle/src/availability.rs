@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
-/// A request's own work, with a password hash, on a machine that has a processor free.
+/// Time for a request's own work, including a password hash, on a machine that has a processor free.
 const WORK: Duration = Duration::from_secs(1);
-/// Noticing that a leader is of no use, and replacing it, where links and disks are quick.
+/// Time to notice that a leader is of no use and to replace it, if links and disks are quick.
 const TAKEOVER: Duration = Duration::from_secs(2);
-/// Of a request, and as many of a takeover: each may need new connections.
+/// Round trips allowed for a request, and again for a takeover. Each of the two may need new connections.
 const ROUND_TRIPS: u32 = 6;
-/// Likewise. Each of two steps may first wait for a sync that is under way.
+/// Syncs allowed for a request, and again for a takeover. Each of two steps may first wait for a sync that is
+/// under way.
 const SYNCS: u32 = 4;
 
 /// What a fault does to a node or a link.
@@ -23,17 +24,18 @@ pub enum Effect {
         from: usize,
         to: usize,
     },
-    /// All that the node sends or receives is up to so late.
+    /// Everything that the node sends or receives is delayed by up to this duration.
     Delay(usize, Duration),
-    /// Each sync of its data takes so long.
+    /// Each sync of the node's data takes this long.
     Sync(usize, Duration),
-    /// Each sync of its audit log does.
+    /// Each sync of the node's audit log takes this long.
     AuditSync(usize, Duration),
-    /// Its work takes so many times as long.
+    /// The node's work takes this many times as long.
     Throttle(usize, u32),
 }
 
-/// The time within which `node` must serve a request that meets these faults. `None`: it is in no working majority.
+/// Returns the time within which `node` must serve a request during these faults, or `None` if the node is in
+/// no working majority.
 pub fn bound(nodes: usize, node: usize, faults: &[&[Effect]]) -> Option<Duration> {
     let effects = faults.concat();
     let all: Vec<usize> = (0..nodes).collect();
@@ -41,17 +43,20 @@ pub fn bound(nodes: usize, node: usize, faults: &[&[Effect]]) -> Option<Duration
         .filter(|majority| majority.contains(&node) && works(majority, &effects))
         .map(|majority| delays(&majority, &effects))
         .min()?;
+
     // Any node may lead when a fault begins, also the slowest.
     let takeovers = TAKEOVER * u32::try_from(faults.len().max(1)).ok()? + delays(&all, &effects);
     Some(WORK + request + takeovers)
 }
 
+/// Returns every set of nodes that is a smallest majority.
 fn majorities(nodes: usize) -> impl Iterator<Item = Vec<usize>> {
     let sets = (0..1_u32 << nodes)
         .map(move |bits| (0..nodes).filter(|node| (bits >> node) & 1 == 1).collect::<Vec<_>>());
     sets.filter(move |set| set.len() == nodes / 2 + 1)
 }
 
+/// Returns whether all nodes of the set are up and reach each other.
 fn works(set: &[usize], effects: &[Effect]) -> bool {
     effects.iter().all(|effect| match effect {
         Effect::Down(node) => !set.contains(node),
@@ -60,7 +65,7 @@ fn works(set: &[usize], effects: &[Effect]) -> bool {
     })
 }
 
-/// What the longest link and the slowest node of the set add to a request, or to a takeover.
+/// Returns the time that the longest link and the slowest node of the set add to a request, or to a takeover.
 fn delays(set: &[usize], effects: &[Effect]) -> Duration {
     let (mut ways, mut slowest) = (Vec::new(), Duration::ZERO);
     for node in set {
@@ -76,6 +81,8 @@ fn delays(set: &[usize], effects: &[Effect]) -> Duration {
         ways.push(way);
         slowest = slowest.max(own);
     }
+
+    // The longest link is between the two most delayed nodes, and a round trip crosses it twice.
     ways.sort();
     ROUND_TRIPS * 2 * ways.iter().rev().take(2).sum::<Duration>() + slowest
 }

@@ -9,6 +9,8 @@ use crate::history::Operation;
 use crate::register::{Register, Write};
 use crate::verdict::Verdict;
 
+/// Checks that each check-and-set write that took effect made the next version, and was the only one to do
+/// so.
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::CasOnce.name());
@@ -17,11 +19,13 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
         for write in &register.writes {
             let Some(cas) = write.cas.filter(|_| write.effective_by_us().is_some()) else { continue };
             verdict.checked += 1;
+
             let told = write.acknowledged_version.or(write.seen.and_then(|seen| seen.version));
             if let Some(version) = told.filter(|&version| version != cas.saturating_add(1)) {
                 let reason = format!("check-and-set against version {cas} made version {version}");
                 verdict.violated(register.key, reason, evidence(write));
             }
+
             match winners.get(&cas) {
                 Some(other) => {
                     let reason = format!("two writes won with check-and-set against version {cas}");
@@ -34,7 +38,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     verdict
 }
 
-/// The operations that prove that `write` took effect.
+/// Returns the operations that prove that `write` took effect.
 fn evidence<'h>(write: &Write<'h>) -> impl Iterator<Item = &'h Operation> {
     let seen = write.seen.filter(|_| write.acknowledged_us.is_none());
     write.attempts.clone().into_iter().chain(seen.map(|seen| seen.operation))

@@ -16,16 +16,16 @@ use serde::Serialize;
 
 pub const GRACE_US: u64 = 20_000_000;
 pub const CACHE_GRACE_US: u64 = 10_000_000;
-/// Of a longer pause between two samples only so much counts: the whole machine may have stood still.
+/// The most that a pause between two samples counts for, because the whole machine may have stood still.
 const STEP_MAX_US: u64 = 2_000_000;
 const US_PER_S: u64 = 1_000_000;
 
 /// The files that an agent writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Credential {
-    /// The agent's own, in its sink.
+    /// The agent's own token, in its sink.
     Token,
-    /// Of KV: dead once it has another value.
+    /// A KV secret. The delivered value is dead once the secret has another value.
     Secret,
     DatabaseUser,
 }
@@ -34,19 +34,19 @@ pub enum Credential {
 pub enum Validity {
     Alive,
     Dead,
-    /// Nobody could be asked, or nothing was delivered yet.
+    /// No server could be asked, or nothing has been delivered yet.
     Unknown,
 }
 
-/// One look at one file.
+/// One observation of one file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Sample {
     pub at_us: u64,
     pub credential: Credential,
     pub is_there: bool,
-    /// Of what the file holds; if it is not there, of what it held last.
+    /// Validity of the file's content. If the file is missing, the validity of its last content.
     pub validity: Validity,
-    /// Whether the cluster gave such a credential to those who asked.
+    /// Whether the cluster was issuing this kind of credential to clients at that time.
     pub cluster_serves: bool,
 }
 
@@ -67,16 +67,18 @@ pub struct Violation {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     pub violations: Vec<Violation>,
-    /// For each time that a credential came to work again, how long the cluster had served until then.
+    /// For each recovery of a credential, how long the cluster had been serving while the credential was
+    /// unusable.
     pub recoveries_us: Vec<u64>,
     /// For each time that a file came back while the cluster did not serve, how long that took.
     pub from_cache_us: Vec<u64>,
 }
 
-/// A time in which the application lacks something.
+/// A period in which the application lacks a file, or a credential that works.
 #[derive(Clone, Copy)]
 struct Outage {
     since_us: u64,
+    /// The part of the outage that counts against the grace period.
     counted_us: u64,
 }
 
@@ -84,24 +86,26 @@ struct Outage {
 #[derive(Default)]
 struct State {
     last: Option<Sample>,
-    /// By the last sample that could tell.
+    /// Whether the credential was alive in the last sample whose validity was known.
     was_alive: bool,
     unusable: Option<Outage>,
     missing: Option<Outage>,
 }
 
-/// Adds to a lack, which begins now if there is none. Returns its beginning once, when it has outlasted the grace.
+/// Extends the outage by `step_us`, or starts one if there is none. Returns the outage's start exactly once,
+/// when the outage first exceeds the grace period.
 fn prolong(lack: &mut Option<Outage>, now_us: u64, step_us: u64, grace_us: u64) -> Option<u64> {
     let Some(Outage { since_us, counted_us }) = lack else {
         *lack = Some(Outage { since_us: now_us, counted_us: 0 });
         return None;
     };
+
     let was_within = *counted_us <= grace_us;
     *counted_us += step_us;
     (was_within && *counted_us > grace_us).then_some(*since_us)
 }
 
-/// `samples`: of one agent, in the order of their times.
+/// Judges the samples of one agent, which must be sorted by time.
 #[must_use]
 pub fn judge(samples: &[Sample]) -> Verdict {
     let mut verdict = Verdict::default();
@@ -117,6 +121,7 @@ pub fn judge(samples: &[Sample]) -> Verdict {
         }
         let mut violated = |rule, since_us| verdict.violations.push(Violation { rule, credential, since_us });
 
+        // First rule: while the cluster serves, the credential must work.
         if is_there && validity == Validity::Alive {
             verdict.recoveries_us.extend(state.unusable.take().map(|lack| lack.counted_us));
         } else if !is_there || validity == Validity::Dead {
@@ -127,7 +132,9 @@ pub fn judge(samples: &[Sample]) -> Verdict {
             }
         }
 
-        // A cache gives nothing that has ended, and nothing once its login has. A user ends without the cluster, too.
+        // Second rule: while the cache may serve, the file must exist. The cache serves no credential that
+        // has ended, and nothing once the agent's login has ended. A database user can also end while the
+        // cluster is down, so an earlier sample proves nothing about it.
         let cache_may_serve = has_login
             && match credential {
                 Credential::Token => false,

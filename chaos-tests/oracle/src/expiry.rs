@@ -10,12 +10,12 @@ use crate::location::Location;
 use crate::register::{Act, Read, Register};
 use crate::verdict::Verdict;
 
-/// How far the cluster's time may be from a true clock over the life of a version: a change of
-/// leaders costs some.
+/// How far the cluster's time may drift from a true clock during a version's life. Each change of leader
+/// loses some time.
 pub const SLACK_MS: u64 = 2_000;
 const US_PER_MS: u64 = 1_000;
 
-/// Of keys whose [`Location`] is fleeting.
+/// Checks that versions expire neither early nor late. Only keys whose [`Location`] is fleeting are judged.
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::Expiry.name());
@@ -36,12 +36,15 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     verdict
 }
 
+/// The lifetime of a version, and the tolerance with which it is judged.
 struct Span {
     after_us: u64,
     slack_us: u64,
 }
 
 impl Span {
+    /// Returns a reason and evidence if the read returned a value that must have expired, or that was never
+    /// written.
     fn outlived<'h>(
         &self,
         register: &Register<'h>,
@@ -51,24 +54,29 @@ impl Span {
         let Some(write) = register.writer_of(value) else {
             return Some((format!("shows value {value}, which nobody wrote"), Vec::new()));
         };
+
         let gone_us = write.effective_by_us()?.saturating_add(self.after_us + self.slack_us);
         let late_us = read.operation.invoked_us.checked_sub(gone_us).filter(|late_us| *late_us > 0)?;
         let late_ms = late_us / US_PER_MS + SLACK_MS;
         Some((format!("is still there {late_ms} ms after its time"), write.attempts.clone()))
     }
 
+    /// Returns a reason and evidence if the read found nothing although a version cannot have expired yet.
     fn vanished<'h>(&self, register: &Register<'h>, read: &Read<'h>) -> Option<(String, Vec<&'h Operation>)> {
         let safe_us = read.operation.returned_us.saturating_add(self.slack_us);
         let write = register.writes.iter().find(|write| {
             write.effective_by_us().is_some_and(|us| us < read.operation.invoked_us)
                 && safe_us < write.invoked_us.saturating_add(self.after_us)
         })?;
+
+        // A delete or a destroy explains the empty read, unless it was acknowledged before the write began.
         let hidden = register.marks.iter().any(|mark| {
             let over = mark.acknowledged_us.is_some_and(|us| us < write.invoked_us);
             !matches!(mark.act, Act::Undelete { .. })
                 && !over
                 && mark.invoked_us <= read.operation.returned_us
         });
+
         let age_ms = read.operation.returned_us.saturating_sub(write.invoked_us) / US_PER_MS;
         (!hidden).then(|| {
             let reason = format!(

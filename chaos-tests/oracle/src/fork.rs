@@ -8,29 +8,30 @@ use conclave_faults::Checker;
 use crate::history::{Action, Operation, Outcome};
 use crate::judge::{Report, judge};
 
-/// The bits of `X-Conclave-Index` from this one on are the number of the epoch.
+/// The bits of `X-Conclave-Index` from this one upwards hold the epoch's number.
 const EPOCH_SHIFT: u32 = 40;
 
-/// The epoch and the log index of an answer.
+/// Returns the epoch and the log index of the operation's answer, if it has an index.
 #[must_use]
 pub fn position(operation: &Operation) -> Option<(u64, u64)> {
     let Outcome::Ok(answer) = &operation.outcome else { return None };
     answer.index.map(|index| (index >> EPOCH_SHIFT, index % (1 << EPOCH_SHIFT)))
 }
 
+/// The facts about a promotion that decide which writes belong to which branch.
 #[derive(Debug, Clone, Copy)]
 pub struct Fork {
     pub old_epoch: u64,
-    /// The promotion claims to have every write that was acknowledged before.
+    /// The promotion claims to have every write that was acknowledged before this time.
     pub complete_until_us: u64,
-    /// And the log up to here, as it was when the sites parted.
+    /// The promotion also claims to have the log up to this index, as it was when the sites parted.
     pub cut_index: Option<u64>,
-    /// No write that began later can be in both branches.
+    /// No write that began at or after this time can be in both branches.
     pub apart_us: u64,
 }
 
 impl Fork {
-    /// The reports on the old branch and on the promoted one.
+    /// Judges each branch separately. Returns the report on the old branch, then that on the promoted one.
     #[must_use]
     pub fn judge(&self, history: &[Operation]) -> [Report; 2] {
         let [mut old, promoted] = [false, true].map(|promoted| {
@@ -38,6 +39,7 @@ impl Fork {
                 &history.iter().filter_map(|operation| self.seen_by(promoted, operation)).collect::<Vec<_>>(),
             )
         });
+
         // The old branch ends without final reads.
         for verdict in old.verdicts.iter_mut().filter(|verdict| verdict.checker == Checker::LostWrites.name())
         {
@@ -46,14 +48,20 @@ impl Fork {
         [old, promoted]
     }
 
+    /// Returns the operation as it counts in one branch's history, or `None` if it has no place there.
     fn seen_by(&self, promoted: bool, operation: &Operation) -> Option<Operation> {
         let (epoch, index) = position(operation).unwrap_or((self.old_epoch, u64::MAX));
         if !matches!(operation.outcome, Outcome::Ok(_)) || (epoch > self.old_epoch) == promoted {
             return Some(operation.clone());
         }
+
+        // The other branch has answered. Only its writes can matter to this branch.
         if !matches!(operation.action, Action::Write { .. }) {
             return None;
         }
+
+        // The promoted branch must have the writes that the promotion claims. Any other write from before the
+        // sites parted may or may not be in this branch.
         let may_be_shared = operation.invoked_us < self.apart_us;
         let is_before_cut = may_be_shared && self.cut_index.is_some_and(|cut| index <= cut);
         if promoted && (is_before_cut || operation.returned_us < self.complete_until_us) {

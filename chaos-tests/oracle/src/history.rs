@@ -39,26 +39,26 @@ pub enum Action {
         /// The same for each repeat of one write, which must take effect at most once.
         idempotency_key: Option<String>,
     },
-    /// Of the newest version (KV v2), or of the secret (KV v1).
+    /// Deletes the newest version (KV v2), or the secret (KV v1).
     Delete {
         key: String,
     },
-    /// Of one version (KV v2): a soft delete of it is taken back.
+    /// Reverses the soft delete of one version (KV v2).
     Undelete {
         key: String,
         version: u64,
     },
-    /// For good: the data of one version (KV v2).
+    /// Permanently removes the data of one version (KV v2).
     Destroy {
         key: String,
         version: u64,
     },
-    /// Of one version (KV v2), the newest or not. The version stands here, not in the answer.
+    /// Reads one version by its number (KV v2). The version is recorded here, not in the answer.
     ReadVersion {
         key: String,
         version: u64,
     },
-    /// The names below a folder.
+    /// Lists the names below a folder.
     List {
         folder: String,
     },
@@ -67,7 +67,8 @@ pub enum Action {
 }
 
 impl Action {
-    /// The register that is read or changed. Lists and operations of access control have none.
+    /// Returns the key of the register that is read or changed. Lists and operations of access control have
+    /// none.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
         match self {
@@ -93,28 +94,28 @@ pub enum Freshness {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It was done, and this was the answer.
+    /// The request was carried out, with this answer.
     Ok(Answer),
-    /// It was certainly not done: the server said so, or was never reached.
+    /// The request was certainly not carried out: the server said so, or was never reached.
     Failed { status: u16 },
-    /// It may have been done.
+    /// The request may or may not have been carried out.
     Unknown,
 }
 
 /// The parts of an answer that a checker needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
-    /// Of a read, or of an unwrapped answer: the value, `None` if there was none.
+    /// The value that a read or an unwrap returned, or `None` if there was no value.
     pub value: Option<u64>,
-    /// Of a KV v2 read or write: the version.
+    /// The version that a KV v2 read or write reported.
     pub version: Option<u64>,
-    /// `X-Conclave-Index`.
+    /// The value of the header `X-Conclave-Index`.
     pub index: Option<u64>,
-    /// Of a stale read: how old the node said that its answer may be.
+    /// For a stale read, the maximum age that the node stated for its answer.
     pub stale_for_ms: Option<u64>,
-    /// Of a list.
+    /// The names that a list returned.
     pub names: Vec<String>,
-    /// Of a KV v2 write that cannot be a repeat: the cluster's time at the write, Unix milliseconds.
+    /// The cluster's time at a KV v2 write, in Unix milliseconds. Only set if the write cannot be a repeat.
     #[serde(default)]
     pub time_ms: Option<u64>,
 }

@@ -1,8 +1,8 @@
 //! A write takes effect at most once, however often it was sent under its idempotency key, by the
 //! client or by the network.
 //!
-//! Four signs that it did more than once: its acknowledgements name two versions; its value was
-//! read as two versions; its value came back after another was read; or there are more versions
+//! There are four signs that a write took effect more than once: its acknowledgements name two versions; its
+//! value was read as two versions; its value came back after another was read; or there are more versions
 //! than writes.
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,6 +19,8 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut used: HashMap<&str, (&str, &Write<'_>)> = HashMap::new();
     for register in registers.values() {
         verdict.checked += register.writes.len();
+
+        // Two different writes under one idempotency key must not both be acknowledged.
         for write in &register.writes {
             let Some(name) = write.idempotency_key else { continue };
             if let Some((_, other)) = used.insert(name, (register.key, write)) {
@@ -32,6 +34,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
                 }
             }
         }
+
         two_versions(register, &mut verdict);
         if register.ambiguous.is_none() {
             came_back(register, &mut verdict);
@@ -51,6 +54,7 @@ fn two_versions(register: &Register<'_>, verdict: &mut Verdict) {
     });
     let read = register.reads.iter();
     let read = read.filter_map(|read| Some((read.value?, read.version?, read.operation)));
+
     let mut first: HashMap<u64, (u64, &Operation)> = HashMap::new();
     for (value, version, operation) in acknowledged.chain(read) {
         let (known, proof) = *first.entry(value).or_insert((version, operation));
@@ -61,12 +65,14 @@ fn two_versions(register: &Register<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// A linearizable read of another value that lies between two of the same value. Where something
-/// may be undeleted, finding nothing in between proves nothing.
+/// Reports a value that came back: a linearizable read of another value lies between two reads of it. If the
+/// register has undeletes or destroys, an empty read in between proves nothing.
 fn came_back(register: &Register<'_>, verdict: &mut Verdict) {
     let undeletes = register.marks.iter().any(|mark| mark.act != crate::register::Act::Delete);
     let mut reads: Vec<&Read<'_>> = register.linearizable_reads().collect();
     reads.sort_by_key(|read| read.operation.invoked_us);
+
+    // For each value, find the read that returned first and the read that was sent last.
     let mut spans: BTreeMap<u64, (&Operation, &Operation)> = BTreeMap::new();
     for read in &reads {
         let Some(value) = read.value else { continue };
@@ -76,6 +82,7 @@ fn came_back(register: &Register<'_>, verdict: &mut Verdict) {
         }
         *last = read.operation;
     }
+
     for (value, (first, last)) in spans {
         let from = reads.partition_point(|read| read.operation.invoked_us <= first.returned_us);
         let between = reads[from..].iter().take_while(|read| read.operation.invoked_us < last.invoked_us);
@@ -89,6 +96,7 @@ fn came_back(register: &Register<'_>, verdict: &mut Verdict) {
     }
 }
 
+/// Reports if the highest version that was seen exceeds the number of writes that had been sent by then.
 fn too_many_versions(register: &Register<'_>, verdict: &mut Verdict) {
     let acknowledged = register.writes.iter().filter_map(|write| {
         Some((write.acknowledged_version?, write.attempts.iter().find(|attempt| {
@@ -99,6 +107,7 @@ fn too_many_versions(register: &Register<'_>, verdict: &mut Verdict) {
     let Some((version, operation)) = acknowledged.chain(read).max_by_key(|(version, _)| *version) else {
         return;
     };
+
     let asked = |write: &&Write<'_>| write.invoked_us <= operation.returned_us;
     let writes = register.writes.iter().filter(asked).count() as u64;
     if version > writes {

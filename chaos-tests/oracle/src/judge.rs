@@ -12,7 +12,7 @@ use crate::verdict::Verdict;
 use crate::{acknowledged, cas, expiry, idempotency, linearizable, list, monotonic, stale, versions};
 use crate::{lease_count, lockout, revocation, second_factor, signed_login, token_life, wrapping};
 
-/// Violations of one checker that are written out; the others are counted.
+/// The most violations that are printed for one checker. The others are only counted.
 const PRINTED_MAX: usize = 20;
 
 /// The verdict on a run.
@@ -31,20 +31,21 @@ pub struct Report {
 pub enum Judgement {
     Clean,
     Violated,
-    /// Something could not be decided, which is no better.
+    /// Something could not be decided, which does not count as a pass.
     Undecided,
 }
 
-/// Runs all checkers; on a history that cannot be evidence, none.
+/// Runs all checkers on the history. If the history is itself inconsistent, reports only that.
 #[must_use]
 pub fn judge(history: &[Operation]) -> Report {
     let all = registers(history);
     let keys = all.len();
-    // Expiring versions are no register: only their own checker knows the right answers.
+    // Expiring versions do not behave like a register, so only the expiry checker can judge them.
     let (fleeting, lasting): (BTreeMap<&str, Register<'_>>, BTreeMap<&str, Register<'_>>) =
         all.into_iter().partition(|(key, _)| matches!(Location::of(key), Location::Fleeting { .. }));
     let count =
         |wanted: fn(&Outcome) -> bool| history.iter().filter(|operation| wanted(&operation.outcome)).count();
+
     let mut verdicts = vec![evidence(history)];
     if verdicts[0].is_clean() {
         verdicts.extend([
@@ -66,6 +67,7 @@ pub fn judge(history: &[Operation]) -> Report {
             signed_login::check(history),
         ]);
     }
+
     Report {
         operations: history.len(),
         keys,
@@ -76,7 +78,8 @@ pub fn judge(history: &[Operation]) -> Report {
     }
 }
 
-/// Whether the history can be evidence at all: time runs forwards, and a client asks one thing at a time.
+/// Checks that the history can serve as evidence: time runs forwards, and each client sends one request at a
+/// time.
 fn evidence(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new("evidence");
     verdict.checked = history.len();
@@ -87,6 +90,7 @@ fn evidence(history: &[Operation]) -> Verdict {
             verdict.undecided("", format!("returned before it was asked: {operation}"));
         }
     }
+
     for operations in by_client.values_mut() {
         operations.sort_by_key(|operation| (operation.invoked_us, operation.returned_us));
         let overlap = operations.windows(2).find(|pair| pair[1].invoked_us < pair[0].returned_us);
@@ -126,6 +130,7 @@ impl fmt::Display for Report {
                 verdict.checker, verdict.checked, violated, undecided
             )?;
         }
+
         for verdict in &self.verdicts {
             for violation in verdict.violations.iter().take(PRINTED_MAX) {
                 write!(f, "\n{}: {violation}", verdict.checker)?;

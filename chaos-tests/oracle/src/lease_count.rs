@@ -12,7 +12,7 @@ use crate::history::{Action, Operation, Outcome};
 use crate::tokens::Tokens;
 use crate::verdict::Verdict;
 
-/// First part of the name of a role that has a quota, with the number behind it.
+/// Prefix of the name of a role that has a quota. The quota follows the prefix.
 pub const MOST: &str = "most-";
 /// The status that refuses a token because the quota is used up.
 pub const STATUS_FULL: u16 = 429;
@@ -26,6 +26,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             roles.entry(role).or_default().push(operation);
         }
     }
+
     let tokens = Tokens::of(history);
     let commits: Vec<&Operation> = history.iter().filter(|operation| is_commit(operation)).collect();
     for (name, asked) in roles {
@@ -36,7 +37,8 @@ pub fn check(history: &[Operation]) -> Verdict {
     verdict
 }
 
-/// Whether it certainly added an entry to the log. A repeat under an idempotency key adds none.
+/// Returns whether the operation certainly added an entry to the log. A repeat under an idempotency key adds
+/// none.
 fn is_commit(operation: &Operation) -> bool {
     matches!(operation.outcome, Outcome::Ok(_))
         && matches!(
@@ -45,6 +47,7 @@ fn is_commit(operation: &Operation) -> bool {
         )
 }
 
+/// Parses the quota from a role's name.
 fn most(role: &str) -> Option<usize> {
     role.strip_prefix(MOST)?.split_once('-')?.0.parse().ok()
 }
@@ -64,7 +67,7 @@ impl<'h> Role<'_, 'h> {
             match operation.outcome {
                 Outcome::Ok(_) => {
                     verdict.checked += 1;
-                    // The number is greatest right after a token was added.
+                    // The number of leases is highest right after a token was added.
                     let there = self.surely_there(operation.returned_us);
                     if there.len() > self.most {
                         let reason =
@@ -86,7 +89,7 @@ impl<'h> Role<'_, 'h> {
         }
     }
 
-    /// The tokens that certainly existed at this moment.
+    /// Returns the creations of the tokens that certainly existed at `at_us`.
     fn surely_there(&self, at_us: u64) -> Vec<&'h Operation> {
         let holds = |name: &str| {
             let line = self.tokens.line(name);
@@ -95,8 +98,8 @@ impl<'h> Role<'_, 'h> {
         self.tokens.of_role(self.name).filter(|token| holds(token.name)).map(|token| token.made).collect()
     }
 
-    /// The tokens that may have been made before `refused` was answered, and had not certainly
-    /// ended when it was sent.
+    /// Returns the creations of the tokens that may have existed before `refused` was answered, and had not
+    /// certainly ended when it was sent.
     fn perhaps_there(&self, refused: &Operation) -> Vec<&'h Operation> {
         // An expired lease counts until the next entry deletes it, which takes as long as the disks do.
         let before = self.commits.iter().filter(|commit| commit.returned_us < refused.invoked_us);
@@ -110,6 +113,7 @@ impl<'h> Role<'_, 'h> {
             })
             .map(|token| token.made)
             .collect();
+
         let may_be = |asked: &&Operation| {
             !matches!(asked.outcome, Outcome::Failed { .. })
                 && asked.invoked_us <= refused.returned_us

@@ -13,7 +13,7 @@ use crate::location::{Location, METADATA};
 use crate::register::{Act, Register};
 use crate::verdict::Verdict;
 
-/// Lists must be linearizable.
+/// Checks that every list is linearizable with the writes and deletes in its folder.
 #[must_use]
 pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::List.name());
@@ -27,6 +27,7 @@ pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) ->
             folders.entry(folder).or_default().entry(name).or_default().add(key, register);
         }
     }
+
     let nothing = BTreeMap::new();
     for operation in history {
         let (Action::List { folder }, Outcome::Ok(answer)) = (&operation.action, &operation.outcome) else {
@@ -35,12 +36,14 @@ pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) ->
         verdict.checked += 1;
         let names = folders.get(folder.as_str()).unwrap_or(&nothing);
         let listed: BTreeSet<&str> = answer.names.iter().map(String::as_str).collect();
+
         for (name, presence) in names.iter().filter(|(name, _)| !listed.contains(*name)) {
             if let Some(write) = presence.surely_there(operation) {
                 let reason = format!("the name {name} is missing, though it was written and not deleted");
                 verdict.violated(folder, reason, [write, operation]);
             }
         }
+
         for name in listed {
             match names.get(name).map(|presence| presence.surely_absent(operation)) {
                 None => verdict.violated(folder, format!("shows {name}, which nobody wrote"), [operation]),
@@ -91,7 +94,8 @@ impl<'h> Presence<'h> {
         debug_assert!(!key.starts_with(METADATA) || register.marks.is_empty(), "notes are not deleted");
     }
 
-    /// A write that no delete can have followed by the time of `list`.
+    /// Returns a write that proves that `list` must show the name: it took effect before `list` was sent, and
+    /// no delete can have followed it.
     fn surely_there(&self, list: &Operation) -> Option<&'h Operation> {
         let before = |write: &&Change<'_>| write.effective_by_us.is_some_and(|us| us < list.invoked_us);
         let write = self.writes.iter().filter(before).max_by_key(|write| write.invoked_us)?;
@@ -100,12 +104,14 @@ impl<'h> Presence<'h> {
         (!hidden).then_some(write.operation)
     }
 
-    /// Whether the name cannot be there, and which delete took it away; none if it had not been written yet.
+    /// Returns `Some` if `list` cannot show the name. The inner value is the delete that removed the name, or
+    /// `None` if the name had not been written yet.
     fn surely_absent(&self, list: &Operation) -> Option<Option<&'h Operation>> {
         let mut asked = self.writes.iter().filter(|write| write.invoked_us <= list.returned_us).peekable();
         if asked.peek().is_none() {
             return Some(None);
         }
+
         let before = |delete: &&Change<'_>| delete.effective_by_us.is_some_and(|us| us < list.invoked_us);
         let delete = self.deletes.iter().filter(before).max_by_key(|delete| delete.invoked_us)?;
         let all_before = asked.all(|write| write.effective_by_us.is_some_and(|us| us < delete.invoked_us));

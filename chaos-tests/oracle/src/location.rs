@@ -1,11 +1,11 @@
 //! A key's name tells its secret's engine and path: the engine decides the effect of a delete, and
 //! which versions expire.
 
-/// First part of keys of a KV v1 mount.
+/// First segment of the keys of a KV v1 mount.
 pub const PLAIN: &str = "plain";
-/// First part of keys that stand for the custom metadata of another key's secret.
+/// First segment of the keys that stand for the custom metadata of another key's secret.
 pub const METADATA: &str = "meta";
-/// First part, with milliseconds behind it, of keys whose versions are deleted by themselves.
+/// Prefix of the keys whose versions expire. The lifetime in milliseconds follows the prefix.
 pub const FLEETING: &str = "lasts-";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,12 +16,12 @@ pub enum Location<'k> {
     Plain { path: &'k str },
     /// A note in the custom metadata of the versioned secret at `path`.
     Metadata { path: &'k str },
-    /// KV v2 where every version is deleted by itself so long after it was written.
+    /// KV v2, where every version expires `after_ms` after it was written.
     Fleeting { after_ms: u64, path: &'k str },
 }
 
 impl<'k> Location<'k> {
-    /// Of a key, and likewise of a folder.
+    /// Parses the location from the name of a key or a folder.
     #[must_use]
     pub fn of(key: &'k str) -> Self {
         let Some((first, path)) = key.split_once('/') else { return Self::Versioned { path: key } };

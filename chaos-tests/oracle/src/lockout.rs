@@ -14,7 +14,7 @@ use crate::history::{Action, Operation, Outcome};
 use crate::tokens::SLACK_MS;
 use crate::verdict::Verdict;
 
-/// First part of the name of a mount of users, with the threshold and milliseconds behind it.
+/// Prefix of the name of a mount of users. The threshold and the lockout's milliseconds follow the prefix.
 pub const LOCKS: &str = "locks-";
 const US_PER_MS: u64 = 1_000;
 const SLACK_US: u64 = SLACK_MS * US_PER_MS;
@@ -32,6 +32,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             users.entry(user).or_default().push(Login { operation, right: *right, end });
         }
     }
+
     for (name, mut logins) in users {
         let Some(rules) = Rules::of(name) else {
             verdict.undecided(name, "the name does not say when its user is locked out");
@@ -44,7 +45,7 @@ pub fn check(history: &[Operation]) -> Verdict {
     verdict
 }
 
-/// A login's effect on the count of wrong passwords, or its evidence of it.
+/// A login's outcome, as far as it changes or reveals the count of wrong passwords.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     In,
@@ -101,6 +102,7 @@ impl<'h> User<'h> {
         if end == End::Unknown {
             return;
         }
+
         if !right && end == End::In {
             verdict.violated(self.name, "logged in with a wrong password", [login.operation]);
         }
@@ -111,6 +113,7 @@ impl<'h> User<'h> {
                 [login.operation],
             );
         }
+
         if let Some(guesses) = self.surely_locked(login) {
             verdict.checked += 1;
             if end != End::Locked {
@@ -127,7 +130,8 @@ impl<'h> User<'h> {
         }
     }
 
-    /// The wrong passwords that certainly kept the user locked out for the whole time of `login`.
+    /// Returns the wrong passwords that certainly kept the user locked out for the whole time of `login`, if
+    /// there are such.
     fn surely_locked(&self, login: &Login<'h>) -> Option<Vec<&'h Operation>> {
         let at = login.operation;
         let counted = self.logins.iter().filter(|other| {
@@ -136,7 +140,9 @@ impl<'h> User<'h> {
                 && other.operation.returned_us < at.invoked_us
         });
         let counted: Vec<&Operation> = counted.map(|other| other.operation).collect();
-        // The newest of them: none was forgotten before the last if they lie close together.
+
+        // Take the newest guesses that reach the threshold. If they lie close together, the server cannot
+        // have forgotten the first before it counted the last.
         let mut guesses = counted[counted.len().checked_sub(self.rules.threshold)?..].to_vec();
         guesses.sort_by_key(|guess| guess.invoked_us);
         let first_us = guesses.first()?.invoked_us;
@@ -144,8 +150,9 @@ impl<'h> User<'h> {
         let told_us = guesses.iter().map(|guess| guess.returned_us).max()?;
         let span = told_us + SLACK_US < first_us + self.rules.lasts_us;
         let lasts = at.returned_us + SLACK_US < last_us + self.rules.lasts_us;
-        // The user may have logged in between the guesses, which resets the count; after the last
-        // one, this was impossible.
+
+        // A successful login between the guesses would have reset the count. After the last guess, no login
+        // could succeed.
         let forgotten = self.logins.iter().any(|other| {
             let may_have_been = other.right && matches!(other.end, End::In | End::Unknown);
             let over = other.end == End::In && other.operation.returned_us < first_us;
@@ -154,10 +161,11 @@ impl<'h> User<'h> {
         (span && lasts && !forgotten).then_some(guesses)
     }
 
-    /// Judges a refusal because of a lockout: it takes enough wrong passwords, not too long ago.
+    /// Judges a login that was refused as locked out. A lockout needs enough wrong passwords, and they must
+    /// be recent enough.
     fn judge_lock(&self, login: &Login<'h>, verdict: &mut Verdict) {
         let at = login.operation;
-        // The last certain login of the user: it reset the count.
+        // The user's last certain login has reset the count.
         let came_in = self
             .logins
             .iter()
@@ -173,11 +181,15 @@ impl<'h> User<'h> {
             })
             .filter(|other| other.operation.invoked_us <= at.returned_us)
             .collect();
+
         let shown = || guesses.iter().map(|guess| guess.operation).chain([at]);
         if guesses.len() < self.rules.threshold {
             let reason = format!("is locked out after {} wrong passwords", guesses.len());
             return verdict.violated(self.name, reason, shown());
         }
+
+        // A guess with an unknown outcome may have been counted at any later time, so the lockout's end is
+        // only known if there is no such guess.
         let known = guesses.iter().all(|guess| guess.end == End::Wrong);
         let last_us = guesses.iter().map(|guess| guess.operation.returned_us).max().unwrap_or(0);
         let end_us = last_us + self.rules.lasts_us + SLACK_US;

@@ -32,6 +32,7 @@ fn main() -> ExitCode {
     }
 }
 
+/// Reads the history from the files in the arguments, or from standard input if there are none.
 fn history() -> anyhow::Result<Vec<Operation>> {
     let mut history = Vec::new();
     let mut files = std::env::args_os().skip(1).peekable();

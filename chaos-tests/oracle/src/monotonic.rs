@@ -24,6 +24,7 @@ pub fn check(history: &[Operation]) -> Verdict {
     let mut times = Vec::new();
     let mut versions: BTreeMap<&str, Vec<Numbered<'_>>> = BTreeMap::new();
     let mut at_node: BTreeMap<(&str, u32, u32), Vec<Numbered<'_>>> = BTreeMap::new();
+
     for operation in history {
         let Outcome::Ok(answer) = &operation.outcome else { continue };
         let stale = matches!(operation.action, Action::Read { freshness: Freshness::Stale { .. }, .. });
@@ -33,6 +34,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             indexes.push(Numbered { number, operation });
         }
         times.extend(answer.time_ms.map(|number| Numbered { number, operation }));
+
         let (Some(key), Some(number)) = (operation.action.key(), answer.version.filter(|_| !repeat)) else {
             continue;
         };
@@ -44,6 +46,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             versions.entry(key).or_default().push(numbered);
         }
     }
+
     verdict.checked = indexes.len() + times.len();
     backwards(indexes, 0, "the index", "all keys", &mut verdict);
     backwards(times, TIME_SLACK_MS, "the cluster's time", "all keys", &mut verdict);
@@ -64,14 +67,15 @@ struct Numbered<'h> {
     operation: &'h Operation,
 }
 
-/// Reports the first answer whose number is lower, by more than `slack`, than that of an answer
-/// returned before it was asked for.
+/// Reports the first answer whose number is lower, by more than `slack`, than the number of an answer that
+/// had returned before its request was sent.
 fn backwards(mut asked: Vec<Numbered<'_>>, slack: u64, what: &str, key: &str, verdict: &mut Verdict) {
     let mut returned = asked.clone();
     asked.sort_by_key(|answer| answer.operation.invoked_us);
     returned.sort_by_key(|answer| answer.operation.returned_us);
     let mut returned = returned.into_iter().peekable();
     let mut greatest: Option<Numbered<'_>> = None;
+
     for answer in asked {
         while let Some(earlier) =
             returned.next_if(|earlier| earlier.operation.returned_us < answer.operation.invoked_us)

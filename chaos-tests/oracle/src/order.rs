@@ -1,31 +1,32 @@
 //! Which of two things surely came first, and whether an answer is older than it may be.
 //!
-//! Certain is what the order of real time or the numbers of versions say; everything else is given
-//! the benefit of the doubt. That makes the rules here weaker than linearizability, but they need
-//! no search, hold for stale reads too, and what they find is a pair of operations.
+//! Only what real time or version numbers prove counts as certain. Everything else gets the benefit of the
+//! doubt. So the rules here are weaker than linearizability, but they need no search, they hold for stale
+//! reads too, and their evidence is a pair of operations.
 
 use crate::history::Operation;
 use crate::register::{Act, Read, Register, Write};
 
-/// A register's certain effects, to be asked often.
+/// A register's certain effects, indexed for repeated queries.
 #[derive(Debug)]
 pub struct Order<'r, 'h> {
     register: &'r Register<'h>,
     /// Known versions, sorted by the time since when each is proven; every entry holds the highest so far.
     versions: Vec<HighWaterMark<'h>>,
-    /// When writes were asked, by the time at which they had taken effect; each with the latest so far.
+    /// The send times of writes, sorted by the time when each had certainly taken effect. Every entry holds
+    /// the latest send time so far.
     writes: Vec<HighWaterMark<'h>>,
-    /// The same for deletes, if nothing can have brought back what they hid.
+    /// Like `writes`, but for deletes. Empty if an undelete may have brought back what they hid.
     deletes: Vec<HighWaterMark<'h>>,
-    /// Until when deletes, and destructions, can have taken effect, by the time they were asked;
-    /// each with the latest so far.
+    /// For each delete and destroy, its send time and the latest time at which it, or one sent earlier, can
+    /// have taken effect. Sorted by send time.
     hidden_until: Vec<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct HighWaterMark<'h> {
     since_us: u64,
-    /// The greatest of all that are known by then.
+    /// The greatest number that is known by `since_us`.
     number: u64,
     operation: &'h Operation,
 }
@@ -47,12 +48,14 @@ impl<'r, 'h> Order<'r, 'h> {
         let told = register.linearizable_reads();
         let told = told.filter_map(|read| Some((read.operation.returned_us, read.version?, read.operation)));
         let asked = effective().map(|(since_us, write)| (since_us, write.invoked_us, proof(write, since_us)));
+
         let deletes = register.marks.iter().filter(|mark| mark.act == Act::Delete);
         let hides = register.marks.iter().filter(|mark| !matches!(mark.act, Act::Undelete { .. }));
         let can_undelete = register.marks.iter().any(|mark| matches!(mark.act, Act::Undelete { .. }));
         let deleted = deletes.filter(|_| !can_undelete);
         let deleted =
             deleted.filter_map(|mark| Some((mark.acknowledged_us?, mark.invoked_us, mark.operation)));
+
         let mut hidden_until: Vec<(u64, u64)> =
             hides.map(|mark| (mark.invoked_us, mark.acknowledged_us.unwrap_or(u64::MAX))).collect();
         hidden_until.sort_unstable();
@@ -61,6 +64,7 @@ impl<'r, 'h> Order<'r, 'h> {
             latest = latest.max(*until);
             *until = latest;
         }
+
         Self {
             register,
             versions: greatest_so_far(made.chain(told)),
@@ -70,7 +74,7 @@ impl<'r, 'h> Order<'r, 'h> {
         }
     }
 
-    /// Whether `read` shows something that had surely been replaced before `moment_us`.
+    /// Returns evidence if `read` shows something that had certainly been replaced before `moment_us`.
     #[must_use]
     pub fn outdated(&self, read: &Read<'h>, moment_us: u64) -> Option<Outdated<'h>> {
         self.by_version(read, moment_us).or_else(|| match read.value {
@@ -79,6 +83,7 @@ impl<'r, 'h> Order<'r, 'h> {
         })
     }
 
+    /// Finds proof that a newer version than the one read existed before `moment_us`.
     fn by_version(&self, read: &Read<'h>, moment_us: u64) -> Option<Outdated<'h>> {
         let version = read.version?;
         let newest = before(&self.versions, moment_us).filter(|newest| newest.number > version)?;
@@ -86,6 +91,8 @@ impl<'r, 'h> Order<'r, 'h> {
         Some(Outdated { reason, operations: vec![newest.operation] })
     }
 
+    /// Finds a write or delete that began after the write of `value` took effect, and took effect before
+    /// `moment_us`.
     fn by_value(&self, value: u64, moment_us: u64) -> Option<Outdated<'h>> {
         let writer = self.register.writer_of(value)?;
         let effective_us = writer.effective_by_us()?;
@@ -98,6 +105,8 @@ impl<'r, 'h> Order<'r, 'h> {
         Some(Outdated { reason: format!("shows value {value}, which had been replaced before"), operations })
     }
 
+    /// Finds a write that took effect before `moment_us` and that no delete or destroy can have hidden from
+    /// `read`.
     fn by_absence(&self, read: &Read<'h>, moment_us: u64) -> Option<Outdated<'h>> {
         let newest = before(&self.writes, moment_us)?;
         let asked = self.hidden_until.partition_point(|(asked, _)| *asked <= read.operation.returned_us);
@@ -110,7 +119,7 @@ impl<'r, 'h> Order<'r, 'h> {
     }
 }
 
-/// The operation that shows that `write` had taken effect by then.
+/// Returns the operation that proves that `write` had taken effect by `since_us`.
 fn proof<'h>(write: &Write<'h>, since_us: u64) -> &'h Operation {
     let acknowledged = write
         .attempts
@@ -123,6 +132,7 @@ fn proof<'h>(write: &Write<'h>, since_us: u64) -> &'h Operation {
     }
 }
 
+/// Sorts triples of time, number and proof by time, and gives each entry the greatest number so far.
 fn greatest_so_far<'h>(known: impl Iterator<Item = (u64, u64, &'h Operation)>) -> Vec<HighWaterMark<'h>> {
     let known = known.map(|(since_us, number, operation)| HighWaterMark { since_us, number, operation });
     let mut known: Vec<HighWaterMark<'h>> = known.collect();
@@ -135,7 +145,7 @@ fn greatest_so_far<'h>(known: impl Iterator<Item = (u64, u64, &'h Operation)>) -
     known
 }
 
-/// The greatest that was known before `moment_us`.
+/// Returns the entry with the greatest number that was known before `moment_us`.
 fn before<'k, 'h>(known: &'k [HighWaterMark<'h>], moment_us: u64) -> Option<&'k HighWaterMark<'h>> {
     known[..known.partition_point(|known| known.since_us < moment_us)].last()
 }

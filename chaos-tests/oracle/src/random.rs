@@ -1,10 +1,10 @@
-//! The step of SplitMix64, by which a seed gives the same numbers for ever. It is written out so that no library's next version
-//! changes published seeds.
+//! SplitMix64, the generator of random numbers. It is written out here so that no library's next version
+//! changes the numbers that a published seed gives.
 
 /// Step between two states: 2^64 divided by the golden ratio.
 pub const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Moves `state` on, and draws a number from it.
+/// Advances `state` and returns the next random number.
 pub fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(STEP);
     let mut mixed = *state;

@@ -19,7 +19,7 @@ pub struct Register<'h> {
     pub reads: Vec<Read<'h>>,
     /// Answered reads of a version by its number.
     pub version_reads: Vec<Read<'h>>,
-    /// Which of the writes wrote a value.
+    /// For each value, the index in `writes` of the write that wrote it.
     source: HashMap<u64, usize>,
     /// A value that more than one write wrote: nothing can be said about its readers.
     pub ambiguous: Option<u64>,
@@ -32,11 +32,11 @@ pub struct Write<'h> {
     pub cas: Option<u64>,
     pub idempotency_key: Option<&'h str>,
     pub invoked_us: u64,
-    /// When the first acknowledgement was there.
+    /// When the first acknowledgement returned.
     pub acknowledged_us: Option<u64>,
     pub acknowledged_version: Option<u64>,
     pub seen: Option<FirstRead<'h>>,
-    /// Without those that were refused.
+    /// The requests that sent this write, except those that were refused.
     pub attempts: Vec<&'h Operation>,
 }
 
@@ -74,14 +74,14 @@ pub struct Read<'h> {
 }
 
 impl Write<'_> {
-    /// When it had taken effect at the latest, if anything proves that it did.
+    /// Returns the time by which the write had certainly taken effect, if anything proves that it did.
     #[must_use]
     pub fn effective_by_us(&self) -> Option<u64> {
         let seen = self.seen.map(|seen| seen.returned_us);
         self.acknowledged_us.into_iter().chain(seen).min()
     }
 
-    /// The version it made, as far as anything says so.
+    /// Returns the version that the write made, if its acknowledgement, a read or its check-and-set tells.
     #[must_use]
     pub fn version(&self) -> Option<u64> {
         let seen = self.seen.and_then(|seen| seen.version);
@@ -119,7 +119,8 @@ impl<'h> Register<'h> {
         self.reads.iter().filter(|read| read.is_linearizable())
     }
 
-    /// Whether anything speaks of versions. If not, it is a KV v1 secret, or its clients did not record them.
+    /// Returns whether any operation mentions a version. If none does, the secret is in KV v1, or its clients
+    /// did not record versions.
     #[must_use]
     pub fn is_versioned(&self) -> bool {
         self.writes.iter().any(|write| write.cas.is_some() || write.acknowledged_version.is_some())
@@ -127,8 +128,8 @@ impl<'h> Register<'h> {
             || self.marks.iter().any(|mark| mark.act != Act::Delete)
     }
 
-    /// Connects values with the operations that wrote and read them. To be called again after facts
-    /// were removed.
+    /// Connects values with the operations that wrote and read them. Must be called again after facts were
+    /// removed.
     pub(crate) fn connect(&mut self) {
         self.source.clear();
         for (at, write) in self.writes.iter_mut().enumerate() {
@@ -137,6 +138,7 @@ impl<'h> Register<'h> {
                 self.ambiguous = Some(write.value);
             }
         }
+
         for read in self.reads.iter().filter(|read| read.is_linearizable()) {
             let Some(&at) = read.value.and_then(|value| self.source.get(&value)) else { continue };
             let seen = &mut self.writes[at].seen;
@@ -151,7 +153,7 @@ impl<'h> Register<'h> {
     }
 }
 
-/// The registers of a history, by key.
+/// Groups the operations of a history into registers, by key.
 #[must_use]
 pub fn registers(history: &[Operation]) -> BTreeMap<&str, Register<'_>> {
     let mut registers: BTreeMap<&str, Register<'_>> = BTreeMap::new();
@@ -164,6 +166,7 @@ pub fn registers(history: &[Operation]) -> BTreeMap<&str, Register<'_>> {
             Outcome::Unknown => None,
             Outcome::Ok(answer) => Some(answer),
         };
+
         let acknowledged_us = answer.map(|_| operation.returned_us);
         let invoked_us = operation.invoked_us;
         let mut mark = |act| register.marks.push(Mark { act, invoked_us, acknowledged_us, operation });
@@ -202,6 +205,8 @@ pub fn registers(history: &[Operation]) -> BTreeMap<&str, Register<'_>> {
                     seen: None,
                     attempts: vec![operation],
                 };
+
+                // Repeats under one idempotency key are merged into the first attempt.
                 let first = idempotency_key
                     .as_deref()
                     .map(|name| *once.entry((key, name, *value, *cas)).or_insert(register.writes.len()));
@@ -213,6 +218,7 @@ pub fn registers(history: &[Operation]) -> BTreeMap<&str, Register<'_>> {
             Action::List { .. } | Action::Access(_) => {}
         }
     }
+
     for register in registers.values_mut() {
         register.connect();
     }
@@ -220,6 +226,7 @@ pub fn registers(history: &[Operation]) -> BTreeMap<&str, Register<'_>> {
 }
 
 impl Write<'_> {
+    /// Merges a repeated attempt into this write.
     fn join(&mut self, attempt: Self) {
         self.invoked_us = self.invoked_us.min(attempt.invoked_us);
         self.acknowledged_us = self.acknowledged_us.into_iter().chain(attempt.acknowledged_us).min();

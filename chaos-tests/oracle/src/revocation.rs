@@ -21,6 +21,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             verdict.undecided(usage.token, format!("its making is not in the history: {}", usage.operation));
             continue;
         };
+
         match (tokens.ended(usage, &line), usage.was) {
             (Some(_), TokenOutcome::Refused) => verdict.checked += 1,
             (Some(ended), TokenOutcome::Honoured) => {
@@ -53,7 +54,8 @@ fn reason(usage: &Usage<'_>, ended: &Ended<'_>) -> String {
     }
 }
 
-/// A revocation of the token, its parent or its rule was requested, and it is certainly valid nevertheless.
+/// Returns whether the token is certainly valid although a revocation of it, of an ancestor or of its rule
+/// was requested.
 fn is_surely_good(tokens: &Tokens<'_>, usage: &Usage<'_>, line: &[&Token<'_>]) -> bool {
     tokens.is_touched(usage, line)
         && tokens.is_surely_granted(usage, line)

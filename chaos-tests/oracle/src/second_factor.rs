@@ -1,5 +1,5 @@
-//! A code of a person's device is accepted once, at whichever nodes it is shown at once; and the
-//! first request with it is.
+//! A code from a person's device is accepted only once, even if it is sent to several nodes at the same time.
+//! The first request with a code must be accepted.
 //!
 //! Codes are numbered by their time. A code older than one that was accepted may be refused or accepted.
 
@@ -21,6 +21,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             people.entry(person).or_default().push((*code, operation));
         }
     }
+
     for (person, shown) in people {
         let mut taken: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
         for (code, operation) in &shown {
@@ -28,6 +29,8 @@ pub fn check(history: &[Operation]) -> Verdict {
                 Some(TokenOutcome::Honoured) => taken.entry(*code).or_default().push(operation),
                 Some(TokenOutcome::Refused) => {
                     verdict.checked += 1;
+
+                    // A refusal is right only if this code or a newer one may have been accepted before.
                     let is_used = shown.iter().any(|(other, by)| {
                         let may_have_been = is_ok(by) || by.outcome == Outcome::Unknown;
                         other >= code && may_have_been && by.invoked_us <= operation.returned_us
@@ -40,6 +43,7 @@ pub fn check(history: &[Operation]) -> Verdict {
                 None => {}
             }
         }
+
         for (code, by) in taken {
             verdict.checked += by.len();
             if by.len() > 1 {

@@ -12,7 +12,7 @@ use crate::verdict::Verdict;
 
 #[derive(Default)]
 struct Mount<'h> {
-    /// The keys that it was told to trust, without changes that certainly had no effect.
+    /// The keys that the mount was told to trust, without the changes that certainly had no effect.
     told: Vec<(u64, &'h Operation)>,
     logins: Vec<(u64, &'h Operation)>,
 }
@@ -34,6 +34,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             _ => {}
         }
     }
+
     for (name, mount) in &mounts {
         for (key, login) in &mount.logins {
             mount.judge(name, *key, login, &mut verdict);
@@ -50,9 +51,12 @@ impl<'h> Mount<'h> {
             told.into_iter().map(|(_, operation)| *operation).collect()
         };
         let (same, others) = (operations(same), operations(others));
+
+        // The key was certainly replaced, or is certainly trusted, or was never configured before the login.
         let dropped = surely(&others, &same, login);
         let believed = surely(&same, &others, login);
         let is_strange = !same.iter().any(|told| told.invoked_us <= login.returned_us);
+
         verdict.checked += usize::from(dropped.is_some() || believed.is_some() || is_strange);
         match was {
             TokenOutcome::Honoured if dropped.is_some() || is_strange => {

@@ -42,6 +42,7 @@ fn judge<'h>(
         let reason = format!("is {stale_for_ms} ms old, though {bound_ms} ms was the bound");
         verdict.violated(key, reason, [read.operation]);
     }
+
     if let Some(value) = read.value {
         match register.writer_of(value) {
             None => {
@@ -62,19 +63,22 @@ fn judge<'h>(
             Some(_) => {}
         }
     }
+
     if let Some(outdated) = order.outdated(read, moment_us) {
         let reason = format!("is older than the {stale_for_ms} ms it states: it {}", outdated.reason);
         verdict.violated(key, reason, outdated.operations.into_iter().chain([read.operation]));
     }
 }
 
-/// The earliest moment at which the answer's value may have been current.
+/// Returns the earliest moment at which the answer's value may have been current, or `None` if the answer
+/// does not state its age.
 pub(crate) fn moment_us(read: &Read<'_>) -> Option<u64> {
     let age_us = read.stale_for_ms?.saturating_mul(1000).saturating_add(ROUNDING_US);
     Some(read.operation.invoked_us.saturating_sub(age_us))
 }
 
-/// A stale answer may show an uncommitted change; this is noticed when another change takes the version.
+/// Checks that stale reads agree with each other and with the writes on each version's value. This catches a
+/// stale answer that showed an uncommitted change, whose version another change then took.
 fn one_value_a_version(register: &Register<'_>, verdict: &mut Verdict) {
     let mut values: HashMap<u64, (u64, &Operation)> = HashMap::new();
     for write in register.writes.iter().filter(|write| write.effective_by_us().is_some()) {
@@ -82,6 +86,7 @@ fn one_value_a_version(register: &Register<'_>, verdict: &mut Verdict) {
             values.entry(version).or_insert((write.value, write.attempts[0]));
         }
     }
+
     for read in register.reads.iter().filter(|read| !read.is_linearizable()) {
         let (Some(value), Some(version)) = (read.value, read.version) else { continue };
         let (known, proof) = *values.entry(version).or_insert((value, read.operation));

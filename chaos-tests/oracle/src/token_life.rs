@@ -1,7 +1,7 @@
 //! A token lasts for its TTL since it was made or renewed last, and no longer; its ancestors likewise.
 //!
-//! [`crate::tokens`] says which clock counts: however clocks are changed, up to
-//! [`SLACK_MS`](crate::tokens::SLACK_MS).
+//! [`crate::tokens`] says which clock counts. The rule holds however the nodes' clocks are changed, with a
+//! tolerance of [`SLACK_MS`](crate::tokens::SLACK_MS).
 
 use conclave_faults::Checker;
 
@@ -16,6 +16,7 @@ pub fn check(history: &[Operation]) -> Verdict {
     for usage in &tokens.uses {
         // The checker of revocations reports a token whose creation is missing.
         let Some(line) = tokens.line(usage.token) else { continue };
+
         let over = line.iter().find_map(|token| Some((*token, token.surely_over_ms(usage.operation)?)));
         if let Some((token, late_ms)) = over {
             verdict.checked += 1;
@@ -26,6 +27,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             }
             continue;
         }
+
         let lasts = line.iter().all(|token| token.surely_lasts(usage.operation));
         if lasts && !tokens.is_touched(usage, &line) && tokens.is_surely_granted(usage, &line) {
             verdict.checked += 1;

@@ -1,8 +1,8 @@
 //! Certain facts about the tokens and policies of a history, from acknowledged and possible operations.
 //!
-//! The cluster's time is its leader's, which is not bent by wrong wall clocks while a node that
-//! knows it lives, and goes on at a true clock's pace. What changes of leaders and delays cost is
-//! bounded by [`SLACK_MS`], in both directions.
+//! The cluster's time is kept by its leader and advances at a true clock's pace. Wrong wall clocks do not
+//! affect it as long as a node that knows the time is alive. The error from changes of leader and from delays
+//! is at most [`SLACK_MS`], in both directions.
 
 use std::collections::BTreeMap;
 
@@ -29,16 +29,17 @@ pub struct Token<'h> {
     parent: Option<&'h str>,
     ttl_us: u64,
     role: Option<&'h str>,
-    /// Its creation, which was acknowledged.
+    /// The acknowledged operation that created the token.
     pub made: &'h Operation,
     /// Acknowledged renewals, and those with an unknown outcome.
     renewals: Vec<&'h Operation>,
     revocations: Vec<&'h Operation>,
-    /// Revocations of all tokens of its role that may have missed it, since it was made meanwhile.
+    /// Revocations of all tokens of its role that may have missed this token, because it was created
+    /// meanwhile.
     passing: Vec<&'h Operation>,
 }
 
-/// Acknowledged changes, and those with an unknown outcome.
+/// The changes of one policy that were acknowledged or have an unknown outcome.
 #[derive(Default)]
 struct Policy<'h> {
     grants: Vec<&'h Operation>,
@@ -72,7 +73,7 @@ impl<'h> Tokens<'h> {
     #[must_use]
     pub fn of(history: &'h [Operation]) -> Self {
         let mut all = Self { tokens: BTreeMap::new(), policies: BTreeMap::new(), uses: Vec::new() };
-        // Changes to a token come after its creation, wherever they are in the history.
+        // Collect the creations first, because the history is in no particular order.
         for operation in history {
             if let (
                 Action::Access(Access::CreateToken { token, parent, policy, ttl_ms, role }),
@@ -93,6 +94,7 @@ impl<'h> Tokens<'h> {
                 all.tokens.insert(token, made);
             }
         }
+
         history.iter().for_each(|operation| all.add(operation));
         all
     }
@@ -103,6 +105,7 @@ impl<'h> Tokens<'h> {
             let needs_rule = matches!(access, Access::UseToken { what: Use::Secret, .. });
             self.uses.push(Usage { operation, token, was, needs_rule });
         }
+
         if matches!(operation.outcome, Outcome::Failed { .. }) {
             return;
         }
@@ -127,7 +130,8 @@ impl<'h> Tokens<'h> {
         }
     }
 
-    /// The token and its ancestors. `None`: the history lacks the creation of one of them.
+    /// Returns the token followed by its ancestors, or `None` if the history lacks the creation of one of
+    /// them.
     #[must_use]
     pub fn line(&self, name: &str) -> Option<Vec<&Token<'h>>> {
         let mut line = vec![self.tokens.get(name)?];
@@ -142,7 +146,7 @@ impl<'h> Tokens<'h> {
         self.tokens.values().filter(move |token| token.role == Some(role))
     }
 
-    /// A revocation, or the loss of the policy's rule, that was certainly in force while `usage`
+    /// Returns a revocation, or a withdrawal of the policy's rule, that was certainly in force while `usage`
     /// was in flight.
     #[must_use]
     pub fn ended(&self, usage: &Usage<'h>, line: &[&Token<'h>]) -> Option<Ended<'h>> {
@@ -168,8 +172,8 @@ impl<'h> Tokens<'h> {
                 }))
     }
 
-    /// Whether any request had been sent by then to revoke the token or an ancestor, or to remove
-    /// its policy's rule.
+    /// Returns whether, before `usage` was answered, any request had been sent to revoke the token or an
+    /// ancestor, or to remove a policy's rule that `usage` needs.
     #[must_use]
     pub fn is_touched(&self, usage: &Usage<'h>, line: &[&Token<'h>]) -> bool {
         let revoked = line.iter().any(|token| token.may_be_revoked_by(usage.operation.returned_us));
@@ -181,6 +185,8 @@ impl<'h> Tokens<'h> {
 }
 
 impl<'h> Token<'h> {
+    /// Records a revocation of all leases of the token's role. It is only sure to cover the token if it was
+    /// sent after the token's creation returned.
     fn revoke_with_role(&mut self, by: &'h Operation) {
         if self.made.returned_us < by.invoked_us {
             self.revocations.push(by);
@@ -189,7 +195,7 @@ impl<'h> Token<'h> {
         }
     }
 
-    /// Whether any request had been sent by then that may have ended the token.
+    /// Returns whether a request that may have ended the token had been sent by `at_us`.
     fn may_be_revoked_by(&self, at_us: u64) -> bool {
         self.revocations.iter().chain(&self.passing).any(|by| by.invoked_us <= at_us)
     }
@@ -221,9 +227,11 @@ impl<'h> Token<'h> {
         since_us.is_some_and(|since_us| operation.returned_us + SLACK_US < since_us + self.ttl_us)
     }
 
-    /// How long the token had certainly been expired when `operation` was sent, in milliseconds.
+    /// Returns how many milliseconds the token was past its expiry when `operation` was sent, or `None` if it
+    /// may still have been valid.
     ///
-    /// A renewal with an unknown outcome may have taken effect as late as the token was still valid, once.
+    /// Each renewal with an unknown outcome may have taken effect once, at the last moment of the token's
+    /// life.
     #[must_use]
     pub fn surely_over_ms(&self, operation: &Operation) -> Option<u64> {
         let by_then =
@@ -244,8 +252,8 @@ impl<'h> Token<'h> {
     }
 }
 
-/// One of `wanted` that was acknowledged before `at` was sent, and that none of `against` can have
-/// undone by then.
+/// Returns the latest operation of `wanted` that was acknowledged before `at` was sent, unless an operation
+/// of `against` can have undone it before `at` was answered.
 pub(crate) fn surely<'h>(
     wanted: &[&'h Operation],
     against: &[&'h Operation],
@@ -266,7 +274,8 @@ pub(crate) fn is_ok(operation: &Operation) -> bool {
     matches!(operation.outcome, Outcome::Ok(_))
 }
 
-/// The answer's verdict on the client's rights; `None` if there was no answer, or a server error.
+/// Returns whether the server honoured or refused the client's rights. Returns `None` if there was no answer,
+/// a server error, or a status 429.
 pub(crate) fn treated(operation: &Operation) -> Option<TokenOutcome> {
     /// This status says nothing about the client's rights.
     const STATUS_TOO_MANY: u16 = 429;

@@ -10,18 +10,19 @@ use crate::history::{Action, Freshness, Operation, Outcome};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     pub checker: &'static str,
-    /// How many answers were held against the rule. Zero means that the history says nothing about it.
+    /// How many answers were checked against the rule. Zero means that the history says nothing about the
+    /// rule.
     pub checked: usize,
     pub violations: Vec<Violation>,
     pub undecided: Vec<Undecided>,
 }
 
-/// Operations that no correct server could have answered so.
+/// Operations whose answers no correct server could have given together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Violation {
     pub key: String,
     pub reason: String,
-    /// By the time they were asked.
+    /// Sorted by the time when they were sent.
     pub operations: Vec<Operation>,
 }
 

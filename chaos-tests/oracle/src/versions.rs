@@ -1,8 +1,8 @@
 //! A read of a version by its number returns that version's value, until it is hidden, destroyed or too old.
 //!
-//! KV v2 keeps the newest [`KEPT_MOST`] versions, or as many as the secret's metadata says. How
-//! many there are at a time is known within bounds only, so a version may go early or late by as
-//! many writes as are uncertain.
+//! KV v2 keeps the newest [`KEPT_MOST`] versions, or as many as the secret's metadata says. The number of
+//! versions at a given time is only known within bounds. So a version may disappear early or late by as many
+//! writes as are uncertain.
 
 use std::collections::BTreeMap;
 
@@ -40,10 +40,13 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
 
 type Finding<'h> = (String, Vec<&'h Operation>);
 
+/// Returns a finding if the read should not have returned `value` for this version.
 fn shown<'h>(register: &Register<'h>, read: &Read<'h>, version: u64, value: u64) -> Option<Finding<'h>> {
     let Some(writer) = register.writer_of(value) else {
         return Some((format!("version {version} shows {value}, which nobody wrote"), Vec::new()));
     };
+
+    // The value must belong to this version, and its write must have been sent before the read returned.
     let made = writer.version().filter(|made| writer.effective_by_us().is_some() && *made != version);
     if let Some(made) = made {
         let reason = format!("version {version} shows {value}, which was written as version {made}");
@@ -59,6 +62,8 @@ fn shown<'h>(register: &Register<'h>, read: &Read<'h>, version: u64, value: u64)
     if writer.invoked_us > read.operation.returned_us {
         return Some((format!("version {version} is shown before it was written"), writer.attempts.clone()));
     }
+
+    // The version must not have been destroyed, or pushed out by newer versions.
     let destroyed = register.marks.iter().find(|mark| {
         mark.act == Act::Destroy { version }
             && mark.acknowledged_us.is_some_and(|us| us < read.operation.invoked_us)
@@ -73,6 +78,7 @@ fn shown<'h>(register: &Register<'h>, read: &Read<'h>, version: u64, value: u64)
             ));
         }
     }
+
     let newest = known_before(register, read.operation.invoked_us)?;
     let made = newest.version()?;
     (made >= version.saturating_add(KEPT_MOST)).then(|| {
@@ -80,13 +86,15 @@ fn shown<'h>(register: &Register<'h>, read: &Read<'h>, version: u64, value: u64)
     })
 }
 
-/// The write of the highest version that had surely taken effect by then.
+/// Returns the write of the highest version that had certainly taken effect before `moment_us`.
 fn known_before<'r, 'h>(register: &'r Register<'h>, moment_us: u64) -> Option<&'r Write<'h>> {
     let known =
         register.writes.iter().filter(|write| write.effective_by_us().is_some_and(|us| us < moment_us));
     known.max_by_key(|write| write.version())
 }
 
+/// Returns a finding if the read found nothing although the version must have been there. `note` is the
+/// register of the secret's metadata.
 fn missing<'h>(
     register: &Register<'h>,
     note: Option<&Register<'_>>,
@@ -98,6 +106,7 @@ fn missing<'h>(
         write.version() == Some(version)
             && write.effective_by_us().is_some_and(|us| us < read.operation.invoked_us)
     })?;
+
     let hidden = register.marks.iter().any(|mark| {
         let may_hit = match mark.act {
             Act::Delete => true,
@@ -107,10 +116,13 @@ fn missing<'h>(
         let over = mark.acknowledged_us.is_some_and(|us| us < write.invoked_us);
         may_hit && !over && mark.invoked_us <= returned_us
     });
+
+    // Assume the fewest kept versions and the most writes that the history allows.
     let noted = note.is_some_and(|note| note.writes.iter().any(|write| write.invoked_us <= returned_us));
     let kept = if noted { KEPT_LEAST } else { KEPT_MOST };
     let asked = register.writes.iter().filter(|write| write.invoked_us <= returned_us).count() as u64;
     let too_old = version.saturating_add(kept) <= asked;
+
     (!hidden && !too_old).then(|| {
         (format!("version {version} is missing: nothing hid or replaced it"), write.attempts.clone())
     })

@@ -16,7 +16,7 @@ const SLACK_US: u64 = SLACK_MS * US_PER_MS;
 struct Wrapped<'h> {
     /// The acknowledged wrapping: the value, its TTL, and the operation.
     made: Option<(u64, u64, &'h Operation)>,
-    /// Requests to unwrap, without those that certainly had no effect.
+    /// Requests to unwrap, except those that certainly had no effect.
     asked: Vec<&'h Operation>,
     /// Requests that were told that there is nothing to unwrap.
     refused: Vec<&'h Operation>,
@@ -40,6 +40,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             _ => {}
         }
     }
+
     for (name, wrapped) in &all {
         match wrapped.made {
             Some(made) => wrapped.judge(name, made, &mut verdict),
@@ -54,6 +55,7 @@ impl<'h> Wrapped<'h> {
     fn judge(&self, name: &str, made: (u64, u64, &'h Operation), verdict: &mut Verdict) {
         let (value, ttl_us, wrap) = made;
         verdict.checked += self.asked.len() + self.refused.len();
+
         let given: Vec<&Operation> =
             self.asked.iter().copied().filter(|one| matches!(one.outcome, Outcome::Ok(_))).collect();
         if given.len() > 1 {
@@ -68,6 +70,7 @@ impl<'h> Wrapped<'h> {
                 verdict.violated(name, "was handed over after its time", [wrap, one]);
             }
         }
+
         for refused in &self.refused {
             let taken = self.asked.iter().any(|other| other.invoked_us <= refused.returned_us);
             let lasts = refused.returned_us + SLACK_US < wrap.invoked_us + ttl_us;

@@ -7,12 +7,12 @@
 //! independent, so each is judged on its own: a history is linearizable if and only if each of its
 //! objects is (Herlihy and Wing), and only this makes long histories feasible.
 //!
-//! Own code and not a crate. `todc-utils` 0.1.1 has the same algorithm, but its last release is of
-//! 2023, it needs every operation to have returned, so that unknown outcomes would have to be tried
-//! subset by subset, and it cannot be bounded. `stateright` 0.31 has a tester without memory for
-//! places it has seen, made for the short histories of a model checker; neither yields the
-//! contradicting operations. What makes our histories hard is their unknown outcomes
-//! (`problem.rs`), and that depends on the rules of KV.
+//! The search is our own code, because no crate fits. `todc-utils` 0.1.1 has the same algorithm, but its last
+//! release is from 2023, and it cannot be bounded. It also needs every operation to have returned, so unknown
+//! outcomes would have to be tried subset by subset. `stateright` 0.31 has a tester that does not remember
+//! visited states, made for the short histories of a model checker. Neither yields the contradicting
+//! operations. Unknown outcomes are what makes our histories hard (`problem.rs`), and their treatment depends
+//! on the rules of KV.
 
 mod problem;
 mod search;
@@ -31,11 +31,12 @@ use crate::history::Operation;
 use crate::register::Register;
 use crate::verdict::Verdict;
 
-/// Places the search of one secret may visit. A clean history of n operations needs about n.
+/// The most places that the search may visit for one secret. A clean history of n operations needs about n.
 pub const SEARCH_STEPS_MAX: u64 = 3_000_000;
-/// Violated secrets whose contradiction is looked for; of the others it is only said that there is one.
+/// The most violated secrets whose contradiction is shrunk and shown. The others are reported without
+/// evidence.
 const SHRUNK_MAX: usize = 8;
-/// Operations that are shown of one contradiction that could not be made smaller in time.
+/// The most operations that are shown of a contradiction that could not be shrunk further in time.
 const SHOWN_MAX: usize = 60;
 
 /// Judges every register.
@@ -44,7 +45,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     check_within(registers, SEARCH_STEPS_MAX)
 }
 
-/// Judges every register, each in at most `steps_max` places of the search.
+/// Judges every register, visiting at most `steps_max` places of the search for each.
 #[must_use]
 pub fn check_within(registers: &BTreeMap<&str, Register<'_>>, steps_max: u64) -> Verdict {
     let mut verdict = Verdict::new(Checker::Linearizability.name());
@@ -53,6 +54,7 @@ pub fn check_within(registers: &BTreeMap<&str, Register<'_>>, steps_max: u64) ->
             verdict.undecided(register.key, format!("the value {value} was written by more than one write"));
             continue;
         }
+
         let problem = Problem::of(register);
         verdict.checked += problem.steps.len();
         match search(&problem, steps_max).0 {
@@ -73,12 +75,14 @@ pub fn check_within(registers: &BTreeMap<&str, Register<'_>>, steps_max: u64) ->
     verdict
 }
 
+/// Returns a reason and the contradicting operations for a register that has no valid order.
 fn explanation<'h>(register: &Register<'h>) -> (String, Vec<&'h Operation>) {
     let mut shown = shrink::contradiction(register);
     let found = shown.len();
     if found <= SHOWN_MAX {
         return ("no order explains these answers, whatever became of all else".to_owned(), shown);
     }
+
     shown.sort_by_key(|operation| operation.returned_us);
     let reason = format!("no order explains {found} answers, of which these are the last");
     (reason, shown.split_off(found - SHOWN_MAX))

@@ -40,14 +40,15 @@ use crate::register::{Act, Register};
 #[derive(Debug, Clone, Copy)]
 pub struct Step {
     pub invoked_us: u64,
-    /// `u64::MAX` never occurs here: what has no such end need not be placed.
+    /// Never `u64::MAX`, because an operation that is not known to have taken effect need not be placed.
     pub returned_us: u64,
     pub what: StepKind,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub enum StepKind {
-    /// `value`: none if no linearizable read returned it. `before`: the version that must be the current one.
+    /// `value` is `None` if no linearizable read returned it. `before` is the version that must be current
+    /// before the write.
     Write {
         value: Option<u64>,
         before: Required,
@@ -65,7 +66,7 @@ pub enum StepKind {
     },
 }
 
-/// The version that an answer states.
+/// The version that must be current before a write, derived from its check-and-set and its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Required {
     Any,
@@ -76,34 +77,35 @@ pub enum Required {
 
 #[derive(Debug, Default)]
 pub struct Problem {
-    /// By `invoked_us`.
+    /// The operations that must be placed, sorted by `invoked_us`.
     pub steps: Vec<Step>,
-    /// For each place in `steps`: the lowest version that it or a later step still needs to find.
+    /// For each index in `steps`, the lowest version that this step or a later one needs to find.
     pub needed_from: Vec<u64>,
-    /// The last place in `steps` of a read that returned this value.
+    /// For each value, the index in `steps` of the last read that returned it.
     pub last_read: HashMap<u64, u32>,
-    /// The versions up to which it can matter that fillers stand before a delete or a write,
-    /// ascending: those at which a read found nothing, those that an unknown check-and-set made,
-    /// which fits nowhere else, and those around a version that an undelete names, which it then
-    /// finds or misses.
+    /// The versions up to which it can be useful to place fillers before a delete or a write, ascending.
+    /// These are the versions at which a read found nothing, the versions that an unknown check-and-set would
+    /// make (it fits nowhere else), and the versions around one that an undelete or a destroy names (which
+    /// then hits or misses it).
     pub stops: Vec<u64>,
     pub versioned: bool,
     /// Whether an undelete or a destruction names a version.
     pub can_undelete: bool,
-    /// When unknown writes that nobody read were asked, ascending.
+    /// The ascending send times of the *fillers*: writes with an unknown outcome whose value was never read.
     pub fillers: Vec<u64>,
-    /// The same for those with check-and-set: the earliest for each expected version.
+    /// The earliest send time of a filler with check-and-set, for each expected version.
     pub cas_fillers: HashMap<u64, u64>,
-    /// When unknown deletes were asked, ascending.
+    /// The send times of deletes with an unknown outcome, ascending.
     pub deletes: Vec<u64>,
-    /// When unknown undeletes of each version were asked, ascending.
+    /// For each version, the send times of undeletes with an unknown outcome, ascending.
     pub undeletes: HashMap<u64, Vec<u64>>,
-    /// When an unknown destruction of each version was asked first: more than one does no more than one.
+    /// For each version, the earliest send time of a destroy with an unknown outcome. A second destroy would
+    /// change nothing.
     pub destroys: HashMap<u64, u64>,
 }
 
 impl StepKind {
-    /// The version beyond which it can no longer be placed.
+    /// Returns the highest version at which the step can still be placed.
     pub fn needs(&self) -> u64 {
         match self {
             Self::Write { before: Required::Exactly(version), .. } => *version,
@@ -119,6 +121,7 @@ impl Problem {
         let versioned = register.is_versioned();
         let can_undelete = register.marks.iter().any(|mark| mark.act != Act::Delete);
         let mut problem = Self { versioned, can_undelete, ..Self::default() };
+
         for write in &register.writes {
             if let Some(returned_us) = write.effective_by_us() {
                 let told = write.acknowledged_version.or(write.seen.and_then(|seen| seen.version));
@@ -134,6 +137,7 @@ impl Problem {
                 problem.fillers.push(write.invoked_us);
             }
         }
+
         for mark in &register.marks {
             let invoked_us = mark.invoked_us;
             match (mark.acknowledged_us, mark.act) {
@@ -160,6 +164,7 @@ impl Problem {
                 }
             }
         }
+
         for read in register.linearizable_reads() {
             problem.steps.push(Step {
                 invoked_us: read.operation.invoked_us,
@@ -167,11 +172,13 @@ impl Problem {
                 what: StepKind::Read { value: read.value, version: read.version },
             });
         }
+
         problem.stop();
         problem.sort();
         problem
     }
 
+    /// Fills `stops`.
     fn stop(&mut self) {
         for step in &self.steps {
             match step.what {
@@ -185,15 +192,18 @@ impl Problem {
         self.stops.extend(self.undeletes.keys().flat_map(|&version| around(version)));
         self.stops.extend(self.destroys.keys().flat_map(|&version| around(version)));
         self.stops.extend(self.cas_fillers.keys().map(|&version| version.saturating_add(1)));
+
         self.stops.sort_unstable();
         self.stops.dedup();
     }
 
+    /// Sorts the steps and the unknown operations by time, and fills `needed_from` and `last_read`.
     fn sort(&mut self) {
         self.steps.sort_by_key(|step| (step.invoked_us, step.returned_us));
         self.fillers.sort_unstable();
         self.deletes.sort_unstable();
         self.undeletes.values_mut().for_each(|invoked| invoked.sort_unstable());
+
         self.needed_from = vec![u64::MAX; self.steps.len() + 1];
         for (at, step) in self.steps.iter().enumerate().rev() {
             self.needed_from[at] = self.needed_from[at + 1].min(step.what.needs());
@@ -205,12 +215,13 @@ impl Problem {
     }
 }
 
-/// From the version before, onto which a write makes it, to the next, which a delete has when the
-/// undelete misses it.
+/// Returns `version` and its two neighbours. A write makes `version` on top of the previous one, and a delete
+/// that an undelete of `version` misses has hit the next one.
 fn around(version: u64) -> std::ops::RangeInclusive<u64> {
     version.saturating_sub(1)..=version.saturating_add(1)
 }
 
+/// Derives the version before a write from its check-and-set and from the version that the server reported.
 fn required(cas: Option<u64>, told: Option<u64>) -> Required {
     match (cas, told) {
         (None, None) => Required::Any,

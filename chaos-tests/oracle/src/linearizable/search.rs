@@ -1,9 +1,10 @@
 //! The search for an order (Wing and Gong), with the places already seen remembered (Lowe).
 //!
-//! A place is a set of steps already taken together with the register they leave. The set is kept
-//! as a frontier, behind which everything was taken, but for a short list: as many as overlap, not
-//! as many as there are. Which operations remain depends on the set alone, so the same set with the
-//! same register and no fewer unknown operations left need not be tried again.
+//! A *place* is a set of steps already taken, together with the register's state after them. The set is
+//! stored as a frontier and a short list of the steps before the frontier that were skipped. So its size
+//! grows with the number of overlapping operations, not with the history. The remaining operations depend on
+//! the set alone. So a place need not be tried if the same set and register were already tried with at least
+//! as many unknown operations left.
 
 use std::collections::HashMap;
 
@@ -25,7 +26,7 @@ pub struct Search<'p> {
     steps_left: u64,
 }
 
-/// The steps before `frontier` without `skipped`.
+/// A set of steps: all steps before `frontier`, except those in `skipped`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct StepSet {
     frontier: u32,
@@ -35,13 +36,15 @@ struct StepSet {
 /// The steps that can come next.
 struct Next {
     candidates: Vec<u32>,
-    /// No step that was asked later can come before all that returned by now.
+    /// The earliest return time of the steps not taken yet. An operation that was sent later cannot come
+    /// next.
     by_us: u64,
     /// The lowest version that a step not taken yet needs to find.
     needed: u64,
 }
 
-/// Whether `problem` has an order, in at most `budget` places; and how many of these are left.
+/// Searches for an order of `problem`, visiting at most `budget` places. Returns the result and the unused
+/// budget.
 pub fn search(problem: &Problem, budget: u64) -> (SearchResult, u64) {
     assert!(u32::try_from(problem.steps.len()).is_ok(), "a register has fewer operations than 2^32");
     let mut search = Search { problem, seen: HashMap::new(), steps_left: budget };
@@ -58,6 +61,7 @@ impl Search<'_> {
                 return SearchResult::Exhausted;
             }
             self.steps_left -= 1;
+
             let (next, state) = self.settle(&mut taken, state);
             if taken.skipped.is_empty() && taken.frontier as usize == self.problem.steps.len() {
                 return SearchResult::Order;
@@ -65,6 +69,7 @@ impl Search<'_> {
             if state.version() > next.needed || !self.is_new(&taken, state) {
                 continue;
             }
+
             let first = open.len();
             for &candidate in &next.candidates {
                 let what = self.problem.steps[candidate as usize].what;
@@ -77,20 +82,21 @@ impl Search<'_> {
                     open.push((with, reached));
                 }
             }
-            // The last is tried first.
+
+            // `open` is a stack, so reversing makes the likeliest candidate the first to be tried.
             open[first..].reverse();
         }
         SearchResult::NoOrder
     }
 
-    /// A value that is still to be read must not be replaced, since no write writes it again, nor
-    /// hidden for good.
+    /// Returns whether the move from `state` to `reached` keeps a value that is still to be read. Such a
+    /// value must not be replaced, since no write writes it again, and must not be hidden for good.
     fn keeps(&self, state: State, reached: &State) -> bool {
         let hidden = reached.is_deleted() && !self.problem.can_undelete;
         state.value().is_none() || (reached.value() == state.value() && !hidden)
     }
 
-    /// Takes what may be taken at once without losing an order:
+    /// Takes the steps that can be taken at once without ruling out any order:
     ///
     /// - A read that the register answers as it is. It changes nothing, and no step that it
     ///   overtakes had returned before it was asked.
@@ -101,10 +107,12 @@ impl Search<'_> {
         if !self.problem.versioned {
             state = state.without_version();
         }
+
         loop {
             if state.value().is_some_and(|value| !self.is_still_read(taken, value)) {
                 state = state.read_out();
             }
+
             let next = self.next(taken);
             let mut settled = false;
             for &candidate in &next.candidates {
@@ -124,7 +132,7 @@ impl Search<'_> {
         }
     }
 
-    /// Whether a step that is not taken yet returns `value`.
+    /// Returns whether a step that is not taken yet reads `value`.
     fn is_still_read(&self, taken: &StepSet, value: u64) -> bool {
         let steps = &self.problem.steps;
         self.problem.last_read.get(&value).is_some_and(|&last| last >= taken.frontier)
@@ -133,6 +141,7 @@ impl Search<'_> {
             })
     }
 
+    /// Returns the steps that real time allows to follow those in `taken`.
     fn next(&self, taken: &StepSet) -> Next {
         let steps = &self.problem.steps;
         let mut next = Next { candidates: taken.skipped.clone(), by_us: u64::MAX, needed: u64::MAX };
@@ -141,12 +150,14 @@ impl Search<'_> {
             next.by_us = next.by_us.min(step.returned_us);
             next.needed = next.needed.min(step.what.needs());
         }
+
         let mut at = taken.frontier;
         while let Some(step) = steps.get(at as usize).filter(|step| step.invoked_us <= next.by_us) {
             next.by_us = next.by_us.min(step.returned_us);
             next.candidates.push(at);
             at += 1;
         }
+
         next.needed = next.needed.min(self.problem.needed_from[taken.frontier as usize]);
         next.candidates.retain(|&at| steps[at as usize].invoked_us <= next.by_us);
         // The step that returned first is the likeliest to have been first.
@@ -154,11 +165,14 @@ impl Search<'_> {
         next
     }
 
+    /// Records a visit to a place. Returns false if the place was already reached with no more unknown
+    /// operations used.
     fn is_new(&mut self, taken: &StepSet, state: State) -> bool {
         let seen = self.seen.entry((taken.clone(), state.register)).or_default();
         if seen.iter().any(|used| used.at_most(&state.used)) {
             return false;
         }
+
         seen.retain(|used| !state.used.at_most(used));
         seen.push(state.used);
         true

@@ -1,19 +1,19 @@
-//! From a register that has no order to the few facts that exclude one.
+//! Shrinks the history of a register that has no valid order to the few facts that rule one out.
 //!
-//! A fact is an answer: what a read returned, or that a change was acknowledged. Forgetting one
-//! leaves a weaker history: a read less, or a change whose outcome is unknown. Each order of the
-//! stronger history is one of the weaker. So whatever facts still contradict each other contradict
-//! each other in the whole history, and the fewer, the easier to see.
+//! A fact is an answer: what a read returned, or that a change was acknowledged. Forgetting a fact leaves a
+//! weaker history, with one read less or with a change whose outcome is unknown. Each order of the stronger
+//! history is also an order of the weaker one. So facts that contradict each other in the weaker history do
+//! so in the whole history too, and fewer facts are easier to understand.
 
 use super::problem::Problem;
 use super::search::{SearchResult, search};
 use crate::history::Operation;
 use crate::register::Register;
 
-/// Places that all searches on the way may visit together, and operations they are prepared from:
-/// what is left when they are used up is shown as it is.
+/// The budget for one shrinking: the places that all its searches visit, plus the operations that they are
+/// prepared from. When the budget is used up, the remaining facts are shown as they are.
 const SHRINK_STEPS_MAX: u64 = 10_000_000;
-/// Places that one of them may visit.
+/// The most places that a single search may visit while shrinking.
 const TRIAL_STEPS_MAX: u64 = 200_000;
 
 #[derive(Clone, Copy)]
@@ -25,14 +25,16 @@ enum Fact {
 
 struct Shrink<'r, 'h> {
     register: &'r Register<'h>,
-    /// By the time the answer was there.
+    /// Sorted by the time when the answer returned.
     facts: Vec<Fact>,
     steps_left: u64,
 }
 
-/// The answers that contradict each other, with the writes whose values were read.
+/// Returns the answers that contradict each other, with the writes whose values were read.
 pub fn contradiction<'h>(register: &Register<'h>) -> Vec<&'h Operation> {
     let mut shrink = Shrink { register, facts: facts(register), steps_left: SHRINK_STEPS_MAX };
+
+    // Find the shortest contradictory prefix, then its shortest contradictory suffix, and thin that out.
     let all = 0..shrink.facts.len();
     let end = shrink.boundary(all.end, |end| 0..end);
     let skipped = end - shrink.boundary(end, |length| end - length..end);
@@ -54,8 +56,8 @@ fn facts(register: &Register<'_>) -> Vec<Fact> {
 }
 
 impl Shrink<'_, '_> {
-    /// The smallest length for which `range` of it still contradicts itself; more facts never
-    /// contradict less.
+    /// Bisects for the smallest length at which the facts in `range(length)` still contradict each other.
+    /// Bisection works because adding facts never removes a contradiction.
     fn boundary(&mut self, longest: usize, range: impl Fn(usize) -> std::ops::Range<usize>) -> usize {
         let (mut enough, mut too_few) = (longest, 0);
         while enough - too_few > 1 {
@@ -66,7 +68,7 @@ impl Shrink<'_, '_> {
         enough
     }
 
-    /// Takes away ever smaller pieces while what is left still contradicts itself.
+    /// Removes ever smaller pieces from `kept`, as long as the remaining facts still contradict each other.
     fn thin_out(&mut self, kept: &mut Vec<Fact>) {
         let mut piece = kept.len().div_ceil(2);
         while piece > 0 && self.steps_left > 0 {
@@ -90,7 +92,7 @@ impl Shrink<'_, '_> {
     }
 }
 
-/// The register of which only `facts` are known.
+/// Returns a copy of the register in which only `facts` are known.
 fn weakened<'h>(register: &Register<'h>, facts: &[Fact]) -> Register<'h> {
     let mut weak = register.clone();
     weak.writes.iter_mut().for_each(|write| {
@@ -99,6 +101,7 @@ fn weakened<'h>(register: &Register<'h>, facts: &[Fact]) -> Register<'h> {
     });
     weak.marks.iter_mut().for_each(|mark| mark.acknowledged_us = None);
     weak.reads.clear();
+
     for &fact in facts {
         match fact {
             Fact::Read(at) => weak.reads.push(register.reads[at].clone()),
@@ -109,10 +112,12 @@ fn weakened<'h>(register: &Register<'h>, facts: &[Fact]) -> Register<'h> {
             }
         }
     }
+
     weak.connect();
     weak
 }
 
+/// Returns the operations behind the facts, and the writes whose values they read.
 fn shown<'h>(register: &Register<'h>, facts: &[Fact]) -> Vec<&'h Operation> {
     let mut shown = Vec::new();
     for &fact in facts {

@@ -20,17 +20,18 @@ pub struct Content {
 enum Newest {
     Nothing,
     Value(u64),
-    /// Something that no read returns any more.
+    /// A value that no remaining read returns.
     Unseen,
     /// A version whose data was destroyed.
     Gone,
 }
 
+/// How many unknown operations of each kind have been placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Used {
     fillers: usize,
     deletes: usize,
-    /// Of the newest version: those of older ones have no effect any more.
+    /// Counts only undeletes of the newest version, because those of older versions have no effect any more.
     undeletes: usize,
 }
 
@@ -41,7 +42,7 @@ impl Newest {
 }
 
 impl Used {
-    /// Whether a state that has used `self` has every option left that one with `other` has.
+    /// Returns whether a state that has used `self` still has every option of a state that has used `other`.
     pub fn at_most(&self, other: &Self) -> bool {
         self.fillers <= other.fillers && self.deletes <= other.deletes && self.undeletes <= other.undeletes
     }
@@ -65,7 +66,8 @@ impl State {
         }
     }
 
-    /// The same after the last read of its value: whichever value that was, what follows is the same.
+    /// Forgets the value after its last read. States that differ only in such a value behave alike from then
+    /// on.
     pub fn read_out(mut self) -> Self {
         if self.value().is_some() {
             self.register.newest = Newest::Unseen;
@@ -77,18 +79,18 @@ impl State {
         self.register.deleted
     }
 
-    /// The same where nothing speaks of versions.
+    /// Resets the version, for histories that never mention versions.
     pub fn without_version(mut self) -> Self {
         self.register.version = 0;
         self
     }
 
-    /// Whether there is something, though no read returns it any more.
+    /// Returns whether the register shows a value that no remaining read returns.
     pub fn is_unseen(&self) -> bool {
         self.register.newest == Newest::Unseen && !self.register.deleted
     }
 
-    /// Whether a read that finds the register as it is answers so.
+    /// Returns whether a read of the register in this state gives this value and version.
     pub fn answers(&self, value: Option<u64>, version: Option<u64>) -> bool {
         let content = &self.register;
         let found = match (content.deleted, content.newest, value) {
@@ -99,8 +101,9 @@ impl State {
         found && version.is_none_or(|version| version == content.version)
     }
 
-    /// The states in which `what` can leave the register, with as few unknown operations as possible first.
-    /// `by_us`: what was asked later cannot stand here. `needed`: a version that must not be passed.
+    /// Appends to `out` the states in which the step `what` can leave the register, beginning with those that
+    /// use the fewest unknown operations. Unknown operations that were sent after `by_us` cannot be placed
+    /// here. `needed` is a version that must not be passed.
     pub fn after(self, what: StepKind, problem: &Problem, by_us: u64, needed: u64, out: &mut Vec<Self>) {
         match what {
             StepKind::Write { before: Required::Contradictory, .. } => {}
@@ -141,6 +144,7 @@ impl State {
         }
     }
 
+    /// Appends to `out` the result of `then` for this state, and for each later stop that fillers can reach.
     fn with_fillers(
         self,
         problem: &Problem,
@@ -150,9 +154,10 @@ impl State {
         then: impl Fn(Self) -> Option<Self>,
     ) {
         let stops = &problem.stops[problem.stops.partition_point(|&stop| stop <= self.version())..];
-        // If no version is named any more, neither by an undelete, nothing has to be filled.
+        // Fillers are useless if no remaining step needs a version, and no undelete or destroy names one.
         let fills = needed != u64::MAX || problem.can_undelete;
         let stops = stops.iter().take_while(|&&stop| fills && stop <= needed);
+
         let mut state = self;
         out.extend(then(state));
         for stop in stops {
@@ -162,7 +167,8 @@ impl State {
         }
     }
 
-    /// Raises the version by unknown writes that no read returned.
+    /// Raises the version by unknown writes that no read returned. Returns `None` if there are too few of
+    /// them.
     fn filled(self, versions: u64, problem: &Problem, by_us: u64) -> Option<Self> {
         let mut state = self;
         for _ in 0..versions {
@@ -199,12 +205,14 @@ impl State {
         self
     }
 
-    /// Nothing if the register shows nothing anyway: then none is needed.
+    /// Places an unknown destroy of the newest version. Returns `None` if there is no such destroy, or if the
+    /// register shows nothing anyway, so that none is needed.
     fn aided_by_destruction(self, problem: &Problem, by_us: u64) -> Option<Self> {
         let asked = problem.destroys.get(&self.version()).is_some_and(|&invoked| invoked <= by_us);
         (asked && !self.answers(None, None)).then(|| self.destroyed())
     }
 
+    /// Makes the register show nothing, by an unknown delete if necessary. Returns `None` if none is left.
     fn aided_by_delete(mut self, problem: &Problem, by_us: u64) -> Option<Self> {
         if !self.answers(None, None) {
             problem.deletes.get(self.used.deletes).filter(|&&invoked| invoked <= by_us)?;
@@ -214,6 +222,7 @@ impl State {
         Some(self)
     }
 
+    /// Makes a deleted version visible, by an unknown undelete if necessary. Returns `None` if none is left.
     fn aided_by_undelete(mut self, problem: &Problem, by_us: u64) -> Option<Self> {
         if self.register.deleted {
             let invoked = problem.undeletes.get(&self.version())?;
