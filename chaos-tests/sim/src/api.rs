@@ -20,12 +20,12 @@ use crate::net::Net;
 use crate::random::Dice;
 use crate::request;
 
-/// How long each way takes.
+/// The range of delays for a request, and again for its answer.
 const DELAY_US: (u64, u64) = (500, 40_000);
 /// How long a request or an answer waits for a partition to heal.
 const PATIENCE_US: u64 = 2_000_000;
 const ANSWERS_LOST_IN_THOUSAND: u64 = 30;
-/// How long the faults of a first start go on.
+/// How long the faults of a first start last.
 pub const TROUBLE_US: u64 = 5_000_000;
 
 struct Exchange {
@@ -34,8 +34,9 @@ struct Exchange {
     path: String,
     body: Option<Bytes>,
     reply: oneshot::Sender<Exchanged>,
-    /// When the request, and then its answer, arrives; `None`: not drawn yet.
+    /// When the request arrives, and later when its answer does. `None` until that delay has been drawn.
     due_us: Option<u64>,
+    /// Set once the request has arrived. The receiver puts its answer here.
     slot: Option<Slot>,
 }
 
@@ -47,8 +48,10 @@ impl Api {
         Arc::new(Caller { api: Arc::clone(self), from })
     }
 
+    /// Advances all exchanges, and hands the results of the finished ones to their callers.
+    ///
     /// # Errors
-    /// A node has sent something that is no request.
+    /// A node has sent something that is not a valid request.
     pub fn deliver(&self, now_us: u64, hosts: &[Host], net: &Net, dice: &mut Dice) -> Result<()> {
         let exchanges = std::mem::take(&mut *self.0.lock());
         for mut exchange in exchanges {
@@ -62,6 +65,7 @@ impl Api {
 }
 
 impl Exchange {
+    /// Moves the exchange on by one step. Returns its result once it has finished or failed.
     fn advance(
         &mut self,
         now_us: u64,
@@ -73,21 +77,29 @@ impl Exchange {
         let Some(host) = hosts.iter().find(|host| self.to == url(host.node_id)) else {
             return broken("no such host");
         };
+
+        // Wait while the receiver works. If only this exchange still holds the slot, the receiver has
+        // crashed.
         if let Some(slot) = self.slot.as_ref().filter(|slot| slot.lock().is_none()) {
             return if Arc::strong_count(slot) == 1 { broken("connection reset") } else { Ok(None) };
         }
+
+        // The request or the answer is under way. It waits for its delay, and for a partition to heal.
         let due_us = *self.due_us.get_or_insert_with(|| now_us + dice.range(DELAY_US.0, DELAY_US.1));
         let (from, to) =
             if self.slot.is_none() { (self.from, host.node_id) } else { (host.node_id, self.from) };
         if now_us < due_us || !net.passes(from, to) {
             return if now_us > due_us + PATIENCE_US { broken("timed out") } else { Ok(None) };
         }
+
         if let Some(answer) = self.slot.as_ref().and_then(|slot| slot.lock().take()) {
             if now_us < TROUBLE_US && dice.chance(ANSWERS_LOST_IN_THOUSAND) {
                 return broken("connection reset");
             }
             return Ok(Some(Ok((answer.status, answer.body.into_vault_bytes("")))));
         }
+
+        // The request has arrived.
         let method = if self.body.is_some() { Method::POST } else { Method::GET };
         let mut call = request::call(&method, &self.path, &[], &Value::Null)?;
         call.headers.token = None;

@@ -1,5 +1,6 @@
-//! Clients of the database engine. Whatever happens to the cluster, no user may be left without a lease that ends, and none
-//! may go before its lease. A password that is rotated on schedule must be valid when a client receives it.
+//! Clients of the database engine. Whatever happens to the cluster, every database user must have a lease
+//! that ends, and no user may be dropped before its lease ends. A password that is rotated on schedule must
+//! be valid when a client receives it.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::request;
 
 /// How long an answer is waited for.
 const TIMEOUT_US: u64 = 30_000_000;
-/// Between two requests of a client.
+/// The range of pauses between two requests of a client.
 const PAUSE_US: (u64, u64) = (50_000, 1_500_000);
 
 /// Clients that ask for users, and sometimes give them back.
@@ -37,7 +38,7 @@ struct Borrower {
     dice: Dice,
     free_at_us: u64,
     in_flight: Option<(Slot, u64, RequestKind)>,
-    /// The lease that it has, to be given back.
+    /// The client's last lease, which it may revoke with its next request.
     lease: Option<String>,
 }
 
@@ -50,7 +51,7 @@ impl Borrowers {
     /// Collects answers, and lets free clients send requests.
     ///
     /// # Errors
-    /// A client has got a user that does not exist, or a password that does not hold.
+    /// A client has received a user that does not exist, or a password that is not valid.
     pub fn step(&mut self, now_us: u64, hosts: &[Host]) -> Result<()> {
         for borrower in &mut self.borrowers {
             if let Some((slot, sent_us, kind)) = borrower.in_flight.take() {
@@ -60,7 +61,9 @@ impl Borrowers {
                     }
                     continue;
                 };
-                // An answer that took longer than a password lasts may tell one that was replaced meanwhile.
+
+                // Only quick answers are judged, because a password may be rotated while a slow answer is
+                // under way.
                 if kind == RequestKind::Password
                     && answer.status == 200
                     && now_us < sent_us + TWO_USERS.1 * 500_000
@@ -72,6 +75,7 @@ impl Borrowers {
                         Checker::ExternalUsers
                     );
                 }
+
                 if kind == RequestKind::User && answer.status == 200 {
                     let body = request::json_of(&answer)?;
                     let user = body["data"]["username"].as_str().context("no user")?;
@@ -86,9 +90,11 @@ impl Borrowers {
                     borrower.lease = body["lease_id"].as_str().map(str::to_owned);
                     self.received += 1;
                 }
+
                 borrower.free_at_us = now_us + borrower.dice.range(PAUSE_US.0, PAUSE_US.1);
                 continue;
             }
+
             let up: Vec<&Host> = hosts.iter().filter(|host| host.serves()).collect();
             if borrower.free_at_us > now_us || up.is_empty() {
                 continue;

@@ -9,11 +9,11 @@ use crate::request;
 
 /// How long a client waits for an answer before it gives up.
 const PATIENCE_US: u64 = 4_000_000;
-/// Between two requests of a client.
+/// The range of pauses between two requests of a client.
 const PAUSE_US: (u64, u64) = (1_000, 60_000);
-/// How often a client repeats a write that it has a name for.
+/// How often a client repeats a write that has an idempotency key.
 const REPEATS_MAX: u32 = 3;
-/// Of the bound of a stale read.
+/// The bounds that stale reads choose from.
 const BOUNDS_MS: [u64; 3] = [100, 1_000, 10_000];
 
 pub struct Clients {
@@ -28,15 +28,16 @@ struct Client {
     dice: Dice,
     free_at_us: u64,
     in_flight: Option<InFlight>,
-    /// A named write whose answer was not certain.
+    /// A write with an idempotency key that is to be sent again, and the number of that repeat.
     again: Option<(Action, u32)>,
-    /// Versions as last heard, by the key's place.
+    /// The highest version that this client has seen of each key, by the key's index.
     versions: Vec<u64>,
 }
 
 struct InFlight {
     action: Action,
     node_id: u64,
+    /// The host's count of starts when the request was sent. No answer can come after a restart.
     life: u64,
     invoked_us: u64,
     slot: Slot,
@@ -79,7 +80,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Every client reads every key at every node: acknowledged changes must be there.
+    /// Sends a read of every key to every node that serves. These reads must show all acknowledged changes.
     ///
     /// # Errors
     /// The request cannot be made.
@@ -119,6 +120,7 @@ impl Clients {
         Ok(refused)
     }
 
+    /// Records the outcome of a client's request once it is answered, has timed out, or has lost its server.
     fn collect(&mut self, at: usize, now_us: u64, hosts: &[Host]) -> Result<()> {
         let client = &mut self.clients[at];
         let Some(in_flight) = client.in_flight.take() else { return Ok(()) };
@@ -134,6 +136,7 @@ impl Clients {
             }
             None => Outcome::Unknown,
         };
+
         client.learn(&self.keys, &in_flight.action, &outcome);
         let named = matches!(&in_flight.action, Action::Write { idempotency_key: Some(_), .. });
         let certain = matches!(outcome, Outcome::Ok(_) | Outcome::Failed { status: 400..500 });
@@ -142,6 +145,7 @@ impl Clients {
         if named && repeats < REPEATS_MAX && (!certain || client.dice.chance(100)) {
             client.again = Some((in_flight.action.clone(), repeats + 1));
         }
+
         self.history.push(Operation {
             client: client.number,
             node: in_flight.node_id as u32,
@@ -160,6 +164,7 @@ impl Clients {
         if up.is_empty() {
             return Ok(());
         }
+
         let host = *client.dice.pick(&up);
         let (action, repeats) = match client.again.take() {
             Some(again) => again,
@@ -202,7 +207,7 @@ impl Client {
     }
 }
 
-/// One of the reads at the end.
+/// One of the reads that check for lost writes at the end of a run.
 pub struct FinalRead {
     client: u32,
     node_id: u64,
@@ -212,7 +217,7 @@ pub struct FinalRead {
 }
 
 impl FinalRead {
-    /// The operation, once it is answered.
+    /// Returns the operation once it is answered.
     ///
     /// # Errors
     /// The answer cannot be read.

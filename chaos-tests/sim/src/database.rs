@@ -17,17 +17,18 @@ use crate::random::Dice;
 
 /// How long a user's lease lasts, in seconds.
 pub const TTL_S: u64 = 5;
-/// Of the database, in milliseconds: as a rule, and when it hangs.
+/// The ranges of the database's delay in milliseconds: normally, and when it hangs.
 const DELAY_MS: (u64, u64) = (1, 30);
 const HANGS_MS: (u64, u64) = (1_000, 30_000);
-/// So much longer than others a creation takes whose connection is lost.
+/// A creation whose connection is lost takes this many times as long as other changes.
 const LATE_FACTOR: u32 = 100;
 const LOST: &str = "the connection was lost";
-/// The static role with one user, and the one with two that take turns: how long their passwords last, in seconds.
+/// Names and rotation periods in seconds of the static roles: one with a single user, and one with two users
+/// that take turns.
 const ONE_USER: (&str, u64) = ("one", 7);
 pub const TWO_USERS: (&str, u64) = ("two", 20);
 
-/// Shared by all nodes: it does not fail with them.
+/// The database that all nodes share. It does not fail when they do.
 pub struct SimDatabase {
     state: Mutex<State>,
 }
@@ -35,14 +36,14 @@ pub struct SimDatabase {
 struct State {
     users: BTreeSet<String>,
     created: u64,
-    /// Of the users that are there from the beginning.
+    /// The passwords of the static roles' users, which exist from the beginning.
     passwords: BTreeMap<String, String>,
     /// The simulation's time. An [`Instant`] belongs to one start of one node, and means nothing after it.
     now: Duration,
     /// Statements that are carried out after their connection was lost, and when.
     late: Vec<(Duration, String)>,
     dice: Dice,
-    /// Nothing fails any more.
+    /// Once this is set, no change fails or hangs any more.
     is_calm: bool,
 }
 
@@ -72,7 +73,7 @@ impl SimDatabase {
         self.state.lock().is_calm = true;
     }
 
-    /// How many users there are or will be, and how many were ever created.
+    /// Returns how many users exist or are about to be created, and how many were ever created.
     pub fn count(&self) -> (usize, u64) {
         let state = self.state.lock();
         (state.users.len() + state.late.len(), state.created)
@@ -86,7 +87,8 @@ impl SimDatabase {
         self.state.lock().passwords.get(username).is_some_and(|known| known == password)
     }
 
-    /// Whether one can log in with the answer of [`one_users_password`].
+    /// Returns whether the username and password in a response of `static-creds` are valid. See
+    /// [`one_users_password`].
     pub fn lets_in_with(&self, body: &Value) -> bool {
         let text = |field: &str| body["data"][field].as_str().unwrap_or_default();
         self.lets_in(text("username"), text("password"))
@@ -112,7 +114,8 @@ impl SimDatabase {
         due.iter().for_each(|(_, statement)| self.run(statement));
     }
 
-    /// Knows the statements of [`setup`], and PostgreSQL's own for revocation.
+    /// Executes a statement. Knows only the forms of statements that [`setup`] configures, and ignores
+    /// others.
     fn run(&self, statement: &str) {
         let state = &mut *self.state.lock();
         if let Some(user) = statement.strip_prefix("CREATE ") {
@@ -140,10 +143,12 @@ impl ExternalExecutor for SimDatabase {
             if Instant::now() >= deadline {
                 return Err("too late".into());
             }
+
             let system = &change.system;
             if change.statements.is_empty() && !self.lets_in(&system.username, &system.password) {
                 return Err("a wrong password".into());
             }
+
             let creates = change.statements.iter().all(|statement| statement.starts_with("CREATE "));
             if fate.is_made && !fate.is_answered && creates {
                 // The connection is lost at once, and the database works on.
@@ -152,6 +157,7 @@ impl ExternalExecutor for SimDatabase {
                 state.late.extend(change.statements.iter().map(|statement| (at, statement.to_string())));
                 return Err(ChangeError::new(LOST, true));
             }
+
             if fate.is_made {
                 change.statements.iter().for_each(|statement| self.run(statement));
             }
@@ -198,6 +204,7 @@ pub fn setup() -> Vec<(Method, &'static str, Value)> {
             "rotation_statements": "PASSWORD {{name}} {{password}}",
         })
     };
+
     vec![
         (Method::POST, "sys/mounts/db", json!({ "type": "database" })),
         (Method::POST, "db/config/main", database),
@@ -207,7 +214,8 @@ pub fn setup() -> Vec<(Method, &'static str, Value)> {
     ]
 }
 
-/// Asks for the password of a user who has no alternate: it may be wrong for a moment after a leader was lost.
+/// Returns the request for the password of the static user without an alternate. That password may be wrong
+/// for a moment after a leader was lost.
 pub fn one_users_password() -> (Method, &'static str) {
     (Method::GET, "db/static-creds/one")
 }

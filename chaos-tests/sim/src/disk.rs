@@ -1,9 +1,9 @@
 //! A disk in memory that knows which of its writes are synced, and loses the rest when the power fails.
 //!
-//! Each instance has its current content, the content that certainly survives a power cut, and the
-//! writes in between, in order. A power cut keeps some of these writes from the oldest on, as a
-//! write-ahead log does. A process that only ends loses nothing; but that does not sync the content
-//! either, so opening an instance syncs it, as RocksDB does.
+//! Each instance has its current content, the content that certainly survives a power cut, and the writes in
+//! between, in order. A power cut keeps a prefix of these writes, as a write-ahead log does. A process that
+//! merely ends loses nothing, but does not sync the content either. So opening an instance syncs it, as
+//! RocksDB does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
@@ -19,11 +19,11 @@ use parking_lot::Mutex;
 
 use crate::random::Dice;
 
-/// In an instance's folder: which one it is.
+/// The file in an instance's folder that holds the instance's number.
 const NAME_FILE: &str = "INSTANCE";
-/// In a checkpoint: its content, under a name that is sent to other nodes.
+/// The file that holds a checkpoint's content. Its name is one that snapshots send to other nodes.
 const CONTENT_FILE: &str = "000001.sst";
-/// Of a sync, in microseconds, and of the rare slow one.
+/// The ranges of a sync's duration in microseconds: normally, and for the rare slow sync.
 const SYNC_US: (u64, u64) = (50, 3_000);
 const SLOW_SYNC_US: (u64, u64) = (20_000, 400_000);
 const SLOW_SYNCS_IN_THOUSAND: u64 = 5;
@@ -51,7 +51,7 @@ struct State {
     dice: Dice,
     instances: BTreeMap<u64, Stored>,
     next: u64,
-    /// What a fault adds to each sync.
+    /// The time that a fault adds to each sync.
     slowness_us: u64,
     is_steady: bool,
     syncs: u64,
@@ -62,7 +62,7 @@ struct State {
 struct Stored {
     content: Content,
     durable: Content,
-    /// With their numbers, oldest first.
+    /// The writes that are not synced yet, with their sequence numbers, oldest first.
     unsynced: VecDeque<(u64, Vec<Change>)>,
     written: u64,
     is_log: bool,
@@ -101,23 +101,23 @@ impl SimDisk {
         Arc::new(Handle(Arc::clone(self)))
     }
 
-    /// Another disk with the same content. No process has this one open.
+    /// Returns another disk with the same content. No process may have this disk open.
     pub fn copy(&self) -> Arc<Self> {
         let state = State { slowness_us: 0, ..self.state.lock().clone() };
         Arc::new(Self { state: Mutex::new(state), bug: self.bug })
     }
 
-    /// Makes each sync take so much longer, also those that are under way.
+    /// Makes each sync take `us` microseconds longer, including those that are under way.
     pub fn slow_down(&self, us: u64) {
         self.state.lock().slowness_us = us;
     }
 
-    /// No sync is slow by chance any more.
+    /// Turns off the rare syncs that are slow by chance.
     pub fn make_steady(&self) {
         self.state.lock().is_steady = true;
     }
 
-    /// Removes the writes that were not synced, or some of them. No process has the disk open.
+    /// Discards a random suffix of the writes that were not synced. No process may have the disk open.
     pub fn cut_power(&self) {
         let mut state = self.state.lock();
         let State { dice, instances, lost_writes, .. } = &mut *state;
@@ -135,6 +135,7 @@ impl SimDisk {
             }
             *lost_writes += stored.unsynced.len() as u64;
             stored.unsynced.clear();
+
             if self.bug == Some(Bug::LostRecord) && stored.is_log {
                 let last = stored.durable.rows("entries").keys().next_back().cloned();
                 if let Some(key) = last {
@@ -152,7 +153,7 @@ impl SimDisk {
         state.instances.values().rfind(|stored| stored.is_log).map(|stored| stored.content.rows("entries"))
     }
 
-    /// Syncs that were waited for, and writes that power cuts took.
+    /// Returns the number of syncs, and the number of writes that power cuts have discarded.
     pub fn counts(&self) -> (u64, u64) {
         let state = self.state.lock();
         (state.syncs, state.lost_writes)
@@ -169,6 +170,8 @@ impl Disk for Handle {
         if is_log {
             conclave_storage::durable::remove(&path.with_file_name("LOCK"))?;
         }
+
+        // A folder without a name file is a new instance, or a checkpoint that is opened for the first time.
         let name_file = path.join(NAME_FILE);
         let name = match fs::read_to_string(&name_file) {
             Ok(text) => text.parse().map_err(io::Error::other)?,
@@ -187,6 +190,8 @@ impl Disk for Handle {
             }
             Err(error) => return Err(error),
         };
+
+        // Opening an instance syncs it.
         let stored = state.instances.get_mut(&name).ok_or(io::ErrorKind::NotFound)?;
         stored.durable = stored.content.clone();
         stored.unsynced.clear();
@@ -238,6 +243,7 @@ impl Instance for Open {
             };
             (stored.written, us, lies)
         };
+
         async move {
             tokio::time::sleep(Duration::from_micros(us)).await;
             let began = tokio::time::Instant::now();
@@ -266,7 +272,8 @@ impl Instance for Open {
     }
 }
 
-/// Families, each with its name and its rows; every string with its length before it.
+/// Encodes the content as its column families, each with its name and its rows. Every string is prefixed with
+/// its length.
 fn encode(content: &Content) -> Vec<u8> {
     let mut bytes = Vec::new();
     let number = |bytes: &mut Vec<u8>, number: usize| bytes.extend((number as u64).to_be_bytes());
@@ -274,6 +281,7 @@ fn encode(content: &Content) -> Vec<u8> {
         number(bytes, string.len());
         bytes.extend(string);
     };
+
     for (name, rows) in &content.0 {
         string(&mut bytes, name.as_bytes());
         number(&mut bytes, rows.len());
@@ -297,6 +305,7 @@ fn decode(mut bytes: &[u8]) -> io::Result<Content> {
         *bytes = rest;
         Ok(string.to_vec())
     }
+
     let mut content = Content::default();
     while !bytes.is_empty() {
         let name = String::from_utf8(string(&mut bytes)?).map_err(io::Error::other)?;

@@ -4,14 +4,14 @@ use crate::host::{Host, Settings};
 use crate::net::{Conditions, Net};
 use crate::random::Dice;
 
-/// Between two faults.
+/// The range of pauses between two faults.
 const CALM_US: (u64, u64) = (50_000, 1_500_000);
 /// How long a node stays down, paused, or cut off.
 const LASTING_US: (u64, u64) = (20_000, 3_000_000);
-/// How far a wall clock may be set off, milliseconds: a day.
+/// The largest offset of a wall clock, in milliseconds: a day.
 const WALL_OFFSET_MS: u64 = 86_400_000;
 
-/// How often each happened.
+/// How often each kind of fault happened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Faults {
     pub kills: u64,
@@ -29,7 +29,7 @@ pub struct Faults {
     pub clock_jumps: u64,
     pub transfers: u64,
     pub lost_writes: u64,
-    /// Nodes that gave up what a power cut had left: see `Host::lost`.
+    /// Nodes that gave up the data that a power cut had left them. See `Host::lost`.
     pub lost_nodes: u64,
     pub snapshots_sent: u64,
 }
@@ -56,6 +56,8 @@ impl Schedule {
         Self { dice, next_us: begins_us, undo: Vec::new(), done: Faults::default() }
     }
 
+    /// Ends the faults whose time is over, and causes a new one if it is due.
+    ///
     /// # Errors
     /// A node does not start again.
     pub fn step(
@@ -73,6 +75,8 @@ impl Schedule {
         Ok(())
     }
 
+    /// Ends the faults whose time is over.
+    ///
     /// # Errors
     /// A node does not start again.
     pub fn undo_due(
@@ -90,7 +94,7 @@ impl Schedule {
         Ok(())
     }
 
-    /// Undoes everything now.
+    /// Ends all faults now.
     ///
     /// # Errors
     /// A node does not start again.
@@ -149,7 +153,7 @@ impl Schedule {
         }
     }
 
-    /// Any node that runs; often the leader, which matters most.
+    /// Picks a running node, and returns whether it leads. The leader is preferred, because it matters most.
     fn victim<'h>(&mut self, hosts: &'h mut [Host]) -> Option<(&'h mut Host, bool)> {
         let up: Vec<usize> = (0..hosts.len()).filter(|at| hosts[*at].runs()).collect();
         let leader = up.iter().copied().find(|at| hosts[*at].leads());
@@ -184,6 +188,7 @@ impl Schedule {
         self.done.power_cuts_of_all += 1;
     }
 
+    /// Partitions the nodes into two random groups.
     fn part(&mut self, until: u64, hosts: &[Host], net: &Net) {
         let mut ids: Vec<u64> = hosts.iter().map(|host| host.node_id).collect();
         self.dice.shuffle(&mut ids);
@@ -191,6 +196,7 @@ impl Schedule {
         self.cut(until, some, others, net);
     }
 
+    /// Blocks traffic from `some` to `others`, and usually the other way too, until the time `until`.
     pub fn cut(&mut self, until: u64, some: &[u64], others: &[u64], net: &Net) {
         let (one_way, refuses) = (self.dice.chance(350), self.dice.chance(400));
         tracing::info!(?some, ?others, one_way, refuses, until_ms = until / 1_000, "a partition");
@@ -198,12 +204,14 @@ impl Schedule {
             net.reject_blocked();
             self.done.refusals += 1;
         }
+
         for (one, other) in some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))) {
             net.block(one, other);
             if !one_way {
                 net.block(other, one);
             }
         }
+
         self.done.partitions += u64::from(!one_way);
         self.done.one_way += u64::from(one_way);
         self.undo.push((until, Undo::Heal));
@@ -226,6 +234,7 @@ impl Schedule {
         self.undo.push((until, Undo::QuickDisks));
     }
 
+    /// Makes the whole network slow and lossy until the time `until`.
     fn storm(&mut self, until: u64, net: &Net) {
         let slowest = self.dice.range(2_000, 120_000);
         net.set_conditions(Conditions {

@@ -23,12 +23,12 @@ pub struct Fleet {
     pub net: Arc<Net>,
     pub dice: Dice,
     api: Arc<Api>,
-    /// By machine. One that is down keeps its own.
+    /// The Raft id of each machine. A machine that is down keeps its last id.
     raft_ids: BTreeMap<u64, u64>,
 }
 
 impl Fleet {
-    /// `initialize` has the configuration's blocks of that name.
+    /// Creates `count` empty machines. `initialize` is the text of the configuration's `initialize` blocks.
     pub fn new(dice: &mut Dice, directory: &Path, count: u64, initialize: &str) -> Result<Self> {
         let (net, api, database) =
             (Net::new(dice.split()), Arc::new(Api::default()), SimDatabase::new(dice.split()));
@@ -41,6 +41,7 @@ impl Fleet {
             host.formation = Some((formation(count, initialize)?, api.transport(node_id)));
             hosts.push(host);
         }
+
         std::fs::write(directory.join("seal-key"), SEAL_KEY)?;
         Ok(Self { now_us: 0, hosts, net, dice: dice.split(), api, raft_ids: BTreeMap::new() })
     }
@@ -53,9 +54,12 @@ impl Fleet {
                 Err(_) => self.raft_ids.remove(&machine),
             };
         }
+
         self.net.set_raft_ids(self.raft_ids.clone());
         self.net.deliver(self.now_us);
         self.api.deliver(self.now_us, &self.hosts, &self.net, &mut self.dice)?;
+
+        // Start at a random host, so that no node always runs first.
         let (count, first) = (self.hosts.len(), self.dice.range(0, self.hosts.len() as u64) as usize);
         (0..count).try_for_each(|at| self.hosts[(first + at) % count].step(self.now_us))
     }

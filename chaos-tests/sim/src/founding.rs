@@ -1,7 +1,8 @@
 //! A first start: empty nodes with one configuration form a cluster by themselves, while they crash, are cut off and lose
 //! their disks.
 //!
-//! There must never be two clusters. One disk, drawn by the seed, is never emptied: with all gone, nothing could tell.
+//! There must never be two clusters. One disk, drawn by the seed, is never emptied, because no node could
+//! know of the first cluster if all disks were lost.
 
 use std::path::Path;
 
@@ -24,7 +25,7 @@ const STARTS_US: u64 = 800_000;
 const EMPTYING_PAUSE_US: (u64, u64) = (200_000, 3_000_000);
 /// How long the cluster may take to form once the faults are over.
 const FORMING_US: u64 = 60_000_000;
-/// A cluster without a majority for so long, without faults, has lost it with its disks.
+/// A cluster that has no majority for this long, without faults, has lost its majority with its disks.
 const STUCK_US: u64 = 10_000_000;
 
 /// A mount cannot be made twice, so a cluster whose request took effect twice would never serve.
@@ -48,20 +49,23 @@ initialize "first" {
 pub struct Counts {
     pub first_starts: u64,
     pub emptied_disks: u64,
-    /// They ended with one cluster that all nodes serve.
+    /// First starts that ended with one cluster that all nodes serve.
     pub formed: u64,
-    /// Emptied disks had left them in need of an operator, and they said so.
+    /// First starts in which lost disks left the nodes in need of an operator, and the nodes said so.
     pub left_waiting: u64,
 }
 
 struct FirstStart {
     fleet: Fleet,
-    /// The authority of the first cluster that had keys: founding again under the same id makes another.
+    /// The CA certificate of the first cluster that was unsealed. It identifies the cluster better than its
+    /// id, because founding again under the same id makes another CA.
     authority: Option<String>,
 }
 
+/// Simulates one first start.
+///
 /// # Errors
-/// The violation.
+/// A violation was found.
 pub fn run(seed: u64, directory: &Path, counts: &mut Counts) -> Result<()> {
     let mut dice = Dice::new(!seed);
     let count = if dice.chance(250) { 5 } else { 3 };
@@ -69,10 +73,12 @@ pub fn run(seed: u64, directory: &Path, counts: &mut Counts) -> Result<()> {
         FirstStart { fleet: Fleet::new(&mut dice, directory, count, INITIALIZE)?, authority: None };
     let settings = Settings { snapshot_after_entries: 50, entries_kept: 10, waits_as_default: false };
     counts.first_starts += 1;
+
     let (kept, empties) = (dice.range(0, count) as usize, dice.chance(700));
     let starts: Vec<_> = (0..count).map(|_| dice.range(0, STARTS_US)).collect();
     let mut schedule = Schedule::new(dice.split(), 0);
     let mut next_emptying_us = dice.range(EMPTYING_PAUSE_US.0, EMPTYING_PAUSE_US.1);
+
     while start.fleet.now_us < TROUBLE_US {
         for (host, _) in start
             .fleet
@@ -83,6 +89,7 @@ pub fn run(seed: u64, directory: &Path, counts: &mut Counts) -> Result<()> {
         {
             host.start(&settings, start.fleet.now_us)?;
         }
+
         schedule.step(start.fleet.now_us, &mut start.fleet.hosts, &start.fleet.net, &settings)?;
         if empties && start.fleet.now_us >= next_emptying_us {
             next_emptying_us += dice.range(EMPTYING_PAUSE_US.0, EMPTYING_PAUSE_US.1);
@@ -93,15 +100,17 @@ pub fn run(seed: u64, directory: &Path, counts: &mut Counts) -> Result<()> {
                 counts.emptied_disks += 1;
             }
         }
+
         start.tick()?;
     }
+
     schedule.end(start.fleet.now_us, &mut start.fleet.hosts, &start.fleet.net, &settings)?;
     start.fleet.net.heal();
     start.settle(counts)
 }
 
 impl FirstStart {
-    /// Starts a node again with an empty disk; often where no other can be reached.
+    /// Restarts a node with an empty disk. Half of the time, the node is also cut off from all others.
     fn empty(&mut self, at: usize, settings: &Settings) -> Result<()> {
         let node_id = self.fleet.hosts[at].node_id;
         if self.fleet.dice.chance(500) {
@@ -114,6 +123,7 @@ impl FirstStart {
         self.fleet.hosts[at].start(settings, self.fleet.now_us)
     }
 
+    /// Advances by one tick, and checks that all unsealed nodes belong to the same cluster.
     fn tick(&mut self) -> Result<()> {
         self.fleet.tick()?;
         for host in &self.fleet.hosts {
@@ -134,7 +144,8 @@ impl FirstStart {
         Ok(())
     }
 
-    /// Without faults, the cluster forms, unless emptied disks have taken its majority or its founder.
+    /// Waits until the cluster has formed, now that the faults are over. If lost disks have taken its
+    /// majority or its founder, the nodes must instead tell the operator what to do.
     fn settle(&mut self, counts: &mut Counts) -> Result<()> {
         let (deadline, mut last_majority_us) = (self.fleet.now_us + FORMING_US, self.fleet.now_us);
         let may_be_stuck = |hosts: &[Host]| counts.emptied_disks > 0 || hosts.iter().any(|host| host.lost);
@@ -145,6 +156,7 @@ impl FirstStart {
         let votes = |host: &Host| {
             host.cluster().is_some_and(|cluster| cluster.other_voters().len() + 1 == cluster.members().len())
         };
+
         while !(problems(&self.fleet.hosts).is_empty()
             && self.fleet.hosts.iter().filter(|host| !host.lost).all(votes))
         {
@@ -153,6 +165,7 @@ impl FirstStart {
             }) {
                 last_majority_us = self.fleet.now_us;
             }
+
             if may_be_stuck(&self.fleet.hosts) && self.fleet.now_us > last_majority_us + STUCK_US {
                 let said = problems(&self.fleet.hosts).join(" | ");
                 let has_remedy = ["operator recover", "empty their data", "no majority"]
@@ -162,15 +175,18 @@ impl FirstStart {
                 counts.left_waiting += 1;
                 return Ok(());
             }
+
             if self.fleet.now_us > deadline {
                 bail!("the cluster does not form: {}", problems(&self.fleet.hosts).join(" | "));
             }
             (0..50).try_for_each(|_| self.tick())?;
         }
+
         counts.formed += 1;
         self.check_root_token(deadline + FORMING_US)
     }
 
+    /// Checks that the root token is refused in the cluster that has formed.
     fn check_root_token(&mut self, deadline: u64) -> Result<()> {
         let host = self.fleet.hosts.iter().find(|host| !host.lost).context("all nodes are lost")?;
         let slot = host.ask(request::call(&Method::GET, "sys/mounts", &[], &Value::Null)?);

@@ -45,7 +45,7 @@ pub const EPOCH_MS: u64 = 1_800_000_000_000;
 const REQUEST_WAIT: Duration = Duration::from_millis(1_500);
 const DEFAULT_REQUEST_WAIT: Duration = Duration::from_secs(5);
 
-/// A machine whose runtime is this far behind was paused.
+/// A machine whose runtime is further behind the simulation than this must have been paused.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 /// The rates of monotonic clocks, in thousandths. Leases allow one clock to be 4/3 as fast as another.
@@ -56,7 +56,7 @@ const CLOCK_RATES: [u32; 3] = [870, 1_000, 1_150];
 pub struct Settings {
     pub snapshot_after_entries: u64,
     pub entries_kept: u64,
-    /// Requests wait as long as with default settings.
+    /// Whether requests wait as long as with the default settings.
     pub waits_as_default: bool,
 }
 
@@ -65,17 +65,18 @@ pub struct Host {
     pub zone: String,
     pub suffrage: Suffrage,
     pub stale_fallback: Duration,
-    /// For its next start.
+    /// The Raft settings for the server's next start.
     pub tuning: Tuning,
     /// Draws the rate of its monotonic clock at each start. `None`: that clock is exact.
     pub drift: Option<Dice>,
-    /// Whether it comes back under another id after it has lost its data.
+    /// Whether the node comes back under another Raft id after it has lost its data.
     pub rejoins: bool,
     pub disk: Arc<SimDisk>,
     directory: PathBuf,
     net: Arc<Net>,
     database: Arc<SimDatabase>,
-    /// What the wall clock is off by, milliseconds; added to the simulation's time, wrapping.
+    /// The wall clock's offset in milliseconds. It is added to the simulation's time with wrapping, so it can
+    /// be negative.
     wall_offset_ms: Arc<AtomicU64>,
     /// The simulation's time, as this machine's wall clock sees it pass.
     now_us: Arc<AtomicU64>,
@@ -85,7 +86,8 @@ pub struct Host {
     pub paused: bool,
     /// The server judged its stored data to be lost, and stays away.
     pub lost: bool,
-    /// How it forms a cluster by itself, and its way to the others' APIs.
+    /// The settings with which the node forms a cluster by itself, and its transport to the other nodes'
+    /// APIs.
     pub formation: Option<(Formation, Arc<dyn Transport>)>,
 }
 
@@ -98,7 +100,7 @@ struct Running {
     tuning: Tuning,
     /// The result of [`serve`].
     ended: Arc<Mutex<Option<Result<Loss, StartError>>>>,
-    /// Held for the server's own tasks.
+    /// The sender of the stop signal, kept alive for the tasks of the server.
     _stop: watch::Sender<bool>,
 }
 
@@ -139,12 +141,12 @@ impl Host {
         self.running.is_some()
     }
 
-    /// Whether clients find it: its API is open once it takes part.
+    /// Returns whether clients can reach the node. Its API is open once it takes part in a cluster.
     pub fn serves(&self) -> bool {
         self.cluster().is_some()
     }
 
-    /// Whether it can do anything at the moment.
+    /// Returns whether the server is up and not paused.
     pub fn runs(&self) -> bool {
         self.is_up() && !self.paused
     }
@@ -169,12 +171,13 @@ impl Host {
         self.cluster().is_some_and(|cluster| cluster.raft().raft().is_leader())
     }
 
-    /// That with which the server has started.
+    /// Returns the Raft settings with which the running server was started.
     pub fn present_tuning(&self) -> Option<Tuning> {
         Some(self.running.as_ref()?.tuning)
     }
 
-    /// Looks at the node by its own clock.
+    /// Calls `look` inside the node's runtime, so that it sees the node's own clock. Returns `None` if the
+    /// server is down.
     pub fn inside<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
         let running = self.running.as_ref()?;
         let _entered = running.runtime.enter();
@@ -193,7 +196,7 @@ impl Host {
         Ok(())
     }
 
-    /// Copies the data of a server that is down, in place of the last copy.
+    /// Copies the data of a server that is down. The copy replaces the previous one.
     pub fn copy_data(&self) -> Result<Arc<SimDisk>> {
         replace_folder(&self.directory.with_extension("copy"), &self.directory)?;
         Ok(self.disk.copy())
@@ -205,20 +208,23 @@ impl Host {
         replace_folder(&self.directory, &self.directory.with_extension("copy"))
     }
 
-    /// Starts the server on what the disk holds. It takes part in its cluster when it has asked the others.
+    /// Starts the server on what the disk holds. The server takes part in its cluster once it has asked the
+    /// other nodes.
     ///
     /// # Errors
-    /// It does not start.
+    /// The server does not start.
     pub fn start(&mut self, settings: &Settings, now_us: u64) -> Result<()> {
         if self.lost {
             return Ok(());
         }
+
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
-        // The server's parts hold one another until its process ends, and with them the lock; here
-        // no process ends.
+        // The server's parts keep each other alive, and with them the directory's lock, until their process
+        // ends. In the simulation, no process ends.
         durable::remove(&self.directory.join("LOCK"))?;
         self.now_us.store(now_us, Ordering::Relaxed);
         tracing::info!(n = self.node_id, ms = now_us / 1_000, tuning = ?self.tuning, "a start");
+
         let entered = runtime.enter();
         let executor = Arc::clone(&self.database) as Arc<dyn ExternalExecutor>;
         let node = match Node::open_in(self.environment(settings), executor, self.config(settings)) {
@@ -228,12 +234,14 @@ impl Host {
         if let Some((_, transport)) = &self.formation {
             node.formation.use_transport(Arc::clone(transport));
         }
+
         let service = Arc::new(Service::new(Arc::clone(&node)));
         node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
         let (stop, stopping) = watch::channel(false);
         let ended = Arc::new(Mutex::new(None));
         let (serving, end) = (serve(Arc::clone(&service), stopping, self.rejoins), Arc::clone(&ended));
         tokio::spawn(async move { *end.lock() = Some(serving.await) });
+
         let (base, tuning) = (Instant::now(), self.tuning);
         drop(entered);
         self.running = Some(Running { service, runtime, base, began_us: now_us, tuning, ended, _stop: stop });
@@ -242,7 +250,7 @@ impl Host {
         Ok(())
     }
 
-    /// Records that the server gave its data up, if that is why it did not start.
+    /// Marks the host as lost if the server ended because it gave up its data. Fails for any other reason.
     fn lose(&mut self, ended: Result<Loss, StartError>) -> Result<()> {
         let gave_up = |error: &StartError| match error {
             StartError::Storage(storage) => storage.is_damage(),
@@ -254,6 +262,7 @@ impl Host {
             Err(error) if gave_up(&error) && !self.rejoins => error.to_string(),
             Err(error) => bail!("node {} cannot run: {error}", self.node_id),
         };
+
         tracing::info!(node_id = self.node_id, reason, "lost what it had stored");
         self.lost = true;
         Ok(())
@@ -270,7 +279,7 @@ impl Host {
         }
     }
 
-    /// Runs all work of this machine that is due by then.
+    /// Runs all work of this machine that is due by `now_us`.
     ///
     /// # Errors
     /// The server cannot start its part of the cluster.
@@ -282,11 +291,12 @@ impl Host {
             running.runtime.block_on(async {
                 let behind = until.saturating_duration_since(Instant::now());
                 if behind > PAUSE_MIN {
-                    // It was paused: its clock jumps, and only then does anything run.
+                    // The machine was paused. Its clock jumps first, and only then does anything run.
                     tokio::time::advance(behind - PAUSE_MIN).await;
                 }
                 tokio::time::sleep_until(until).await;
             });
+
             let ended = running.ended.lock().take();
             if let Some(ended) = ended {
                 self.crash(false);
@@ -296,7 +306,8 @@ impl Host {
         Ok(())
     }
 
-    /// Makes the machine the member with its own id.
+    /// Gives the server the identity of a member whose Raft id is the machine's number, and starts its part
+    /// of the cluster.
     ///
     /// # Errors
     /// The server does not take the identity, or does not start its cluster.
@@ -307,6 +318,7 @@ impl Host {
         let pem = ca.issue(&key.csr_pem()?, self.node_id, &[], SystemTime::now())?;
         let peer = PeerIdentity { cluster_id: ca.cluster_id(), node_id: self.node_id };
         node.adopt(Identity::member(name(self.node_id), peer, key, pem, ca.certificate_pem())?)?;
+
         running.runtime.block_on(async {
             let mut bootstrap = node.lock_bootstrap().await;
             node.start_cluster(&mut bootstrap).await
@@ -400,7 +412,8 @@ impl Host {
     }
 }
 
-/// Runs a node as its process does. Unless it `rejoins`, it ends with a loss that it finds at its start.
+/// Runs a node as its process does. Unless `rejoins` is set, returns at once if the node finds at its start
+/// that it has lost its data.
 async fn serve(
     service: Arc<Service>,
     stopping: watch::Receiver<bool>,
@@ -411,6 +424,7 @@ async fn serve(
         Some(loss) if !rejoins => return Ok(loss),
         loss => loss,
     };
+
     tokio::spawn(task::run(service, stopping));
     tokio::select! {
         fault = node.faults.first() => Err(StartError::Fault(fault.message)),

@@ -13,10 +13,11 @@ type Vote = (u64, u64);
 
 #[derive(Default)]
 pub struct Invariants {
-    /// The leaders so far: one term may have several, each with its own vote.
+    /// All leaders so far. One term may have several, each with its own vote.
     leaders: BTreeSet<Vote>,
     /// By index, the state's hash after some node applied that entry.
     hashes: BTreeMap<u64, [u8; 32]>,
+    /// The encoding of each applied log entry, as first seen at any node, by index.
     entries: BTreeMap<u64, Vec<u8>>,
     nodes: BTreeMap<u64, LastObserved>,
     pub trace: Trace,
@@ -30,7 +31,7 @@ pub struct Checked {
     pub hashes: u64,
     pub entries: u64,
     pub votes: u64,
-    /// Looks at the lease of a deposed leader that still believed to lead.
+    /// Checks of the lease of a deposed leader that still believed that it led.
     pub leases: u64,
 }
 
@@ -45,8 +46,10 @@ struct LastObserved {
 }
 
 impl Invariants {
+    /// Checks the invariants at every node that runs.
+    ///
     /// # Errors
-    /// The violated invariant.
+    /// An invariant is violated.
     pub fn check(&mut self, now_us: u64, hosts: &[Host]) -> Result<()> {
         for host in hosts.iter().filter(|host| host.runs()) {
             self.check_node(now_us, host)?;
@@ -54,11 +57,12 @@ impl Invariants {
         Ok(())
     }
 
-    /// The machine has a new disk.
+    /// Forgets what was observed of a machine, because its disk was replaced.
     pub fn forget(&mut self, node_id: u64) {
         self.nodes.remove(&node_id);
     }
 
+    /// Checks one node against its own past and against the other nodes.
     pub fn check_node(&mut self, now_us: u64, host: &Host) -> Result<()> {
         let Some(cluster) = host.cluster() else { return Ok(()) };
         let node_id = host.node_id;
@@ -69,14 +73,17 @@ impl Invariants {
         if let Err(fatal) = &raft.running_state {
             bail!("node {node_id} has stopped: {fatal}");
         }
+
         let known = self.nodes.entry(node_id).or_default();
         if known.raft_id != raft.id {
             *known = LastObserved { raft_id: raft.id, ..LastObserved::default() };
         }
         if known.life != host.lives {
-            // Applied entries may be lost with the power: the log has them.
+            // A power cut may lose applied entries. The node applies them again from its log.
             (known.life, known.applied, known.time_ms, known.checked_entries) = (host.lives, 0, 0, 0);
         }
+
+        // A node's vote never goes back, even across restarts.
         let vote = (raft.vote.leader_id.term, raft.vote.leader_id.node_id);
         ensure!(
             vote >= known.vote,
@@ -86,7 +93,9 @@ impl Invariants {
         );
         self.checked.votes += u64::from(vote > known.vote);
         known.vote = vote;
-        // Both values come from one report: two reports may be of different moments.
+
+        // No node may hold a lease once a newer leader was elected. State and leader are read from one
+        // report, because two reports may be of different moments.
         if raft.state.is_leader() && raft.current_leader == Some(raft.id) {
             self.checked.leaders += u64::from(self.leaders.insert((raft.current_term, raft.id)));
         }
@@ -97,6 +106,8 @@ impl Invariants {
             );
             self.checked.leases += u64::from(raft.state.is_leader());
         }
+
+        // The applied index and the cluster's time never go back while the server runs.
         let applied = cluster.reader.applied_index();
         let time_ms = cluster.reader.applied_time_ms();
         ensure!(
@@ -110,6 +121,8 @@ impl Invariants {
             "{}: the time of node {node_id} went back to {time_ms}",
             Checker::NeverBackwards
         );
+
+        // All nodes have the same state and the same log at the same index.
         let moved = applied > known.applied;
         (known.applied, known.time_ms) = (applied, time_ms);
         if moved {
@@ -137,10 +150,11 @@ impl Invariants {
         Ok(())
     }
 
-    /// An applied entry is the same in every log that still has it.
+    /// Checks that each applied entry is the same in every log that still has it.
     fn check_log(&mut self, host: &Host, applied: u64) -> Result<()> {
         let Some(known) = self.nodes.get_mut(&host.node_id) else { return Ok(()) };
         let Some(entries) = host.disk.log_entries() else { return Ok(()) };
+
         let from = (known.checked_entries + 1).to_be_bytes();
         for (key, entry) in entries.range(from.to_vec()..=applied.to_be_bytes().to_vec()) {
             let index = u64::from_be_bytes(key.as_slice().try_into()?);

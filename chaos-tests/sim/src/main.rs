@@ -1,9 +1,9 @@
 //! `conclave-sim`: the server's own storage, Raft and request pipeline in simulated time, on a
 //! simulated network and disks.
 //!
-//! Each seed runs in a process of its own, since all chance of a process comes from one stream
-//! (`chance.c`): so a seed gives the same run wherever it stands among others, and a run that
-//! failed is repeated by its number.
+//! Each seed runs in a process of its own, because all randomness of a process comes from one stream
+//! (`chance.c`). So a seed gives the same run whichever seeds ran before it, and a failed run can be repeated
+//! by its seed.
 
 mod api;
 mod arguments;

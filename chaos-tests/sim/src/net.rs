@@ -1,10 +1,9 @@
 //! The network between the nodes: calls over connections that delay, lose, hold back and break.
 //!
-//! The calls behave as the server's HTTP/2 over TLS over TCP does: a call is two streams of frames,
-//! each in order; a frame that is lost comes late, and those behind it too; nothing arrives twice
-//! within a call, but a call can have been answered and its answer be lost; a connection over which
-//! nothing passes is given up after a while at both ends; a call that its caller drops is dropped
-//! at the other end, a moment later.
+//! The calls behave as the server's HTTP/2 over TLS over TCP does. A call is two ordered streams of frames. A
+//! lost frame arrives late, and delays those behind it. Nothing arrives twice within a call, but a call can
+//! be answered and its answer be lost. Both ends give up a connection over which nothing has passed for a
+//! while. If the caller drops a call, the other end drops it a moment later.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -27,24 +26,24 @@ use tonic::body::Body;
 use crate::pipe::{Pipe, PipeBody, broken};
 use crate::random::{Dice, Trace};
 
-/// How long a connection may take to come up, as the server has it.
+/// How long a connection may take to come up, as in the real server.
 const CONNECT_US: u64 = 3_000_000;
 const CONNECT_POLL: Duration = Duration::from_millis(20);
 /// After this long without anything passing, both ends give a connection up: the server's keepalive.
 const KEEPALIVE_US: u64 = 2_500_000;
 /// How often a held frame is tried again.
 const RETRY_US: u64 = 10_000;
-/// How much later a lost frame comes, at least and at most.
+/// The range of extra delay for a lost frame.
 const LOSS_US: (u64, u64) = (200_000, 450_000);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// How the network is at the moment.
+/// The current quality of the network.
 #[derive(Debug, Clone, Copy)]
 pub struct Conditions {
     pub delay_us: (u64, u64),
     pub lost_in_thousand: u64,
-    /// Frames that break their connection.
+    /// How many frames in a million break their connection.
     pub breaking_in_million: u64,
 }
 
@@ -54,7 +53,7 @@ impl Conditions {
 
 /// Totals of the traffic.
 pub struct Summary {
-    /// A hash of all of it, in order.
+    /// A hash of all traffic, in order.
     pub trace: u64,
     pub frames: u64,
     pub broken_calls: u64,
@@ -68,27 +67,30 @@ struct State {
     now_us: u64,
     dice: Dice,
     conditions: Conditions,
-    /// Of each machine, if they are at several sites.
+    /// The zone of each machine, if the machines are at several sites.
     zones: Vec<char>,
     sites_round_trip_us: u64,
     trace: Trace,
     /// Pairs of sender and receiver between which nothing passes.
     blocked: BTreeSet<(u64, u64)>,
-    /// What blocks them refuses connections, as a firewall may: a node behind it seems to have ended.
+    /// Whether blocked links refuse connections, as a firewall may. A node behind such a link seems to have
+    /// ended.
     rejects: bool,
-    /// Machines without power, which refuse nothing.
+    /// Machines without power, which do not even refuse connections.
     dark: BTreeSet<u64>,
     /// Paused nodes: frames to them are kept, and they answer nothing.
     frozen: BTreeSet<u64>,
     up: BTreeMap<u64, Up>,
+    /// The open connections, by caller, receiver and purpose.
     connected: BTreeSet<(u64, u64, u8)>,
     calls: BTreeMap<u64, Call>,
     next_call: u64,
+    /// The schedule of arrivals, by time, call and direction.
     due: BTreeSet<(u64, u64, Direction)>,
     frames: u64,
     broken: u64,
     snapshots: u64,
-    /// By machine, where the cluster gives out the Raft ids. Otherwise each is its machine's number.
+    /// The Raft id of each machine, if the cluster assigns them. Otherwise each id is the machine's number.
     raft_ids: Option<BTreeMap<u64, u64>>,
 }
 
@@ -117,10 +119,10 @@ enum Packet {
 struct Call {
     from: u64,
     to: u64,
-    /// Of the caller, and of the node that it means.
+    /// The Raft ids of the caller and of the intended receiver.
     raft_ids: (Option<u64>, u64),
     purpose: u8,
-    /// What has been sent, with the time at which it arrives.
+    /// The packets under way in each direction, with their arrival times.
     there: Line,
     back: Line,
     head: Option<oneshot::Sender<Result<response::Parts, io::Error>>>,
@@ -128,7 +130,7 @@ struct Call {
     response: Pipe,
     server: Option<AbortHandle>,
     stuck_since: Option<u64>,
-    /// The connection is known to break then.
+    /// The time at which the connection will break, if that is decided.
     breaks_at: Option<u64>,
 }
 
@@ -170,7 +172,7 @@ impl Net {
         })))
     }
 
-    /// A node's way to the others; its calls run on the runtime that makes them.
+    /// Returns a node's transport to the others. Its calls run on the runtime that makes them.
     pub fn transport(self: &Arc<Self>, node_id: u64) -> Arc<Transport> {
         Arc::new(Transport { net: Arc::clone(self), node_id })
     }
@@ -196,14 +198,14 @@ impl Net {
         self.0.lock().raft_ids = Some(raft_ids);
     }
 
-    /// The machine of a Raft id; 0, where nobody listens, if no machine has it.
+    /// Returns the machine that has a Raft id. If none has it, returns 0, where nobody listens.
     fn machine_of(&self, raft_id: u64) -> u64 {
         let find =
             |ids: &BTreeMap<u64, u64>| ids.iter().find(|(_, id)| **id == raft_id).map_or(0, |(at, _)| *at);
         self.0.lock().raft_ids.as_ref().map_or(raft_id, find)
     }
 
-    /// Until it is healed, a blocked link seems to lead to a closed port.
+    /// Makes blocked links refuse connections like a closed port, until the network is healed.
     pub fn reject_blocked(&self) {
         self.0.lock().rejects = true;
     }
@@ -223,19 +225,21 @@ impl Net {
         };
     }
 
-    /// The node's process has ended. `silently`: its kernel too, so that no peer is told.
+    /// Records that the node's process has ended. With `silently`, its kernel has ended too, so no peer is
+    /// told.
     pub fn down(&self, node_id: u64, silently: bool) {
         // Dropped after the lock is released: dropping it may drop callers, which call the network.
         let mut _gone = None;
         let mut state = self.0.lock();
         _gone = state.up.remove(&node_id);
         state.dark.extend(silently.then_some(node_id));
+
         let now_us = state.now_us;
         let after = if silently { KEEPALIVE_US } else { state.delay() };
         state.connected.retain(|(from, to, _)| *from != node_id && *to != node_id);
         for call in state.calls.values_mut().filter(|call| call.from == node_id || call.to == node_id) {
             call.breaks_at.get_or_insert(now_us + after);
-            // Its own end went with it.
+            // The serving task has ended with the process.
             if call.to == node_id {
                 call.server = None;
             }
@@ -260,6 +264,7 @@ impl Net {
                 state.arrive(id, direction, &mut acts);
             }
         }
+
         for act in acts {
             match act {
                 Act::Spawn { up, from, call, request } => self.spawn(&up, from, call, request),
@@ -293,6 +298,7 @@ impl Net {
         self.send(call, direction, Packet::End);
     }
 
+    /// Schedules a packet's arrival, after all earlier packets in the same direction.
     fn send(&self, id: u64, direction: Direction, packet: Packet) {
         let mut state = self.0.lock();
         let distance_us = state.calls.get(&id).map_or(0, |call| state.distance_us(call.from, call.to));
@@ -302,6 +308,7 @@ impl Net {
         if dice.range(0, 1_000_000) < conditions.breaking_in_million {
             call.breaks_at.get_or_insert(*now_us + delay_us);
         }
+
         let line = if direction == Direction::There { &mut call.there } else { &mut call.back };
         let at = (*now_us + delay_us).max(line.last_us + 1);
         line.last_us = at;
@@ -334,6 +341,7 @@ impl Net {
             stuck_since: None,
             breaks_at: None,
         };
+
         let id = {
             let mut state = self.0.lock();
             let id = state.next_call;
@@ -356,11 +364,12 @@ impl Net {
                 let passes = state.passes(from, to) && state.passes(to, from);
                 (is_known, state.up.contains_key(&to), passes, state.delay() + state.distance_us(from, to))
             };
+
             if is_known {
                 return Ok(());
             }
             if passes {
-                // There and back for TCP, there and back for TLS.
+                // One round trip for TCP, and one for TLS.
                 tokio::time::sleep(Duration::from_micros(4 * delay_us)).await;
                 if !is_up {
                     return Err(refuse(io::ErrorKind::ConnectionRefused, "nobody listens"));
@@ -371,6 +380,7 @@ impl Net {
                     return Ok(());
                 }
             }
+
             if waited_us >= CONNECT_US {
                 return Err(refuse(io::ErrorKind::TimedOut, "no connection in time"));
             }
@@ -391,7 +401,7 @@ impl State {
         self.raft_ids.as_ref().map_or(Some(machine), |ids| ids.get(&machine).copied())
     }
 
-    /// Whether a new connection is refused; `None`: nothing answers.
+    /// Returns whether a new connection is refused, or `None` if nothing answers.
     fn refuses(&self, from: u64, to: u64) -> Option<bool> {
         if self.blocked.contains(&(from, to)) || self.blocked.contains(&(to, from)) {
             return self.rejects.then_some(true);
@@ -399,7 +409,7 @@ impl State {
         (!self.dark.contains(&to)).then(|| !self.up.contains_key(&to))
     }
 
-    /// What the way between two sites adds.
+    /// Returns the extra one-way delay between two machines at different sites.
     fn distance_us(&self, from: u64, to: u64) -> u64 {
         let zone = |machine: u64| self.zones.get((machine as usize).checked_sub(1)?);
         if zone(from) == zone(to) { 0 } else { self.sites_round_trip_us / 2 }
@@ -410,7 +420,7 @@ impl State {
         !self.blocked.contains(&(from, to)) && !self.frozen.contains(&from) && !self.frozen.contains(&to)
     }
 
-    /// Gives up calls over connections through which nothing has passed for long.
+    /// Breaks the calls whose connections have been stuck for too long, or are due to break.
     fn break_stuck(&mut self, acts: &mut Vec<Act>) {
         let mut gone = Vec::new();
         let Self { calls, blocked, frozen, now_us, .. } = self;
@@ -426,6 +436,7 @@ impl State {
                 gone.push(*id);
             }
         }
+
         for id in gone {
             if let Some(call) = self.calls.remove(&id) {
                 self.connected.remove(&(call.from, call.to, call.purpose));
@@ -436,7 +447,7 @@ impl State {
         }
     }
 
-    /// The first parcel of a line arrives, or is held back.
+    /// Delivers the first packet of one direction of a call, or holds it back if the link is blocked.
     fn arrive(&mut self, id: u64, direction: Direction, acts: &mut Vec<Act>) {
         let Some(call) = self.calls.get(&id) else { return };
         let (from, to) = match direction {
@@ -447,11 +458,12 @@ impl State {
             self.due.insert((self.now_us + RETRY_US, id, direction));
             return;
         }
+
         // As with TLS, a machine that has become another node gets no call for the former one.
         let up = self.up.get(&to).filter(|_| self.raft_id(to) == Some(call.raft_ids.1)).cloned();
         let Some(call) = self.calls.get_mut(&id) else { return };
         let line = if direction == Direction::There { &mut call.there } else { &mut call.back };
-        // A line that was held back has more than one entry in the calendar.
+        // A line that was held back has more than one entry in `due`, so its first packet may not be due yet.
         if line.parcels.front().is_none_or(|(at, _)| *at > self.now_us) {
             return;
         }
@@ -459,16 +471,18 @@ impl State {
         if let Some((at, _)) = line.parcels.front() {
             self.due.insert((*at, id, direction));
         }
+
         self.frames += 1;
         let bytes = match &packet {
             Packet::Data(frame) => frame.data_ref().map_or(0, Bytes::len) as u64,
             _ => 0,
         };
-        // Without the size: that of a certificate's signature is chance from the kernel, and stands
-        // in the first record.
+        // The size is left out of the trace. The size of a certificate's signature depends on randomness from
+        // the kernel, and the first record contains one.
         self.trace.note(&[id, self.now_us, direction as u64]);
         let now_us = self.now_us;
         tracing::trace!(now_us, id, from, to, purpose = call.purpose, ?direction, bytes, "a frame arrives");
+
         match (direction, packet) {
             (Direction::There, Packet::Open(parts)) => {
                 let Some(up) = up else {
@@ -508,21 +522,21 @@ impl State {
 }
 
 impl Call {
-    /// Both ends learn that the connection is gone.
+    /// Tells both ends that the connection is gone.
     fn tear(mut self) {
         let _gone = self.head.take().map(|head| head.send(Err(broken())));
         self.response.tear();
         self.end();
     }
 
-    /// The serving end is dropped.
+    /// Drops the serving end of the call.
     fn end(self) {
         self.request.tear();
         self.server.iter().for_each(AbortHandle::abort);
     }
 }
 
-/// The frames of a body; `None` for an error, with which it ends.
+/// Streams the frames of a body. An error is yielded as `None`, and ends the stream.
 fn frames_of(body: Body) -> impl futures::Stream<Item = Option<Frame<Bytes>>> {
     futures::stream::unfold(Some(Box::pin(body)), |body| async move {
         let mut body = body?;
@@ -534,7 +548,7 @@ fn frames_of(body: Body) -> impl futures::Stream<Item = Option<Frame<Bytes>>> {
     .boxed()
 }
 
-/// A node's way to the others.
+/// A node's transport to the other nodes.
 pub struct Transport {
     net: Arc<Net>,
     node_id: u64,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use parking_lot::Mutex;
 
-/// Cheap to clone: the one end writes, the other reads.
+/// A queue of frames. Clones share it: one end writes, and the other reads.
 #[derive(Clone, Default)]
 pub struct Pipe(Arc<Mutex<Inner>>);
 
@@ -32,14 +32,14 @@ impl Pipe {
         self.change(|inner| inner.frames.push_back(frame));
     }
 
-    /// All frames have come.
+    /// Ends the stream normally, after the frames that have arrived.
     pub fn finish(&self) {
         self.change(|inner| {
             inner.end.get_or_insert(Ending::Done);
         });
     }
 
-    /// The connection is gone.
+    /// Ends the stream with an error, because the connection is gone.
     pub fn tear(&self) {
         self.change(|inner| {
             inner.end.get_or_insert(Ending::Broken);

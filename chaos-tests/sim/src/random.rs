@@ -9,7 +9,7 @@ impl Dice {
         Self(seed ^ 0x5851_f42d_4c95_7f2d)
     }
 
-    /// Dice of its own for a part, so that what one part draws changes no other.
+    /// Returns separate dice for one part of the simulation, so that its draws do not affect other parts.
     pub fn split(&mut self) -> Self {
         Self::new(self.next())
     }
@@ -18,10 +18,10 @@ impl Dice {
         conclave_oracle::random::next(&mut self.0)
     }
 
-    /// At least `low`, less than `high`.
+    /// Returns a number that is at least `low` and less than `high`.
     ///
     /// # Panics
-    /// There is nothing in between.
+    /// The range is empty.
     pub fn range(&mut self, low: u64, high: u64) -> u64 {
         assert!(low < high, "an empty range");
         low + self.next() % (high - low)

@@ -18,8 +18,10 @@ const STATUS_UNKNOWN: u16 = 504;
 const STATUS_UNAVAILABLE: u16 = 503;
 const STATUS_REMOVED: u16 = conclave_node::failure::STATUS_REMOVED;
 
+/// Builds a call with the root token, parsed as the server would parse it.
+///
 /// # Errors
-/// The server would not take it for a request.
+/// The server would reject the request as malformed.
 pub fn call(method: &Method, path: &str, headers: &[(&'static str, String)], body: &Value) -> Result<Call> {
     let uri: Uri = format!("/v1/{path}").parse()?;
     let mut map = HeaderMap::new();
@@ -27,6 +29,7 @@ pub fn call(method: &Method, path: &str, headers: &[(&'static str, String)], bod
     for (name, value) in headers {
         map.insert(*name, value.parse()?);
     }
+
     let head = parse_head(method, &uri, &map, "simulated".to_owned());
     let call = head.map_err(|failure| anyhow!("{failure}"))?;
     let bytes = if body.is_null() { Vec::new() } else { serde_json::to_vec(body)? };
@@ -68,10 +71,10 @@ pub fn of_action(action: &Action) -> Result<Call> {
     }
 }
 
-/// The body of an answer.
+/// Returns the body of an answer as JSON.
 ///
 /// # Errors
-/// It is not JSON, or a download.
+/// The body is not JSON, or is a download.
 pub fn json_of(answer: &Answer) -> Result<Value> {
     match &answer.body {
         AnswerBody::Reply(reply, shape) => Ok(serde_json::from_slice(&envelope::render(reply, *shape, ""))?),
@@ -82,7 +85,7 @@ pub fn json_of(answer: &Answer) -> Result<Value> {
     }
 }
 
-/// The outcome that this answer proves.
+/// Returns the outcome that this answer proves.
 ///
 /// # Errors
 /// The answer cannot be read.
@@ -99,6 +102,7 @@ pub fn outcome(action: &Action, answer: &Answer) -> Result<Outcome> {
     if !done {
         return Ok(Outcome::Failed { status: answer.status });
     }
+
     let data = &body["data"];
     let stale_for_ms = answer.stale_for.map(|age| age.as_millis() as u64);
     let mut observed = history::Answer { index: answer.index, stale_for_ms, ..history::Answer::default() };

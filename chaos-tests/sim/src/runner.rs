@@ -15,10 +15,10 @@ use crate::world::{self, Plan, Report};
 
 /// The variable that `chance.c` reads.
 const SEED_VARIABLE: &str = "CONCLAVE_SIM_SEED";
-/// Files of simulated nodes live in memory, where there is such a place.
+/// The simulated nodes' files are kept in this folder in memory, if it exists.
 const MEMORY: &str = "/dev/shm";
 
-/// Runs one seed here. Whether it was clean.
+/// Runs one seed in this process and prints its report. Returns whether the seed was clean.
 ///
 /// # Errors
 /// The simulation itself failed.
@@ -26,19 +26,22 @@ pub fn one(one: &One) -> Result<bool> {
     if std::env::var(SEED_VARIABLE) != Ok(one.seed.to_string()) {
         bail!("set {SEED_VARIABLE}={} as well: all chance of this process comes from it", one.seed);
     }
+
     if let Some(filter) = &one.log {
         let filter = tracing_subscriber::EnvFilter::try_new(filter)?;
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).without_time().init();
     }
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
+
     let memory = PathBuf::from(MEMORY);
     let parent = if memory.is_dir() { memory } else { std::env::temp_dir() };
     // A name without random parts: a collision must not shift later random numbers.
     let name = format!("conclave-sim-{}-{}", one.seed, std::process::id());
     let directory = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent)?;
+
     let Trouble { trouble_ms, bug, only_first_start, only_availability, only_sites, only_churn, drill } =
         one.trouble.clone();
-    // A thread of its own, so that its hash maps do not depend on the main thread's past.
+    // The simulation gets its own thread, so that its hash maps do not depend on what the main thread did.
     let path = directory.path().to_owned();
     let plan = Plan {
         seed: one.seed,
@@ -50,6 +53,7 @@ pub fn one(one: &One) -> Result<bool> {
         only_churn,
         drill,
     };
+
     // The runtime would catch the panic of a task, and with it a failed assertion.
     static PANIC: OnceLock<String> = OnceLock::new();
     let print = std::panic::take_hook();
@@ -57,6 +61,7 @@ pub fn one(one: &One) -> Result<bool> {
         PANIC.get_or_init(|| panic.to_string());
         print(panic);
     }));
+
     let Ok(report) = std::thread::spawn(move || world::run(plan, &path)).join() else {
         bail!("the simulation panicked")
     };
@@ -83,7 +88,7 @@ struct Sum {
     longest_ms: BTreeMap<String, u64>,
 }
 
-/// Runs many seeds. Whether all were clean.
+/// Runs many seeds and prints a summary. Returns whether all were clean.
 ///
 /// # Errors
 /// No seed could be run at all.
@@ -92,6 +97,7 @@ pub fn many(many: &Many) -> Result<bool> {
     let next = AtomicU64::new(many.from);
     let stopped = AtomicBool::new(false);
     let sum = Mutex::new(Sum::default());
+
     std::thread::scope(|scope| {
         for _ in 0..many.jobs.max(1) {
             scope.spawn(|| {
@@ -109,6 +115,7 @@ pub fn many(many: &Many) -> Result<bool> {
             });
         }
     });
+
     let mut sum = sum.into_inner();
     sum.seconds = began.elapsed().as_secs_f64();
     sum.seeds_per_second = sum.seeds as f64 / sum.seconds;
@@ -121,7 +128,7 @@ pub fn many(many: &Many) -> Result<bool> {
 }
 
 impl Sum {
-    /// Whether the seed was clean.
+    /// Adds one seed's result to the summary. Returns whether the seed was clean.
     fn add(&mut self, seed: u64, ran: Result<Report>) -> bool {
         self.seeds += 1;
         let report = match ran {
@@ -132,6 +139,7 @@ impl Sum {
                 return false;
             }
         };
+
         self.simulated_hours += report.simulated_ms as f64 / 3_600_000.0;
         self.operations += report.operations;
         self.ok += report.ok;
@@ -158,6 +166,7 @@ impl Sum {
             let longest = self.longest_ms.entry(what.clone()).or_default();
             *longest = times.iter().copied().fold(*longest, u64::max);
         }
+
         if let Some(violation) = &report.violation {
             eprintln!("seed {seed}: {violation}");
             self.violations.push(report);
@@ -168,6 +177,7 @@ impl Sum {
     }
 }
 
+/// Runs a seed in a child process. With `twice`, runs it again and fails if the reports differ.
 fn run_apart(seed: u64, trouble: &Trouble, twice: bool) -> Result<Report> {
     let report = spawn(seed, trouble)?;
     if twice {
@@ -191,6 +201,7 @@ fn spawn(seed: u64, trouble: &Trouble) -> Result<Report> {
     command.args(trouble.only_sites.then_some("--only-sites"));
     command.args(trouble.only_churn.then_some("--only-churn"));
     command.args(trouble.drill.map(|drill| format!("--drill={}", drill.name())));
+
     let done = command.stdin(Stdio::null()).stderr(Stdio::piped()).output()?;
     let said = String::from_utf8_lossy(&done.stdout);
     serde_json::from_str(said.trim()).with_context(|| {

@@ -24,22 +24,23 @@ use crate::random::Dice;
 use crate::request;
 
 const FOUNDING_US: u64 = 60_000_000;
-/// A fenced node stays as it is for some hundred ticks.
+/// The chance per tick that a fenced node is emptied. So it stays as it is for some hundred ticks.
 const EMPTIED_IN_THOUSAND: u64 = 3;
 
 struct Sites {
     fleet: Fleet,
     settings: Settings,
     waiting: Vec<(Slot, SyncSender<Response>)>,
-    /// By the epoch's number and founder.
+    /// Each epoch is checked separately. The key is the epoch's number and founder.
     invariants: BTreeMap<(u64, u64), Invariants>,
 }
 
-/// Returns the findings, and a hash of the traffic.
+/// Runs the drill. Returns its findings, and a hash of the traffic.
 pub fn run(seed: u64, plan: &Plan, directory: &Path) -> Result<(Findings, u64)> {
     let mut dice = Dice::new(seed);
     let mut fleet = Fleet::new(&mut dice, directory, plan.nodes.len() as u64, "")?;
     fleet.net.set_sites(plan.nodes.iter().map(|(zone, _)| *zone).collect(), plan.round_trip_us);
+
     let settings = Settings {
         snapshot_after_entries: dice.range(100, 400),
         entries_kept: *dice.pick(&[200, RaftOptions::default().entries_kept]),
@@ -53,20 +54,23 @@ pub fn run(seed: u64, plan: &Plan, directory: &Path) -> Result<(Findings, u64)> 
             Suffrage::NonVoter => Stored::NonVoter,
             Suffrage::Spare => Stored::Spare,
         };
-        // Its limit for a takeover has no room for a second fault.
+        // This drill's time limit for a takeover leaves no room for a slow sync as a second fault.
         if plan.drill == Drill::ThreeSites {
             host.disk.make_steady();
         }
     }
+
     let mut sites = Sites { fleet, settings, waiting: Vec::new(), invariants: BTreeMap::new() };
     sites.start(0)?;
     sites.set_up("sys/init", &json!({}))?;
     sites.set_up("sys/mounts/secret", &json!({ "type": "kv", "options": { "version": "2" } }))?;
     (1..plan.nodes.len()).try_for_each(|node| sites.start(node))?;
+
     Ok((conclave_drills::run(plan, &mut sites), sites.fleet.net.summary().trace))
 }
 
 impl Sites {
+    /// Sends a request to the first node until it succeeds.
     fn set_up(&mut self, path: &str, body: &Value) -> Result<()> {
         loop {
             let pending = self.send(0, Request::post(path, body.clone()))?;
@@ -80,6 +84,7 @@ impl Sites {
         }
     }
 
+    /// Hands the answers that have arrived to their clients, and drops requests whose server has crashed.
     fn deliver_answers(&mut self) -> Result<()> {
         for (slot, client) in std::mem::take(&mut self.waiting) {
             let answer = slot.lock().take();
@@ -95,7 +100,7 @@ impl Sites {
     }
 }
 
-/// Of the nodes that take part.
+/// Returns the oldest epoch among the nodes that take part in a cluster.
 fn oldest_epoch(hosts: &[Host]) -> Option<Epoch> {
     let clusters = hosts.iter().filter_map(Host::cluster);
     let clusters = clusters.filter(|cluster| !cluster.fence.is_fenced() && !cluster.members().is_empty());
@@ -123,6 +128,7 @@ impl Testbed for Sites {
             let has_departed = cluster.raft().promotions.has_departed();
             let vote = cluster.raft_metrics().vote.leader_id;
             drop(cluster);
+
             // A node leaves its epoch by a vote for node 0. Any other vote of a later epoch came with a message from there.
             ensure!(
                 vote.node_id == 0 || number_of(vote.term) <= epoch.number,
@@ -132,6 +138,7 @@ impl Testbed for Sites {
                 epoch.number,
                 number_of(vote.term)
             );
+
             let Some(departure) = departure else {
                 self.invariants
                     .entry((epoch.number, epoch.founder))
@@ -139,7 +146,9 @@ impl Testbed for Sites {
                     .check_node(*now_us, host)?;
                 continue;
             };
-            // An emptied node could not tell that an old site must not admit it.
+
+            // A node that has left its epoch is emptied only once no older epoch runs any more, because an
+            // emptied node could not tell that an old site must not admit it.
             if has_departed
                 && dice.chance(EMPTIED_IN_THOUSAND)
                 && Some(departure.epoch.unwrap_or_default()) <= oldest_epoch(hosts)

@@ -16,7 +16,7 @@ pub struct Tuning {
 }
 
 impl Tuning {
-    /// `set_in_thousand`: how likely it is that timeouts are set at all.
+    /// Draws random settings. `set_in_thousand` is the chance that timeouts are set at all.
     pub fn draw(dice: &mut Dice, set_in_thousand: u64) -> Self {
         let election_timeouts_ms = dice.chance(set_in_thousand).then(|| *dice.pick(&TIMEOUTS_MS));
         Self {
@@ -28,7 +28,7 @@ impl Tuning {
         }
     }
 
-    /// 0 if none is set.
+    /// Returns the longest election timeout, or 0 if none is set.
     pub fn longest_timeout_us(self) -> u64 {
         self.election_timeouts_ms.map_or(0, |(_, longest)| longest * 1_000)
     }

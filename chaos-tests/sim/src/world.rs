@@ -1,4 +1,4 @@
-//! One simulation: a cluster is founded, worked on and broken, healed, and judged.
+//! One simulation: a cluster is founded, serves clients during faults, is healed, and is judged.
 
 mod availability;
 
@@ -34,21 +34,22 @@ use crate::{request, sites};
 
 /// The simulation moves on by this much at a time.
 const TICK_US: u64 = 1_000;
-/// How long founding may take, and healing.
+/// How long founding and healing may each take.
 const FOUNDING_US: u64 = 60_000_000;
 const HEALING_US: u64 = 60_000_000;
 /// How long it may take until all leases of database users have ended, and the users are gone.
 const REVOKING_US: u64 = 300_000_000;
-/// Clients that have database users made.
+/// The number of clients that request database users.
 const BORROWERS: usize = 2;
 
-/// Every so many seeds have churn in place of fixed members.
+/// One in this many seeds has churn in place of fixed members.
 const CHURN_EVERY: u64 = 2;
-/// Every so many seeds also simulate a first start.
+/// One in this many seeds also simulates a first start.
 const FIRST_START_EVERY: u64 = 4;
-/// And so many, lasting faults.
+/// One in this many seeds also simulates lasting faults.
 const AVAILABILITY_EVERY: u64 = 3;
-/// And so many, a drill of sites. It has no divisor in common with the number of drills.
+/// One in this many seeds also runs a drill of sites. This number must have no divisor in common with the
+/// number of drills, so that every drill gets its turn.
 const SITES_EVERY: u64 = 11;
 
 /// The parameters of one seed's run.
@@ -65,7 +66,7 @@ pub struct Plan {
     pub drill: Option<Drill>,
 }
 
-/// The result of a seed. Two runs of one plan give the same.
+/// The result of a seed. Two runs of one plan give the same report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Report {
     pub seed: u64,
@@ -77,7 +78,7 @@ pub struct Report {
     pub operations: u64,
     pub ok: u64,
     pub unknown: u64,
-    /// Created in the simulated database, and handed out with a lease.
+    /// The users that were created in the simulated database, and the leases that clients received for them.
     pub database_users: u64,
     pub leases_received: u64,
     pub frames: u64,
@@ -88,7 +89,7 @@ pub struct Report {
     pub founding: founding::Counts,
     pub availability: availability::Counts,
     pub churn: churn::Counts,
-    /// The events of its drill, and the times that were measured in it.
+    /// The events of the seed's drill, and the times that were measured in it.
     pub sites: BTreeMap<String, u64>,
     pub sites_ms: BTreeMap<String, Vec<u64>>,
 }
@@ -117,6 +118,8 @@ pub fn run(plan: Plan, directory: &Path) -> Result<Report> {
     } else {
         run_with_clients(plan, directory)?
     };
+
+    // Some seeds run further scenarios, as long as no violation has been found.
     let is_due =
         |report: &Report, every| is_whole && report.violation.is_none() && plan.seed.is_multiple_of(every);
     if is_due(&report, AVAILABILITY_EVERY) {
@@ -143,6 +146,7 @@ fn run_drill(plan: Plan, directory: &Path, report: &mut Report) -> Result<()> {
         report.ok += u64::from(matches!(operation.outcome, Outcome::Ok(_)));
         report.unknown += u64::from(operation.outcome == Outcome::Unknown);
     }
+
     report.simulated_ms += findings.history.last().map_or(0, |last| last.returned_us / 1_000);
     report.trace ^= trace;
     report.violation = findings.complaint().map(|complaint| format!("{drill}: {complaint}"));
@@ -197,6 +201,7 @@ impl Report {
         let judged = judge(history);
         (self.operations, self.ok) = (judged.operations as u64, judged.ok as u64);
         self.unknown = judged.unknown as u64;
+
         // Without a majority there are no final reads.
         let is_excused = self.churn.majorities_lost > 0 && judged.judgement() == Judgement::Undecided;
         self.violation = match violation {
@@ -213,6 +218,7 @@ impl World {
         let net = Net::new(dice.split());
         let count = if dice.chance(250) { 5 } else { 3 };
         let database = SimDatabase::new(dice.split());
+
         let mut hosts = Vec::new();
         for node_id in 1..=count {
             let home = directory.join(name(node_id));
@@ -223,6 +229,7 @@ impl World {
             host.drift = (!plan.only_availability).then(|| dice.split());
             hosts.push(host);
         }
+
         let settings = Settings {
             snapshot_after_entries: dice.range(20, 200),
             // A follower that gets a snapshot cannot tell its clients what became of their writes.
@@ -233,11 +240,13 @@ impl World {
             },
             waits_as_default: plan.only_availability,
         };
+
         let borrowers = Borrowers::new(BORROWERS, &database, &mut dice);
         let invariants = Invariants::default();
         Ok(Self { now_us: 0, hosts, net, settings, dice, invariants, database, borrowers })
     }
 
+    /// Founds the cluster, lets the clients work during faults, and heals the cluster.
     fn live(&mut self, plan: Plan, clients: &mut Clients, report: &mut Report) -> Result<()> {
         self.found().context("founding the cluster")?;
         if plan.only_availability {
@@ -246,6 +255,7 @@ impl World {
             ensure!(self.hosts.iter().all(|host| !host.lost), "a node has taken its data for damaged");
             return Ok(());
         }
+
         let mut schedule = Schedule::new(self.dice.split(), self.now_us);
         let until = self.now_us + plan.trouble_ms * 1_000;
         while self.now_us < until {
@@ -253,11 +263,12 @@ impl World {
             report.faults = schedule.done;
             self.tick(Some((clients, true)))?;
         }
+
         schedule.end(self.now_us, &mut self.hosts, &self.net, &self.settings)?;
         self.heal(clients)
     }
 
-    /// Everything that happens in one tick.
+    /// Advances the simulation by one tick. The flag beside `clients` says whether they send new requests.
     fn tick(&mut self, clients: Option<(&mut Clients, bool)>) -> Result<()> {
         self.now_us += TICK_US;
         self.net.deliver(self.now_us);
@@ -268,6 +279,8 @@ impl World {
                 self.borrowers.step(self.now_us, &self.hosts)?;
             }
         }
+
+        // Start at a random host, so that no node always runs first.
         let first = self.dice.range(0, self.hosts.len() as u64) as usize;
         for at in 0..self.hosts.len() {
             let place = (first + at) % self.hosts.len();
@@ -291,7 +304,7 @@ impl World {
         Ok(())
     }
 
-    /// Asks until the answer is a success.
+    /// Repeats a request until it succeeds, and returns the response's body.
     fn insist(&mut self, host: usize, method: &Method, path: &str, body: &Value) -> Result<Value> {
         let deadline = self.now_us + FOUNDING_US;
         loop {
@@ -306,12 +319,14 @@ impl World {
         }
     }
 
+    /// Initialises the first node, admits the others, and mounts the engines that the clients use.
     fn found(&mut self) -> Result<()> {
         for host in &mut self.hosts {
             host.start(&self.settings, self.now_us)?;
         }
         self.insist(0, &Method::PUT, "sys/init", &json!({}))?;
         let cluster = self.hosts[0].cluster().context("no cluster after init")?;
+
         // Certificates are not checked here, so any authority of that cluster's name will do.
         let ca = ClusterCa::generate(cluster.cluster_id, SystemTime::now())?;
         for at in 1..self.hosts.len() {
@@ -330,6 +345,7 @@ impl World {
             let sealed = |host: &Host| host.cluster().is_none_or(|cluster| cluster.seal.is_sealed());
             Ok(cluster.other_voters().len() == voters && !world.hosts.iter().any(sealed))
         })?;
+
         let mount = json!({ "type": "kv", "options": { "version": "2" } });
         self.insist(0, &Method::POST, "sys/mounts/secret", &mount)?;
         for (method, path, body) in database::setup() {
@@ -338,7 +354,7 @@ impl World {
         Ok(())
     }
 
-    /// Has the leader take in a node, which asks again if leadership moves meanwhile.
+    /// Has the leader add a node as a learner. Tries again if leadership moves meanwhile.
     fn admit(&mut self, node_id: u64, address: &Address) -> Result<()> {
         let deadline = self.now_us + FOUNDING_US;
         loop {
@@ -352,6 +368,7 @@ impl World {
                 let added = membership.add_learner(node_id, address).await;
                 *tell.lock() = Some(added);
             });
+
             self.until(FOUNDING_US, "a node is added", |_| Ok(told.lock().is_some()))?;
             let added = told.lock().take().context("no answer")?;
             match added {
@@ -361,22 +378,24 @@ impl World {
         }
     }
 
-    /// Without faults, every node serves everything again.
+    /// Checks that the cluster recovers fully once the faults have ended.
     fn heal(&mut self, clients: &mut Clients) -> Result<()> {
         let deadline = self.now_us + HEALING_US;
         while !clients.is_idle() {
             ensure!(self.now_us < deadline, "clients still wait");
             self.tick(Some((clients, false)))?;
         }
+
         let healthy = |host: &Host| {
             host.cluster().is_some_and(|cluster| !cluster.seal.is_sealed() && cluster.leader().is_some())
         };
         self.until(HEALING_US, "every node is unsealed and has a leader", |world| {
             Ok(world.hosts.iter().filter(|host| !host.lost).all(healthy))
         })?;
+
         // The last answer arrived in this tick: later requests are certain to come after it.
         self.tick(None)?;
-        // A read that is refused proves nothing yet: it is asked again.
+        // A refused read proves nothing, so the final reads are repeated until none is refused.
         loop {
             let mut reads = clients.final_reads(self.now_us, self.hosts.iter())?;
             let mut refused = false;
@@ -389,18 +408,23 @@ impl World {
                 break;
             }
         }
+
         let applied = |host: &Host| host.cluster().map(|cluster| cluster.reader.applied_index());
         self.until(HEALING_US, "every node has applied everything", |world| {
             let mut applied = world.hosts.iter().filter(|host| !host.lost).map(applied);
             let first = applied.next();
             Ok(applied.all(|other| Some(other) == first))
         })?;
+
+        // All leases end, so every database user must be dropped.
         self.database.calm_down();
         let deadline = self.now_us + REVOKING_US;
         while self.database.count().0 > 0 {
             ensure!(self.now_us < deadline, "{}: a user outlasts its lease", Checker::ExternalUsers);
             self.tick(None)?;
         }
+
+        // The static role's password must become valid again.
         let (asked, deadline) = (database::one_users_password(), self.now_us + HEALING_US);
         let host = self.hosts.iter().position(|host| !host.lost).context("all nodes are lost")?;
         loop {
@@ -414,6 +438,8 @@ impl World {
                 Checker::ExternalUsers
             );
         }
+
+        // In the end, all nodes must have the same state.
         self.until(HEALING_US, "every node has applied that too", |world| {
             let mut applied = world.hosts.iter().filter(|host| !host.lost).map(applied);
             let first = applied.next();

@@ -23,23 +23,25 @@ const PROMOTE: &str = "sys/storage/raft/promote";
 
 #[derive(Debug, Clone, Copy)]
 pub enum Event {
-    /// Any of [`crate::faults`].
+    /// Any of the faults in [`crate::faults`].
     Fault,
     /// A group is cut off for the rest of the burst, and may restart behind the cut.
     Partition,
-    /// Of a group.
+    /// A group of machines restarts.
     Restart,
-    /// Up to three, within a few round trips.
+    /// Up to three operator commands are sent within a few round trips.
     Commands,
     /// A step in replacing all machines: one joins a small cluster, and the oldest leaves a large one.
     Turnover,
+    /// A member is switched off for some rounds.
     Absence,
     /// A member's data is copied, or an earlier copy is put back.
     Copy,
 }
 
 impl Event {
-    /// The events of one run, each as often as its weight. A rare sequence is likelier in a run that has few kinds (swarm testing).
+    /// Draws the kinds of events for one run, each repeated by its weight. A rare sequence is likelier in a
+    /// run that has few kinds (swarm testing).
     pub fn draw_mix(dice: &mut Dice) -> Vec<Self> {
         let weights = [
             (Self::Fault, 2),
@@ -57,6 +59,7 @@ impl Event {
     }
 }
 
+/// A copy of a member's data, with the member's Raft id, count of starts and voters at that time.
 pub struct OlderCopy {
     disk: Arc<SimDisk>,
     raft_id: u64,
@@ -69,6 +72,7 @@ impl Churn {
         let members = self.running_members();
         let Some(&oldest) = members.first() else { return Ok(()) };
         let any = *self.dice.pick(&members);
+
         match event {
             Event::Fault => {
                 self.schedule.break_something(self.fleet.now_us, &mut self.fleet.hosts, &self.fleet.net)
@@ -96,7 +100,7 @@ impl Churn {
         Ok(())
     }
 
-    /// The oldest first.
+    /// Returns the machines of the members that serve, the oldest member first.
     fn running_members(&self) -> Vec<usize> {
         let machine_of = |raft_id: u64| {
             self.fleet.hosts.iter().position(|host| host.serves() && host.raft_id() == Some(raft_id))
@@ -104,7 +108,7 @@ impl Churn {
         self.committed.membership().nodes().filter_map(|(raft_id, _)| machine_of(*raft_id)).collect()
     }
 
-    /// The numbers of some machines, and of the others. Often the line runs between the leader and the rest.
+    /// Splits the machines' numbers into two groups. The split often separates the leader from the rest.
     fn draw_group(&mut self) -> (Vec<u64>, Vec<u64>) {
         let kind = self.dice.range(0, 4);
         (1..=super::MACHINES).partition(|number| {
@@ -127,6 +131,7 @@ impl Churn {
         if members.len() == 1 {
             return self.join();
         }
+
         for _ in 0..*self.dice.pick(&[1, 2, 2, 3]) {
             let path = *self
                 .dice
@@ -144,7 +149,7 @@ impl Churn {
         Ok(())
     }
 
-    /// Any answer is right, so none is waited for.
+    /// Sends an operator's command about `subject`. Every answer is acceptable, so the answer is not awaited.
     fn command(&mut self, path: &str, subject: usize, asked: usize) -> Result<()> {
         let server_id = name(self.fleet.hosts[subject].node_id);
         tracing::info!(path, server_id, ms = self.fleet.now_us / 1_000, "a command");
@@ -169,7 +174,7 @@ impl Churn {
         self.start(machine)
     }
 
-    /// Some removed nodes run on for another round.
+    /// Switches removed nodes off. By chance, some run on for another round.
     pub(super) fn switch_off_removed(&mut self) {
         for machine in 0..self.fleet.hosts.len() {
             if self.is_removed(&self.fleet.hosts[machine]) && self.dice.chance(700) {
@@ -179,7 +184,8 @@ impl Churn {
         }
     }
 
-    /// A member that is away already often comes back at that moment.
+    /// Switches a member off for some rounds. Only one member is absent at a time: an absent one often
+    /// returns at this moment to make room, and otherwise no new absence begins.
     fn begin_absence(&mut self, machine: usize) -> Result<()> {
         if self.dice.chance(500) {
             self.shorten_absences(u64::MAX)?;
@@ -193,6 +199,7 @@ impl Churn {
         Ok(())
     }
 
+    /// Shortens every absence by `rounds`, and starts the members whose absence is over.
     pub(super) fn shorten_absences(&mut self, rounds: u64) -> Result<()> {
         for (machine, left) in std::mem::take(&mut self.absent) {
             if left > rounds {
@@ -204,6 +211,8 @@ impl Churn {
         Ok(())
     }
 
+    /// Restarts a member with its older copy, if the others would notice that. Otherwise takes a new copy of
+    /// a member.
     fn copy_or_put_back(&mut self, members: &[usize]) -> Result<()> {
         let noticed = members.iter().copied().find(|machine| self.is_copy_noticed(*machine, members));
         let machine = noticed.unwrap_or(*self.dice.pick(members));
@@ -211,6 +220,7 @@ impl Churn {
         let Some(cluster) = host.cluster() else { return Ok(()) };
         let (raft_id, starts, voters) = (cluster.node_id, cluster.book.starts(), cluster.membership.voters());
         drop(cluster);
+
         self.schedule.crash(self.fleet.now_us + self.dice.range(RESTART_US.0, RESTART_US.1), host, false);
         if let Some(copy) = noticed.and_then(|machine| self.copies.remove(&machine)) {
             tracing::info!(n = host.node_id, "an older copy is put back");
@@ -224,14 +234,15 @@ impl Churn {
         Ok(())
     }
 
-    /// Whether all other members have heard of a later start than the machine's copy has, and can do without it. A copy that goes
-    /// unnoticed may lose writes, as `rejoining.md` says.
+    /// Returns whether all other members have heard of a later start than the machine's copy has, and can do
+    /// without the machine. A copy that goes unnoticed may lose writes, as `rejoining.md` says.
     fn is_copy_noticed(&self, machine: usize, members: &[usize]) -> bool {
         let (hosts, membership) = (&self.fleet.hosts, self.committed.membership());
         let Some(copy) = self.copies.get(&machine) else { return false };
         let knows = |host: &Host| {
             host.cluster().is_some_and(|cluster| cluster.book.heard(copy.raft_id).starts > copy.starts)
         };
+
         hosts[machine].raft_id() == Some(copy.raft_id)
             && members.len() == membership.nodes().count()
             && copy.voters.len() >= 3

@@ -14,16 +14,19 @@ use crate::host::{Host, Slot};
 use crate::request;
 use crate::tuning::Tuning;
 
-/// With no timeout set: dead connections end, a node starts, a handover fails, and another leader is elected.
+/// Time allowed for recovery if no timeouts are configured: dead connections end, a node starts, a handover
+/// fails, and another leader is elected.
 const SERVICE_US: u64 = 8_000_000;
-/// The same takes so many of the longest timeout that a running node has set.
+/// With configured timeouts, recovery may also take this many times the longest timeout of any running node.
 const TIMEOUTS: u64 = 6;
-/// What a single node may take beyond that. It may have to be admitted anew, and pauses after each refusal.
+/// Extra time for a single node to return. The node may have to be admitted anew, and pauses after each
+/// refusal.
 const RETURN_US: u64 = 40_000_000;
 const TICKS_BETWEEN_LOOKS: u32 = 50;
 
 impl Churn {
-    /// Returns `false` if the cluster needs an operator.
+    /// Runs without faults until every expected node has served a write. Returns `false` if the cluster needs
+    /// an operator.
     pub(super) fn recover(&mut self) -> Result<bool> {
         let mut due_us = self.service_due_us();
         let (mut writes, mut served) = (BTreeMap::new(), BTreeSet::new());
@@ -31,6 +34,9 @@ impl Churn {
         loop {
             self.probe(&mut writes, &mut served)?;
             (0..TICKS_BETWEEN_LOOKS).try_for_each(|_| self.tick(false))?;
+
+            // Service is only due with a majority of voters that run and were not rolled back. If absent
+            // members are needed for that, they return now.
             if !self.has_majority(&BTreeSet::new()) && self.absent.is_empty() {
                 ensure!(self.fleet.now_us < due_us, "most voters are gone: {}", self.describe());
             } else if !self.has_majority(&self.rolled_back) {
@@ -41,6 +47,8 @@ impl Churn {
                 self.shorten_absences(u64::MAX)?;
                 due_us = self.service_due_us();
             }
+
+            // First some node must serve under a leader that votes, and then every node must serve.
             let fleet = &self.fleet;
             has_served |= !served.is_empty() && fleet.hosts.iter().any(leads_as_voter);
             if !has_served {
@@ -48,6 +56,7 @@ impl Churn {
                 ensure!(fleet.now_us < due_us, "{what}: {}", self.describe());
                 continue;
             }
+
             let missing = self.expected().map(|host| host.node_id).find(|number| !served.contains(number));
             let Some(missing) = missing else {
                 tracing::info!(ms = fleet.now_us / 1_000, "recovered: {}", self.describe());
@@ -78,7 +87,7 @@ impl Churn {
         Ok(())
     }
 
-    /// To be called after each tick.
+    /// Records the nodes' memberships and when their timeouts end. Must be called after each tick.
     pub(super) fn observe(&mut self) {
         self.timeouts_end_us = self.timeouts_end_us.max(self.fleet.now_us + self.longest_timeout_us());
         for (machine, host) in self.fleet.hosts.iter().enumerate() {
@@ -107,12 +116,14 @@ impl Churn {
             .unwrap_or(0)
     }
 
-    /// A setting that no node has any more excuses nothing, once its last timeout has run out.
+    /// Returns the time by which the cluster must serve again. A long timeout that no node is configured with
+    /// any more extends this only until its last timer has run out.
     pub(super) fn service_due_us(&self) -> u64 {
         self.timeouts_end_us.max(self.fleet.now_us + TIMEOUTS * self.longest_timeout_us()) + SERVICE_US
     }
 
-    /// Whether the running nodes, `without` these Raft ids, are a majority of the voters, whichever pending change takes effect.
+    /// Returns whether the running nodes, except the Raft ids in `without`, are a majority of the voters,
+    /// whichever pending change takes effect.
     fn has_majority(&self, without: &BTreeSet<u64>) -> bool {
         let running: BTreeSet<u64> = self.fleet.hosts.iter().filter_map(Host::raft_id).collect();
         let pending =
@@ -127,7 +138,7 @@ impl Churn {
         self.fleet.hosts.iter().filter(|host| host.is_up() && !self.is_removed(host))
     }
 
-    /// Whether it was removed while it ran: it then stays out until it is restarted.
+    /// Returns whether the node was removed while it ran. Such a node stays out until it is restarted.
     pub(super) fn is_removed(&self, host: &Host) -> bool {
         host.cluster().is_some_and(|cluster| {
             self.committed.membership().get_node(&cluster.node_id).is_none()

@@ -28,14 +28,15 @@ use crate::tuning::Tuning;
 
 const MACHINES: u64 = 5;
 const ROUND_TRIPS_US: [u64; 4] = [0, 4_000, 20_000, 60_000];
-/// How likely timeouts are set at the first start, and at a later one. Promises break where they get shorter.
+/// How likely it is that timeouts are configured at the first start, and at a later one. A node's promises
+/// are at risk when its timeouts get shorter.
 const FIRST_SET_IN_THOUSAND: u64 = 600;
 const LATER_SET_IN_THOUSAND: u64 = 200;
 const FOUNDING_US: u64 = 60_000_000;
 /// How long the faults of a burst go on after its last event.
 const LASTING_US: (u64, u64) = (100_000, 2_500_000);
 
-/// How often each happened.
+/// How often each kind of event happened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Counts {
     pub commands: u64,
@@ -58,7 +59,8 @@ pub struct Churn {
     round_trip_us: u64,
     /// The newest membership that any node has known as committed.
     committed: Arc<StoredMembership>,
-    /// The one that each machine has last worked with. Here and below, a machine is its place among the hosts.
+    /// The effective membership that each machine last had. Here and below, a machine is its index among the
+    /// hosts.
     effective: BTreeMap<usize, Arc<StoredMembership>>,
     /// Machines that are off until they are to join.
     unused: Vec<usize>,
@@ -67,7 +69,7 @@ pub struct Churn {
     copies: BTreeMap<usize, OlderCopy>,
     /// Raft ids whose data was replaced by an older copy.
     rolled_back: BTreeSet<u64>,
-    /// By then all timeouts have run out that have begun so far.
+    /// The time by which all timeouts that have begun so far will have run out.
     timeouts_end_us: u64,
 }
 
@@ -81,6 +83,7 @@ impl Churn {
         for host in &mut fleet.hosts {
             (host.tuning, host.drift, host.rejoins) = (tuning, Some(dice.split()), true);
         }
+
         Ok(Self {
             invariants: Invariants::default(),
             counts: Counts::default(),
@@ -112,8 +115,10 @@ impl Churn {
         self.schedule.done
     }
 
+    /// Founds the cluster and runs `rounds` rounds of churn.
+    ///
     /// # Errors
-    /// The violation.
+    /// A violation was found.
     pub fn run(&mut self, rounds: u64) -> Result<()> {
         let outcome = self.run_rounds(rounds);
 
@@ -123,6 +128,7 @@ impl Churn {
     fn run_rounds(&mut self, rounds: u64) -> Result<()> {
         self.found()?;
         let mix = Event::draw_mix(&mut self.dice);
+
         for _ in 0..rounds {
             self.burst(&mix)?;
             if !self.recover()? {
@@ -131,6 +137,7 @@ impl Churn {
             self.switch_off_removed();
             self.shorten_absences(1)?;
         }
+
         self.shorten_absences(u64::MAX)?;
         self.await_clients()?;
         if self.recover()? {
@@ -146,7 +153,8 @@ impl Churn {
         Ok(())
     }
 
-    /// For the oracle: nothing that was acknowledged may be missing at any member.
+    /// Reads every key at every member, so that the oracle can check that nothing acknowledged is missing.
+    /// Repeats all reads until none is refused.
     fn read_finally(&mut self) -> Result<()> {
         let (due_us, mut refused) = (self.service_due_us(), true);
         while std::mem::take(&mut refused) {
@@ -160,6 +168,7 @@ impl Churn {
         Ok(())
     }
 
+    /// Founds the cluster on the first machine, and lets up to three others join.
     fn found(&mut self) -> Result<()> {
         self.start(0)?;
         let mount = json!({ "type": "kv", "options": { "version": "2" } });
@@ -170,6 +179,7 @@ impl Churn {
                 self.tick(false)?;
             }
         }
+
         for _ in 0..*self.dice.pick(&[1, 2, 2, 2, 3]) {
             self.join()?;
         }
@@ -177,6 +187,7 @@ impl Churn {
         self.work_for(500_000)
     }
 
+    /// Causes up to three events, lets their faults last for a while, and then ends the faults.
     fn burst(&mut self, mix: &[Event]) -> Result<()> {
         // Most machines that start in one round have the same configuration.
         let common = Tuning::draw(&mut self.dice, LATER_SET_IN_THOUSAND);
@@ -187,6 +198,7 @@ impl Churn {
                 Tuning::draw(&mut self.dice, LATER_SET_IN_THOUSAND)
             };
         }
+
         let mut lasting_us = LASTING_US.0;
         for _ in 0..self.dice.range(1, 4) {
             let event = *self.dice.pick(mix);
@@ -198,6 +210,7 @@ impl Churn {
                 lasting_us = self.dice.range(LASTING_US.0, LASTING_US.1);
             }
         }
+
         self.work_for(lasting_us)?;
         let Fleet { now_us, hosts, net, .. } = &mut self.fleet;
         self.schedule.end(*now_us, hosts, net, &self.settings)
@@ -215,7 +228,7 @@ impl Churn {
         Ok(())
     }
 
-    /// `asking`: whether the clients send new requests.
+    /// Advances the simulation by one tick. The clients send new requests only if `asking` is set.
     fn tick(&mut self, asking: bool) -> Result<()> {
         let Fleet { now_us, hosts, net, .. } = &mut self.fleet;
         self.schedule.undo_due(*now_us, hosts, net, &self.settings)?;

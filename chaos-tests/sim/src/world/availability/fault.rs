@@ -37,7 +37,7 @@ pub struct Damage {
     stopped: BTreeSet<u64>,
     cut: BTreeSet<(u64, u64)>,
     pub throttled: BTreeSet<u64>,
-    /// Of the disks that are slow or hang.
+    /// The time per sync of each disk that is slow or hangs.
     pub syncs_us: BTreeMap<u64, u64>,
     pub round_trip_us: u64,
 }
@@ -48,9 +48,10 @@ impl Fault {
         let follower = *dice.pick(&but(leader));
         let victim = if dice.chance(600) { leader } else { follower };
         let other = *dice.pick(&but(victim));
-        // The limit of the promise is drawn often.
+        // The largest value that the availability promise covers is drawn often.
         let mut up_to = |(low, high)| if dice.chance(400) { high } else { dice.range(low, high) };
         let (sync_us, round_trip_us) = (up_to(SYNC_US), up_to(ROUND_TRIP_US));
+
         match dice.range(0, 17) {
             0 => Self::Kill(victim),
             1 => Self::PowerCut(victim),
@@ -116,7 +117,7 @@ impl Fault {
 }
 
 impl Damage {
-    /// The nodes that belong to a majority whose nodes all work and reach each other.
+    /// Returns the nodes that belong to a majority whose nodes all work and reach each other.
     pub fn working(&self, nodes: &[u64]) -> BTreeSet<u64> {
         let subset =
             |bits: u64| nodes.iter().copied().filter(|node| bits >> (node - 1) & 1 == 1).collect::<Vec<_>>();
@@ -128,12 +129,12 @@ impl Damage {
         (0..1 << nodes.len()).map(subset).filter(works).flatten().collect()
     }
 
-    /// Of the slowest disk that works.
+    /// Returns the time per sync of the slowest disk that does not hang.
     pub fn sync_us(&self) -> u64 {
         self.syncs_us.values().copied().filter(|sync_us| *sync_us <= SYNC_US.1).max().unwrap_or(0)
     }
 
-    /// With the wait for a throttled node.
+    /// Returns the delay of a round trip, including the wait for a throttled node.
     pub fn delay_us(&self) -> u64 {
         self.round_trip_us + if self.throttled.is_empty() { 0 } else { THROTTLE_PERIOD_US }
     }
@@ -144,7 +145,7 @@ impl Damage {
         !self.stopped.contains(&leader) && linked <= nodes.len() / 2
     }
 
-    /// Whether a majority with good disks could do without `leader`, whose disk is not.
+    /// Returns whether `leader` has a slow disk, and a majority with good disks could do without it.
     pub fn should_replace(&self, leader: u64, nodes: &[u64]) -> bool {
         let is_good = |node: &u64| !self.syncs_us.contains_key(node) && !self.throttled.contains(node);
         let good = self.working(nodes).into_iter().filter(is_good).count();

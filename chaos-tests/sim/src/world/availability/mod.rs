@@ -1,7 +1,7 @@
 //! Judges availability *during* one fault or two: at each node of a working majority, a client that never retries is served in time.
 //!
-//! Right after a fault, a request may take as long as one takeover. Afterwards it may take a few round trips, a write also a few
-//! syncs, and the leader must stay.
+//! Right after a fault, a request may take as long as one takeover. Afterwards it may take a few round trips,
+//! and a write also a few syncs. From then on, the leader must not change.
 
 mod fault;
 
@@ -18,7 +18,7 @@ use crate::net::Conditions;
 use crate::request;
 
 const SECOND_US: u64 = 1_000_000;
-/// Between an answer and the client's next request.
+/// The pause between an answer and the client's next request.
 const PAUSE_US: u64 = 50_000;
 
 /// How much was judged.
@@ -32,7 +32,7 @@ pub struct Counts {
 struct Probe {
     node: u64,
     writes: bool,
-    /// When its request began, or its next one begins.
+    /// When the probe's current request began, or when its next one begins.
     begins_us: u64,
     slot: Option<Slot>,
 }
@@ -44,7 +44,7 @@ struct Judge<'a> {
     nodes: Vec<u64>,
     probes: Vec<Probe>,
     damage: Damage,
-    /// By then the cluster has dealt with the last fault.
+    /// The time by which the cluster must have dealt with the last fault.
     settled_us: u64,
 }
 
@@ -56,9 +56,11 @@ pub(super) fn run(world: &mut World, clients: &mut Clients, counts: &mut Counts)
         |node: &u64| [false, true].map(|writes| Probe { node: *node, writes, begins_us: 0, slot: None });
     let probes = nodes.iter().flat_map(both).collect();
     let mut judge = Judge { world, clients, counts, nodes, probes, damage: Damage::default(), settled_us: 0 };
+
     let mut faults = Vec::new();
     judge.judge(&mut faults).with_context(|| format!("during {faults:?}"))?;
-    // Nodes with slow disks have applied more than they have synced.
+
+    // A power cut matters here, because nodes with slow disks have applied more than they have synced.
     let cuts_power = world.dice.chance(300);
     world.net.heal();
     world.net.set_conditions(Conditions::FAIR);
@@ -77,6 +79,8 @@ pub(super) fn run(world: &mut World, clients: &mut Clients, counts: &mut Counts)
 }
 
 impl Judge<'_> {
+    /// Inflicts one or two faults and judges the cluster. Appends each fault to `faults`, with its time in
+    /// milliseconds.
     fn judge(&mut self, faults: &mut Vec<(u64, Fault)>) -> Result<()> {
         for pause_us in
             [SECOND_US, 4 * SECOND_US].into_iter().take(if self.world.dice.chance(700) { 2 } else { 1 })
@@ -92,6 +96,8 @@ impl Judge<'_> {
             let working = self.damage.working(&self.nodes);
             self.probes.retain(|probe| working.contains(&probe.node));
         }
+
+        // Once the cluster has settled, only a node that is fit to lead may lead.
         self.serve_until(self.settled_us)?;
         for (_, leader) in self.leaders() {
             ensure!(
@@ -103,6 +109,7 @@ impl Judge<'_> {
         if self.probes.is_empty() {
             return Ok(());
         }
+
         let (term, leader) =
             self.leader().with_context(|| format!("{}: there is no leader", Checker::Availability))?;
         ensure!(
@@ -110,6 +117,8 @@ impl Judge<'_> {
             "{}: node {leader} leads on with its slow disk",
             Checker::Availability
         );
+
+        // Without a new fault, that leader must stay.
         self.purge_logs();
         self.serve_until(self.settled_us + 2 * SECOND_US + bound_us(&self.damage, true))?;
         ensure!(
@@ -120,7 +129,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Noticing the fault, an election, new connections, and the new leader's first entry.
+    /// Returns the time allowed for a takeover: noticing the fault, an election, new connections, and the new
+    /// leader's first entry.
     fn takeover_us(&self) -> u64 {
         3 * SECOND_US + 7 * self.damage.sync_us() + 20 * self.damage.delay_us()
     }
@@ -136,13 +146,14 @@ impl Judge<'_> {
         all.filter(|raft| raft.state.is_leader()).map(|raft| (raft.current_term, raft.id))
     }
 
-    /// These logs are too short to be purged by themselves.
+    /// Makes every node purge its log, because the logs of this run are too short to be purged by themselves.
     fn purge_logs(&self) {
         for (host, cluster) in self.world.hosts.iter().filter_map(|host| Some((host, host.cluster()?))) {
             host.spawn(async move { drop(cluster.raft().raft().trigger().purge_log(1).await) });
         }
     }
 
+    /// Runs the simulation until `until_us`. Fails if a probe's request fails or is late.
     fn serve_until(&mut self, until_us: u64) -> Result<()> {
         while self.world.now_us < until_us {
             let now_us = self.world.now_us;
@@ -151,6 +162,7 @@ impl Judge<'_> {
             {
                 host.paused = now_us % THROTTLE_PERIOD_US >= THROTTLE_PERIOD_US / 10;
             }
+
             for probe in &mut self.probes {
                 let due_us = probe.begins_us.max(self.settled_us) + bound_us(&self.damage, probe.writes);
                 let served = probe
@@ -179,7 +191,8 @@ fn bound_us(damage: &Damage, writes: bool) -> u64 {
 }
 
 impl Probe {
-    /// Returns whether a request was served just now.
+    /// Sends the probe's next request, or checks on the current one. Returns whether a request was served
+    /// just now.
     fn step(&mut self, now_us: u64, due_us: u64, host: &Host) -> Result<bool> {
         let Some(slot) = &self.slot else {
             if now_us >= self.begins_us {
@@ -196,6 +209,7 @@ impl Probe {
             }
             return Ok(false);
         };
+
         ensure!(now_us <= due_us, "it is not answered in time");
         let Some(answer) = slot.lock().take() else { return Ok(false) };
         ensure!(answer.status == 200, "it fails with {} {}", answer.status, request::json_of(&answer)?);
