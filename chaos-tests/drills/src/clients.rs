@@ -1,4 +1,4 @@
-//! At each node, one client of each [`Role`]. None retries.
+//! The clients of a drill: one of each [`Role`] at each node. No client retries.
 
 use std::sync::mpsc::TryRecvError;
 
@@ -9,12 +9,14 @@ use serde_json::json;
 
 use crate::testbed::{CONSISTENCY, Pending, Request, Response, SECOND_US, STALE_S, Testbed};
 
-/// Longer than a promotion may take.
+/// How long a client waits for an answer. This is longer than a promotion may take.
 const PATIENCE_US: u64 = 40 * SECOND_US;
-/// Between two requests of a client, at most; twice that where answers may be stale.
+/// The longest pause between two requests of a client. Clients whose answers may be stale pause up to twice
+/// as long.
 const PAUSE_US: u64 = 200_000;
 const STALE: Freshness = Freshness::Stale { bound_ms: STALE_S * 1_000 };
-/// A writer mostly keeps to a key of its own, so that its usual write meets no conflict.
+/// One in this many writes goes to a random key. Otherwise a writer keeps to its own key, so that its usual
+/// write meets no conflict.
 const OTHER_KEY_EVERY: u64 = 8;
 
 #[derive(Clone, Copy)]
@@ -22,7 +24,8 @@ pub enum Role {
     Writer,
     Reader,
     StaleReader,
-    /// Names no consistency, as Vault's clients. An answer must be linearizable unless it is marked as stale.
+    /// Asks for no particular consistency, like Vault's clients. An answer must be linearizable unless it is
+    /// marked as stale.
     StockReader,
 }
 
@@ -45,6 +48,8 @@ impl Sent {
         Ok(Self { at_us: testbed.now_us(), pending: testbed.send(node, request)? })
     }
 
+    /// Returns the response once it has arrived. After a timeout or a broken connection, returns one with
+    /// status 0.
     pub fn poll(&self, now_us: u64) -> Option<Response> {
         match self.pending.try_recv() {
             Err(TryRecvError::Empty) if now_us < self.at_us + PATIENCE_US => None,
@@ -60,7 +65,7 @@ enum Client {
 
 pub struct Clients {
     clients: Vec<Client>,
-    /// There is one key for each node in it.
+    /// The number of the current folder of secrets, which has one key for each node.
     pub folder: u64,
     pub history: Vec<Operation>,
     last_value: u64,
@@ -77,7 +82,8 @@ impl Clients {
         self.clients.iter().all(|client| matches!(client, Client::IdleUntil(_)))
     }
 
-    /// Records the answers that have come, and sends new requests to the nodes that `is_asked`.
+    /// Records the answers that have arrived, and sends new requests to the nodes for which `is_asked` is
+    /// true.
     pub fn step(&mut self, testbed: &mut dyn Testbed, is_asked: impl Fn(usize) -> bool) -> Result<()> {
         let (roles, now_us) = (Role::ALL.len(), testbed.now_us());
         for number in 0..self.clients.len() {
@@ -91,6 +97,7 @@ impl Clients {
                         }
                         (_, action) => action,
                     };
+
                     self.history.push(Operation {
                         client: number as u32,
                         node: node as u32 + 1,
@@ -99,6 +106,7 @@ impl Clients {
                         action,
                         outcome: outcome(role, &response),
                     });
+
                     let most_us =
                         if matches!(role, Role::Writer | Role::Reader) { PAUSE_US } else { 2 * PAUSE_US };
                     self.clients[number] =
@@ -120,7 +128,7 @@ impl Clients {
         Ok(())
     }
 
-    /// The client must be idle.
+    /// Sends a request for the key with this number. The client with this role at the node must be idle.
     pub fn send(&mut self, testbed: &mut dyn Testbed, node: usize, role: Role, key: usize) -> Result<()> {
         let key = format!("drill{}/k{key}", self.folder);
         let mut request = Request::get(&format!("secret/data/{key}"));
@@ -156,7 +164,7 @@ fn outcome(role: Role, response: &Response) -> Outcome {
             let (value, version) = (data["data"]["value"].as_u64(), data["metadata"]["version"].as_u64());
             Outcome::Ok(Answer { value, version, ..answer })
         }
-        // Not initialized, not available, removed.
+        // 501, 503 and 530 mean not initialized, not available, and removed.
         (400..=499 | 501 | 503 | 530, _) => Outcome::Failed { status: *status },
         _ => Outcome::Unknown,
     }

@@ -10,14 +10,14 @@ const MISSES_TOLD: usize = 5;
 
 #[derive(Default)]
 pub struct Findings {
-    /// Its nodes are numbered as they are named, from 1.
+    /// All requests of the clients. Nodes are numbered from 1 here, as in their names.
     pub history: Vec<Operation>,
-    /// What no slow machine excuses.
+    /// Failures that a slow machine cannot excuse.
     pub violations: Vec<String>,
     pub misses: Vec<Miss>,
-    /// Requests that had to be served in time.
+    /// The number of requests that had to be served in time.
     pub demanded: u64,
-    /// What was done and what came of it, in order.
+    /// What the operator did and what came of it, with the times, in order.
     pub events: Vec<(u64, &'static str)>,
     pub times_ms: BTreeMap<String, Vec<u64>>,
 }
@@ -25,34 +25,37 @@ pub struct Findings {
 /// Something was late or failed. That is a violation, unless the machine was at fault.
 pub struct Miss {
     pub during_us: Range<u64>,
-    /// `None`: it failed.
+    /// By how much it was late, or `None` if it failed.
     pub late_us: Option<u64>,
     pub what: String,
 }
 
-/// Clients that must be served, though they never retry.
+/// A period in which certain clients must be served in time, although they never retry.
 pub(crate) struct Demand {
     pub clients: Vec<u32>,
     pub during_us: Range<u64>,
-    /// Until then, a request may wait for a takeover, which lasts `takeover_us` at most.
+    /// Until this time, a request may also wait for a takeover, which lasts at most `takeover_us`.
     pub settled_us: u64,
     pub takeover_us: u64,
     pub request_us: u64,
 }
 
 impl Findings {
+    /// Records a miss for each request under the demand that failed or was late.
     pub(crate) fn judge(&mut self, demand: &Demand, history: &[Operation]) {
         let Demand { clients, during_us, settled_us, takeover_us, request_us } = demand;
         let is_meant = |of: &&Operation| clients.contains(&of.client) && of.returned_us > during_us.start;
         for operation in history.iter().filter(is_meant) {
             let from_us = operation.invoked_us.max(during_us.start);
             let due_us = (*settled_us).clamp(from_us, from_us + takeover_us) + request_us;
-            // The next fault may have met it.
+            // A request that outlasts the period may have met the next fault.
             if operation.returned_us.min(due_us) > during_us.end {
                 continue;
             }
+
             self.demanded += 1;
-            // An earlier request may fail, but must not hang: its client would escape the demand.
+            // A request from before the period may fail, but must not hang, because its client would then
+            // escape the demand.
             let is_done = matches!(operation.outcome, Outcome::Ok(_)) || operation.invoked_us < from_us;
             let late_us = is_done.then(|| operation.returned_us.saturating_sub(due_us));
             if late_us != Some(0) {
@@ -74,7 +77,8 @@ impl Findings {
         counts
     }
 
-    /// One message for all that was wrong, with the events that led to it.
+    /// Returns one message for all that was wrong, with the events that led to it, or `None` if nothing was
+    /// wrong.
     pub fn complaint(&self) -> Option<String> {
         let missed = (1..=MISSES_TOLD)
             .zip(&self.misses)

@@ -25,6 +25,7 @@ pub fn run(plan: &Plan, testbed: &mut dyn Testbed) -> Findings {
         Drill::RivalPromotions => promotion::rivals,
         Drill::CrashedPromotion => promotion::crashed,
     };
+
     let mut operator = operator::Operator::new(plan, testbed);
     let formed = operator.await_voters(&[&plan.voters()]);
     let ended = formed.and_then(|_| drill(&mut operator));

@@ -1,4 +1,4 @@
-//! The steps that drills are made of. The clients work on during each.
+//! The steps that drills are made of. The clients keep working during each step.
 
 use std::ops::Range;
 
@@ -15,13 +15,14 @@ use crate::findings::{Demand, Findings, Miss};
 use crate::plan::{Plan, name};
 use crate::testbed::{Request, Response, SECOND_US, Testbed};
 
-/// What has not happened after this time never will.
+/// How long `eventually` keeps trying before it fails.
 const EVENTUALLY_US: u64 = 120 * SECOND_US;
 const RETRY_US: u64 = 250_000;
 /// The limit for a promotion or a planned switch.
 const COMMAND_US: u64 = 30 * SECOND_US;
 
-/// What an attempt has found, or why it is to be repeated.
+/// The result of one attempt. The inner error says why the attempt is to be repeated; the outer one ends the
+/// drill.
 type Attempt<T> = Result<Result<T, String>>;
 
 pub struct Operator<'a> {
@@ -59,6 +60,7 @@ impl<'a> Operator<'a> {
         self.testbed.now_us()
     }
 
+    /// Draws a random number below `end`.
     pub fn below(&mut self, end: u64) -> u64 {
         random::next(&mut self.random) % end
     }
@@ -84,13 +86,15 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
-    /// Mostly a short time, and at times a second: the steps of a protocol differ as much.
+    /// Waits for a random time: mostly short, and sometimes up to a second, because the steps of a protocol
+    /// vary as much.
     pub fn hesitate(&mut self) -> Result<()> {
         let most_us = self.pick(&[10_000, 30_000, 100_000, 300_000, SECOND_US]);
         let us = self.below(most_us);
         self.wait(us)
     }
 
+    /// Repeats `attempt` until it has a result. Fails after `EVENTUALLY_US`.
     pub fn eventually<T>(&mut self, mut attempt: impl FnMut(&mut Self) -> Attempt<T>) -> Result<T> {
         let deadline_us = self.now_us() + EVENTUALLY_US;
         loop {
@@ -112,7 +116,7 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
-    /// The links come and go, and are whole in the end.
+    /// Cuts and heals the links several times, and leaves them healed.
     pub fn flap(&mut self, links: &[(usize, usize)]) -> Result<()> {
         self.note("a link between sites flapped");
         for _ in 0..4 {
@@ -159,7 +163,8 @@ impl<'a> Operator<'a> {
         nodes.into_iter().zip(sent?).map(|(node, sent)| Ok((node, self.receive(&sent)?))).collect()
     }
 
-    /// One request must be enough, and quick. Returns its data.
+    /// Sends an operator's command, and returns the response's data. A miss is recorded if the command is
+    /// slow or has to be repeated.
     pub fn command(&mut self, what: &str, node: usize, request: impl Fn() -> Request) -> Result<Value> {
         let asked_us = self.now_us();
         let response = self.ask(node, request())?;
@@ -168,6 +173,7 @@ impl<'a> Operator<'a> {
             self.time(what, during_us, COMMAND_US);
             return Ok(response.body["data"].clone());
         }
+
         let what = format!("{what} had to be repeated after {response}");
         self.findings.misses.push(Miss { during_us, late_us: None, what });
         self.insist(node, request)
@@ -182,7 +188,8 @@ impl<'a> Operator<'a> {
         })
     }
 
-    /// The request must be refused for good, with these words in its reason, and must never succeed before.
+    /// Repeats a request until it is refused with status 400 and `reason` in the error message. Fails if it
+    /// ever succeeds.
     pub fn expect_refusal(
         &mut self,
         event: &'static str,
@@ -221,11 +228,13 @@ impl<'a> Operator<'a> {
                 };
                 leaders.push(leader);
             }
+
             if let Some((node, read)) =
                 operator.ask_all("secret/config")?.into_iter().find(|(_, read)| !read.is_success())
             {
                 return Ok(Err(format!("{} answers a read with {read}", name(node))));
             }
+
             leaders.dedup();
             Ok(if leaders.len() == 1 {
                 Ok(leaders[0])
@@ -251,6 +260,7 @@ impl<'a> Operator<'a> {
         for shift in 0..self.plan.nodes.len() {
             self.at_every_node(Role::Reader, shift)?;
         }
+
         let history = &mut self.clients.history;
         let reports: Vec<_> = match fork {
             Some(fork) => {
@@ -261,6 +271,7 @@ impl<'a> Operator<'a> {
         for (what, report) in reports {
             ensure!(report.judgement() == Judgement::Clean, "{what} is not that of one server: {report}");
         }
+
         for demand in self.demands.drain(..) {
             self.findings.judge(&demand, history);
         }
@@ -268,7 +279,7 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
-    /// Each node serves one request, for the key that is `shift` places after its own.
+    /// Has each node serve one request, for the key that is `shift` places after its own.
     fn at_every_node(&mut self, role: Role, shift: usize) -> Result<()> {
         let nodes = self.plan.nodes.len();
         self.eventually(|operator| {
@@ -286,11 +297,11 @@ impl<'a> Operator<'a> {
         while !self.clients.are_idle() {
             self.tick()?;
         }
-        // What is sent next is certainly later.
+        // One more tick makes sure that the next request is later than all answers.
         self.tick()
     }
 
-    /// The requests of this load that these clients were served, in the order of their answers.
+    /// Returns the successful requests of the current load from these clients, in the order of their answers.
     pub fn served(&self, roles: &[Role], nodes: &[usize]) -> impl Iterator<Item = &Operation> {
         let clients = clients_at(roles, nodes);
         let is_served =
@@ -298,17 +309,19 @@ impl<'a> Operator<'a> {
         self.clients.history.iter().filter(is_served)
     }
 
-    /// Noticing a fault, an election, new connections, and the new leader's first entry.
+    /// Returns the time allowed for a takeover: noticing a fault, an election, new connections, and the new
+    /// leader's first entry.
     pub fn takeover_us(&self) -> u64 {
         3 * SECOND_US + 20 * self.plan.round_trip_us
     }
 
-    /// With the conflicts that a write may meet.
+    /// Returns the time allowed for a request, including the conflicts that a write may meet.
     pub fn request_us(&self) -> u64 {
         SECOND_US + 12 * self.plan.round_trip_us
     }
 
-    /// No request of these clients since `from_us` may have failed, or have waited for a takeover after `settled_us`.
+    /// Demands that no request of these clients from `from_us` until now has failed, or has waited for a
+    /// takeover after `settled_us`. The demand is checked by `judge_load`.
     pub fn demand(&mut self, roles: &[Role], nodes: &[usize], from_us: u64, settled_us: u64) {
         let clients = clients_at(roles, nodes);
         let (during_us, takeover_us, request_us) =
@@ -316,7 +329,7 @@ impl<'a> Operator<'a> {
         self.demands.push(Demand { clients, during_us, settled_us, takeover_us, request_us });
     }
 
-    /// Records how long something took, and holds that against its limit.
+    /// Records how long something took, and a miss if that exceeds its limit.
     pub fn time(&mut self, what: &str, during_us: Range<u64>, limit_us: u64) {
         let took_us = during_us.end.saturating_sub(during_us.start);
         let key = format!("{what}, sites {} ms apart", self.plan.round_trip_us / 1_000);
@@ -334,6 +347,8 @@ fn clients_at(roles: &[Role], nodes: &[usize]) -> Vec<u32> {
     roles.iter().flat_map(|role| nodes.iter().map(|node| role.at(*node) as u32)).collect()
 }
 
+/// Returns the leader in a Raft configuration, if that lists all nodes and one of the `allowed` sets of
+/// voters.
 fn leader_of(configuration: &Response, nodes: usize, allowed: &[&[usize]]) -> Option<usize> {
     let servers = configuration.body["data"]["config"]["servers"].as_array()?;
     let is = |node: usize, what: &str| {

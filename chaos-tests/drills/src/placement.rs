@@ -13,13 +13,14 @@ const AUTOPILOT: &str = "sys/storage/raft/autopilot/configuration";
 const WORK_US: u64 = 50_000;
 const SPARE_AFTER_S: u64 = 10;
 
-/// One of three sites is lost and comes back, twice. Nobody acts.
+/// One of three sites is lost and comes back, twice. The cluster must cope without an operator.
 pub fn three_sites(operator: &mut Operator<'_>) -> Result<()> {
     let plan = operator.plan;
     let preferred = operator.pick(&['a', 'b', 'c']);
     operator.insist(0, || Request::post(AUTOPILOT, json!({ "leader_zone": preferred })))?;
     await_leader_in(operator, preferred)?;
     operator.start_load()?;
+
     for zone in [preferred, operator.pick(&['a', 'b', 'c'])] {
         let (site, began_us) = (plan.site(zone), operator.now_us());
         operator.wait(3 * SECOND_US)?;
@@ -30,9 +31,12 @@ pub fn three_sites(operator: &mut Operator<'_>) -> Result<()> {
             operator.note("its nodes were killed");
             operator.kill(&site)?;
         }
+
         let settled_us = operator.now_us() + operator.takeover_us();
         operator.wait(operator.takeover_us() + operator.request_us())?;
         operator.demand(&Role::ALL, &others, began_us, settled_us);
+
+        // Judge the longest time in which no write was served.
         let written = operator.served(&[Role::Writer], &others).map(|write| write.returned_us.max(lost_us));
         let times: Vec<u64> = [lost_us].into_iter().chain(written).chain([operator.now_us()]).collect();
         let gap = times.windows(2).max_by_key(|pair| pair[1] - pair[0]).context("no time has passed")?;
@@ -41,8 +45,9 @@ pub fn three_sites(operator: &mut Operator<'_>) -> Result<()> {
         } else {
             "no writes without another site"
         };
-        // Two seconds at 100 ms.
+        // The limit is 20 round trips, and at least two seconds.
         operator.time(what, gap[0]..gap[1], 20 * plan.round_trip_us.max(100_000));
+
         let back_us = operator.now_us();
         operator.note("a lost site came back");
         operator.cut(&[])?;
@@ -72,16 +77,19 @@ pub fn spares(operator: &mut Operator<'_>) -> Result<()> {
         Request::post(AUTOPILOT, json!({ "spare_promotion_threshold": format!("{SPARE_AFTER_S}s") }))
     })?;
     operator.start_load()?;
+
     let (mut voters, mut dead) = (plan.voters(), Vec::new());
     for zone in operator.pick(&[['a', 'b'], ['b', 'a']]) {
         let find =
             |suffrage| plan.nodes.iter().position(|node| *node == (zone, suffrage)).context("no such node");
         let (voter, spare, began_us) = (find(Suffrage::Voter)?, find(Suffrage::Spare)?, operator.now_us());
         operator.wait(3 * SECOND_US)?;
+
         let killed_us = operator.now_us();
         operator.note("a voter with a spare was killed");
         operator.kill(&[voter])?;
         dead.push(voter);
+
         voters.retain(|node| *node != voter);
         voters.push(spare);
         voters.sort_unstable();
@@ -93,6 +101,7 @@ pub fn spares(operator: &mut Operator<'_>) -> Result<()> {
         );
         operator.demand(&Role::ALL, &plan.all_but(&dead), began_us, killed_us + operator.takeover_us());
     }
+
     operator.note("replaced voters came back");
     operator.start_all()?;
     operator.await_voters(&[&voters])?;
@@ -101,7 +110,7 @@ pub fn spares(operator: &mut Operator<'_>) -> Result<()> {
     operator.judge_load(None)
 }
 
-/// Two sites in daily life: what distance costs, a bad link, mistakes, and planned switches.
+/// Two sites in daily use: the cost of distance, a bad link, an operator's mistakes, and planned switches.
 pub fn switch(operator: &mut Operator<'_>) -> Result<()> {
     let plan = operator.plan;
     let (first, second, all) = (plan.site('a'), plan.site('b'), plan.all_but(&[]));
@@ -111,6 +120,7 @@ pub fn switch(operator: &mut Operator<'_>) -> Result<()> {
     usual_time(operator, "a usual write at the first site", Role::Writer, &first, 0)?;
     usual_time(operator, "a usual read at the second site", Role::Reader, &second, 1)?;
     usual_time(operator, "a usual write at the second site", Role::Writer, &second, 2)?;
+
     operator.flap(&plan.links_of(&second))?;
     operator.await_voters(&[&first])?;
     operator.wait(operator.takeover_us())?;
@@ -123,12 +133,14 @@ pub fn switch(operator: &mut Operator<'_>) -> Result<()> {
     if operator.below(2) == 0 {
         demote_all(operator, &first, node)?;
     }
+
     let asked_us = operator.now_us();
     operator.command("a planned switch", node, || switch_to("b"))?;
     operator.note("the sites were switched");
     let leader = operator.await_voters(&[&second])?;
     operator.wait(operator.request_us())?;
     operator.demand(&Role::ALL, &all, began_us, operator.now_us() - operator.request_us());
+
     let times = operator.served(&Role::ALL, &all).map(|request| request.invoked_us..request.returned_us);
     let slowest = times.filter(|time| time.end > asked_us).max_by_key(|time| time.end - time.start);
     let limit_us = operator.takeover_us() + operator.request_us();
@@ -145,14 +157,14 @@ pub fn switch(operator: &mut Operator<'_>) -> Result<()> {
     operator.kill(&[leader])?;
     operator.receive(&sent)?;
     operator.start_all()?;
-    // It never began, or it completes itself.
+    // The switch has either not begun, or completes by itself.
     operator.await_voters(&[&first, &second])?;
     operator.insist(node, || switch_to("a"))?;
     operator.await_voters(&[&first])?;
     operator.judge_load(None)
 }
 
-/// The median request takes so many round trips between the sites.
+/// Checks that the median request takes no more than about `round_trips` round trips between the sites.
 fn usual_time(
     operator: &mut Operator<'_>,
     what: &str,
@@ -169,7 +181,7 @@ fn usual_time(
     Ok(())
 }
 
-/// Asks for the demotion of all voters at once: some must remain. Then all get their votes back.
+/// Asks for the demotion of all voters at once, and checks that some remain. Then promotes them all again.
 fn demote_all(operator: &mut Operator<'_>, voters: &[usize], at: usize) -> Result<()> {
     let request = |verb: &str, node| {
         Request::post(&format!("sys/storage/raft/{verb}"), json!({ "server_id": name(node) }))
@@ -180,6 +192,7 @@ fn demote_all(operator: &mut Operator<'_>, voters: &[usize], at: usize) -> Resul
     for sent in sent? {
         demoted += usize::from(operator.receive(&sent)?.is_success());
     }
+
     ensure!(demoted < voters.len(), "the last voter was demoted");
     operator.note("the demotion of all voters was refused");
     for node in voters {

@@ -20,7 +20,7 @@ pub enum Drill {
 }
 
 impl Drill {
-    /// Seeds take these in turns.
+    /// The drills that seeds take in turns.
     const ALL: [Self; 6] = [
         Self::Spares,
         Self::Promotion,
@@ -62,9 +62,9 @@ pub enum Suffrage {
 #[derive(Clone)]
 pub struct Plan {
     pub drill: Drill,
-    /// The zone and the first suffrage of each. The first node votes.
+    /// The zone and the initial suffrage of each node. The first node is a voter.
     pub nodes: Vec<(char, Suffrage)>,
-    /// Between any two sites.
+    /// The round trip between any two sites.
     pub round_trip_us: u64,
     pub(crate) random: u64,
 }
@@ -74,6 +74,9 @@ impl Plan {
         let drill = drill.unwrap_or(Drill::ALL[seed as usize % Drill::ALL.len()]);
         let mut random = seed;
         let round_trip_us = 1_000 * ROUND_TRIPS_MS[random::next(&mut random) as usize % ROUND_TRIPS_MS.len()];
+
+        // The three strings are the zones of the voters, the non-voters and the spares, with one letter per
+        // node.
         let zones = match drill {
             Drill::ThreeSites if random::next(&mut random).is_multiple_of(2) => ["abc", "", ""],
             Drill::ThreeSites => ["aabbc", "", ""],
@@ -83,6 +86,7 @@ impl Plan {
             }
             Drill::RivalPromotions => ["a", "bbbccc", ""],
         };
+
         let groups = zones.into_iter().zip([Suffrage::Voter, Suffrage::NonVoter, Suffrage::Spare]);
         let nodes = groups.flat_map(|(zones, suffrage)| zones.chars().map(move |zone| (zone, suffrage)));
         Self { drill, nodes: nodes.collect(), round_trip_us, random }

@@ -1,5 +1,5 @@
-//! Drills in which the site with the voters is lost, and another is promoted. Writes may be lost, but only those that the
-//! promotion admits to, and no two states may ever be merged.
+//! Drills in which the site with the voters is lost, and another is promoted. Only the writes that the
+//! promotion reports as possibly lost may be lost, and no two states may ever be merged.
 
 use anyhow::{Context as _, Result, ensure};
 use conclave_faults::Checker;
@@ -11,7 +11,8 @@ use crate::operator::Operator;
 use crate::plan::name;
 use crate::testbed::{Request, Response, SECOND_US};
 
-/// From the return of the links: connections that were tried meanwhile must time out first.
+/// The time within which the old site must fence itself once the links are back. Connection attempts from
+/// before that must time out first.
 const FENCING_US: u64 = 10 * SECOND_US;
 /// After this time, a promotion that was not committed has been given up.
 const WITHDRAWAL_US: u64 = 15 * SECOND_US;
@@ -26,7 +27,7 @@ fn dry_run(zone: char) -> Request {
     Request::post("sys/cluster/promote", json!({ "zone": zone, "dry_run": true }))
 }
 
-/// The second site is promoted, and the first returns. Then the same the other way round.
+/// The second site is promoted, and the first returns. Then the first is promoted, and the second returns.
 pub fn there_and_back(operator: &mut Operator<'_>) -> Result<()> {
     let refused = operator.pick(&['b', 'a']);
     for zone in ['b', 'a'] {
@@ -40,6 +41,7 @@ pub fn there_and_back(operator: &mut Operator<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Checks that promotions which would be wrong or unsafe are refused, and that the old site keeps serving.
 fn refusals(operator: &mut Operator<'_>, zone: char) -> Result<()> {
     let plan = operator.plan;
     let (site, began_us) = (plan.site(zone), operator.now_us());
@@ -52,6 +54,7 @@ fn refusals(operator: &mut Operator<'_>, zone: char) -> Result<()> {
         site[0],
         || promote(zone),
     )?;
+
     let (mut links, last) = (plan.links_of(&site), (site[2], operator.pick(&old)));
     links.retain(|link| *link != last);
     operator.cut(&links)?;
@@ -62,6 +65,7 @@ fn refusals(operator: &mut Operator<'_>, zone: char) -> Result<()> {
         site[0],
         || promote(zone),
     )?;
+
     operator.cut(&plan.links_of(&site[..1]))?;
     operator.expect_refusal(
         "a promotion was refused at a minority of its zone",
@@ -69,6 +73,7 @@ fn refusals(operator: &mut Operator<'_>, zone: char) -> Result<()> {
         site[0],
         || promote(zone),
     )?;
+
     operator.cut(&[])?;
     operator.await_voters(&[&old])?;
     operator.demand(&Role::ALL, &old, began_us, began_us);
@@ -86,12 +91,15 @@ fn part(operator: &mut Operator<'_>, site: &[usize]) -> Result<usize> {
     Ok(behind)
 }
 
+/// Loses the site with the voters, promotes `zone`, and lets the old site return. Returns how the history
+/// forked.
 fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Result<Fork> {
     let site = operator.plan.site(zone);
     let (old, lost) = (operator.plan.all_but(&site), format!("lost-to-{zone}"));
     let behind = part(operator, &site)?;
     let apart_us = operator.now_us();
     write_mark(operator, old[0], &lost)?;
+
     if operator.below(2) == 0 {
         operator.note("its nodes were killed");
         operator.kill(&old)?;
@@ -107,6 +115,7 @@ fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Resul
         "{}: a promotion would lose entry {shown}: {draft}",
         Checker::LostWrites
     );
+
     let answer = operator.command("a promotion", behind, || promote(zone))?;
     let promoted_us = operator.now_us();
     operator.note("a site was promoted");
@@ -116,12 +125,14 @@ fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Resul
         "{}: a node of the zone had entry {shown}, but the promotion lacks it: {answer}",
         Checker::LostWrites
     );
+
     let fork = Fork { cut_index, ..fork_of(operator, &answer, old_epoch, apart_us)? };
     operator.time(
         "the time before the cut that may be lost",
         fork.complete_until_us..apart_us,
         operator.takeover_us(),
     );
+
     activate(operator, behind)?;
     reunite(operator, &site, old_epoch)?;
     operator.demand(&Role::ALL, &site, promoted_us, promoted_us + operator.takeover_us());
@@ -130,6 +141,7 @@ fn undisturbed(operator: &mut Operator<'_>, zone: char, old_epoch: u64) -> Resul
     Ok(fork)
 }
 
+/// Builds the fork from the promotion's answer, with its `complete_until` converted to the testbed's time.
 fn fork_of(operator: &Operator<'_>, answer: &Value, old_epoch: u64, apart_us: u64) -> Result<Fork> {
     let until = answer["complete_until"].as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
     let until = until
@@ -139,18 +151,20 @@ fn fork_of(operator: &Operator<'_>, answer: &Value, old_epoch: u64, apart_us: u6
     Ok(Fork { old_epoch, complete_until_us, cut_index: None, apart_us })
 }
 
-/// A promoted cluster must be held until its operator says otherwise.
+/// Checks that the promoted cluster is held, and activates it.
 fn activate(operator: &mut Operator<'_>, node: usize) -> Result<()> {
     let hold = operator.insist(node, || Request::get("sys/hold"))?;
     ensure!(hold["held"] == true, "the promoted cluster is not held: {hold}");
     operator.insist(node, || Request::post("sys/activate", json!({}))).map(drop)
 }
 
-/// The old site runs on its own for a while, and then meets the promoted one: it must fence itself, and come back without votes.
+/// Lets the old site run on its own for a while, and then meet the promoted one. The old site must fence
+/// itself, and come back as non-voters.
 fn reunite(operator: &mut Operator<'_>, site: &[usize], old_epoch: u64) -> Result<()> {
     operator.start_all()?;
     let us = operator.pick(&[0, 5 * SECOND_US]);
     operator.wait(us)?;
+
     let (old, mut links) = (operator.plan.all_but(site), operator.plan.links_of(site));
     match operator.below(3) {
         0 => operator.flap(&links)?,
@@ -165,6 +179,7 @@ fn reunite(operator: &mut Operator<'_>, site: &[usize], old_epoch: u64) -> Resul
         }
         _ => {}
     }
+
     operator.cut(&[])?;
     operator.note("the old site met the promoted one");
     let met_us = operator.now_us();
@@ -191,19 +206,22 @@ fn time_fencing(operator: &mut Operator<'_>, old: &[usize], old_epoch: u64, met_
     last_us.saturating_sub(met_us)
 }
 
-/// Something happens in the middle of a promotion.
+/// A promotion is disturbed midway: by a second promotion, by killed nodes, or by the old site's return.
 pub fn disturbed(operator: &mut Operator<'_>) -> Result<()> {
     let (site, old_epoch) = (operator.plan.site('b'), operator.start_load()?);
     part(operator, &site)?;
     let (apart_us, node) = (operator.now_us(), operator.pick(&site));
     operator.insist(node, || dry_run('b'))?;
-    // Most of a promotion's time goes into waiting for the old site. Its steps follow waits as long as a dry run's.
+
+    // Most of a promotion's time goes into waits for the old site, each as long as a dry run. Its steps
+    // follow these waits, so a dry run is timed to aim the disturbance at a step.
     let asked_us = operator.now_us();
     operator.insist(node, || dry_run('b'))?;
     let survey_us = operator.now_us() - asked_us;
     let any_us = operator.below(3 * survey_us);
     let step_us = operator.pick(&[survey_us, 2 * survey_us, any_us]);
     let mut sent = vec![operator.send(node, promote('b'))?];
+
     match operator.below(5) {
         0 => {
             operator.note("two promotions of one zone ran at once");
@@ -224,13 +242,14 @@ pub fn disturbed(operator: &mut Operator<'_>) -> Result<()> {
             }
         }
         _ => {
-            // New connections take their time.
+            // The links return a little early, because new connections take time.
             let early_us = operator.below(4 * operator.plan.round_trip_us);
             operator.wait(step_us.saturating_sub(early_us))?;
             operator.hesitate()?;
             return old_site_returns(operator, &sent[0], old_epoch);
         }
     }
+
     for sent in &sent {
         if !operator.receive(sent)?.is_success() {
             operator.note("a promotion had to be repeated");
@@ -239,7 +258,7 @@ pub fn disturbed(operator: &mut Operator<'_>) -> Result<()> {
     repeat_until_promoted(operator, node, old_epoch, apart_us)
 }
 
-/// The testbed disturbs the promotion.
+/// A promotion is repeated until it succeeds, while the testbed crashes nodes at a fail point.
 pub fn crashed(operator: &mut Operator<'_>) -> Result<()> {
     let (site, old_epoch) = (operator.plan.site('b'), operator.start_load()?);
     let (node, apart_us) = (part(operator, &site)?, operator.now_us());
@@ -261,15 +280,18 @@ fn repeat_until_promoted(
     operator.judge_load(Some(fork))
 }
 
-/// Nobody repeats the command. Either site may win, but the answer must not have said otherwise, and no node may be stranded.
+/// The old site returns during a promotion, and nobody repeats the command. Either site may win, but the
+/// command's answer must not contradict the result, and no node may be stranded.
 fn old_site_returns(operator: &mut Operator<'_>, promotion: &Sent, old_epoch: u64) -> Result<()> {
     let plan = operator.plan;
     let (old, site) = (plan.site('a'), plan.site('b'));
+
     operator.note("the old site came back during a promotion");
     match operator.below(2) {
         0 => operator.flap(&plan.links_of(&site))?,
         _ => operator.cut(&[])?,
     }
+
     let response = operator.receive(promotion)?;
     operator.wait(WITHDRAWAL_US)?;
     let is_promoted = site.contains(&operator.await_voters(&[&old, &site])?);
@@ -279,6 +301,7 @@ fn old_site_returns(operator: &mut Operator<'_>, promotion: &Sent, old_epoch: u6
         return operator.judge_load(None);
     }
     ensure!(response.status != 400, "a promotion took effect after it had answered {response}");
+
     operator.note("the promotion prevailed");
     let served = operator.served(&[Role::Writer, Role::Reader], &site);
     let promoted = served.filter(|request| position(request).is_some_and(|(epoch, _)| epoch > old_epoch));
@@ -295,15 +318,18 @@ pub fn rivals(operator: &mut Operator<'_>) -> Result<()> {
     let [old, second, third] = ['a', 'b', 'c'].map(|zone| plan.site(zone));
     write_mark(operator, old[0], "shared")?;
     ensure!(has_mark(operator, "shared")?, "a write is lost without any fault");
+
     let are_apart = operator.below(2) == 0;
     operator
         .cut(&[plan.links_of(&old), plan.links_of(if are_apart { &second[..] } else { &[] })].concat())?;
     write_mark(operator, old[0], "only-at-a")?;
+
     operator.insist(second[0], || dry_run('b'))?;
     let one = operator.send(second[0], promote('b'))?;
     operator.hesitate()?;
     let other = operator.send(third[0], promote('c'))?;
     let answers = [operator.receive(&one)?, operator.receive(&other)?];
+
     let rivals = [('b', &second, "only-at-b"), ('c', &third, "only-at-c")];
     if are_apart {
         operator.note("two zones were promoted apart from each other");
@@ -311,7 +337,8 @@ pub fn rivals(operator: &mut Operator<'_>) -> Result<()> {
             operator.insist(site[0], || promote(zone))?;
             write_mark(operator, site[0], mark)?;
         }
-        // A node that has rejoined the loser is unknown to the winner, and needs an operator. So the old site comes last.
+        // A node that has rejoined the losing zone is unknown to the winner, and would need an operator. So
+        // the old site returns last.
         operator.kill(&old)?;
         operator.cut(&[])?;
         operator.await_voters(&[&second, &third])?;
@@ -319,6 +346,7 @@ pub fn rivals(operator: &mut Operator<'_>) -> Result<()> {
     } else {
         operator.note("two zones that reach each other were promoted at once");
     }
+
     operator.cut(&[])?;
     operator.wait(WITHDRAWAL_US)?;
     let leader = operator.await_voters(&[&old, &second, &third])?;
@@ -327,6 +355,8 @@ pub fn rivals(operator: &mut Operator<'_>) -> Result<()> {
         !is_undone || !(are_apart || answers.iter().any(|answer| answer.is_success())),
         "a promotion was undone"
     );
+
+    // The winner has its own write, and the losers' writes are listed as lost.
     ensure!(has_mark(operator, "shared")?, "a write that all nodes had is lost");
     for (zone, site, mark) in rivals.into_iter().filter(|_| are_apart).chain([('a', &old, "only-at-a")]) {
         if site.contains(&leader) {
@@ -339,6 +369,7 @@ pub fn rivals(operator: &mut Operator<'_>) -> Result<()> {
             expect_listed(operator, site, mark)?;
         }
     }
+
     operator.start_load()?;
     operator.wait(2 * SECOND_US)?;
     operator.judge_load(None)
@@ -350,7 +381,7 @@ fn write_mark(operator: &mut Operator<'_>, node: usize, mark: &str) -> Result<()
         .map(drop)
 }
 
-/// All nodes must agree.
+/// Returns whether the secret `mark` exists. Fails if the nodes disagree.
 fn has_mark(operator: &mut Operator<'_>, mark: &str) -> Result<bool> {
     let found: Vec<bool> = operator.eventually(|operator| {
         let is_there = |(node, response): (usize, Response)| match response.status {
@@ -363,11 +394,13 @@ fn has_mark(operator: &mut Operator<'_>, mark: &str) -> Result<bool> {
     Ok(found[0])
 }
 
-/// The most advanced data that a superseded site has set aside has the secret among the lost writes.
+/// Checks that the secret `mark` is listed among the lost writes of a superseded site, in the most advanced
+/// data that the site has set aside.
 fn expect_listed(operator: &mut Operator<'_>, site: &[usize], mark: &str) -> Result<()> {
     if !operator.testbed.keeps_superseded_data() {
         return Ok(());
     }
+
     let (node, folder) = operator.eventually(|operator| {
         let overview = operator.insist(site[0], || Request::get("sys/cluster/lost"))?;
         let first = overview["folders"].as_array().into_iter().flatten().find_map(|folder| {
@@ -377,6 +410,7 @@ fn expect_listed(operator: &mut Operator<'_>, site: &[usize], mark: &str) -> Res
         let first = first.filter(|_| overview["unanswered"][0].is_null());
         Ok(first.ok_or_else(|| format!("the data with {mark} is not found: {overview}")))
     })?;
+
     let lost = operator.insist(node, || Request::get(&format!("sys/cluster/lost/{folder}")))?;
     ensure!(lost["changes"].to_string().contains(mark), "the lost secret {mark} is not listed: {lost}");
     operator.note("a lost write was listed");

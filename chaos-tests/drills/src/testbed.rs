@@ -10,10 +10,10 @@ pub const SECOND_US: u64 = 1_000_000;
 pub const STALE_S: u64 = 120;
 pub const CONSISTENCY: &str = "x-conclave-consistency";
 
-/// It is sent with a root token, from the site of the node that is asked.
+/// A request that the testbed sends with a root token, from the site of the node that is asked.
 pub struct Request {
     pub path: String,
-    /// With one it is a POST, else a GET.
+    /// A request with a body is a POST, and one without is a GET.
     pub body: Option<Value>,
     pub headers: Vec<(&'static str, String)>,
 }
@@ -49,7 +49,7 @@ impl std::fmt::Display for Response {
     }
 }
 
-/// Its sender is dropped if the connection breaks.
+/// A response that has yet to arrive. The channel's sender is dropped if the connection breaks.
 pub type Pending = Receiver<Response>;
 
 pub trait Testbed {
@@ -63,7 +63,7 @@ pub trait Testbed {
 
     fn send(&mut self, node: usize, request: Request) -> Result<Pending>;
 
-    /// Nothing passes between the nodes of each pair any more, and all other links are whole.
+    /// Cuts the link between the nodes of each pair, and heals all other links.
     fn cut(&mut self, pairs: &[(usize, usize)]) -> Result<()>;
 
     /// Whether the last call of [`Testbed::cut`] has yet to take its full effect.
@@ -71,9 +71,9 @@ pub trait Testbed {
 
     fn kill(&mut self, node: usize) -> Result<()>;
 
-    /// Starts a node that was killed, and sees to it that it gets unsealed.
+    /// Starts a node that was killed, and makes sure that it gets unsealed.
     fn start(&mut self, node: usize) -> Result<()>;
 
-    /// Whether a fenced node sets its data aside. Else the testbed gives it an empty disk.
+    /// Returns whether a fenced node sets its data aside. If not, the testbed gives the node an empty disk.
     fn keeps_superseded_data(&self) -> bool;
 }

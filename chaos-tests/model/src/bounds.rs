@@ -8,13 +8,14 @@ use conclave_consensus::{LEASE_MAX, Members, Settings};
 
 use crate::raft::{Membership, Nodes};
 
+/// How many more events of each kind may happen. The bounds keep the state space finite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Budget {
-    /// Beside those of handovers.
+    /// Elections, not counting those that handovers cause.
     pub elections: u8,
-    /// Or resignations.
+    /// Handovers and resignations.
     pub handovers: u8,
-    /// Of the membership.
+    /// Changes of the membership.
     pub changes: u8,
     pub restarts: u8,
     /// Messages that arrive late, one at a time, or whose answer is lost.
@@ -45,14 +46,14 @@ pub struct Bounds {
     pub name: &'static str,
     /// A letter for the zone of each node, or `-` for none.
     pub zones: &'static str,
-    /// The first so many nodes.
+    /// The number of voters, which are the first nodes.
     pub voters: u64,
-    /// On a leader's clock.
+    /// The length of a tick on a leader's clock.
     pub tick: Duration,
-    /// All nodes begin with the first, and may restart with any.
+    /// All nodes begin with the first of these settings, and may restart with any of them.
     pub settings: Vec<Settings>,
     pub budget: Budget,
-    /// Else a zone has the same founder each time.
+    /// Whether different members of a zone may found epochs. If not, a zone has the same founder each time.
     pub has_rival_founders: bool,
     members: HashMap<Membership, Arc<Members>>,
 }
@@ -139,6 +140,8 @@ impl Bounds {
             has_rival_founders: true,
             members: HashMap::new(),
         };
+
+        // Build every possible membership once, so that `members` only has to look it up.
         for members in bounds.nodes().subsets() {
             for voters in members.subsets() {
                 let zones = members.iter().map(|id| (id, bounds.zone(id).to_owned())).collect();
@@ -149,7 +152,8 @@ impl Bounds {
         bounds
     }
 
-    /// The longest lease has so many ticks, and the first has one. A restart may turn leases off, or ask for far too long a one.
+    /// Turns leases on. The longest lease lasts `ticks` ticks, and the initial lease one tick. A restart may
+    /// turn leases off, or ask for a lease that is far too long.
     fn with_leases(self, ticks: u32) -> Self {
         let tick = LEASE_MAX / ticks;
         Self { tick, settings: [tick, Duration::ZERO, 10 * LEASE_MAX].map(with_lease).into(), ..self }
@@ -167,7 +171,7 @@ impl Bounds {
         self.zones[id as usize - 1..id as usize].trim_matches('-')
     }
 
-    /// As the machine is shown it.
+    /// Returns the membership in the form that the consensus machine takes.
     pub fn members(&self, membership: Membership) -> Arc<Members> {
         self.members[&membership].clone()
     }

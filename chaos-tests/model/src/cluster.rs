@@ -20,7 +20,7 @@ use crate::raft::{Membership, Nodes, Payload, Raft, Role};
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Cluster {
     pub nodes: Vec<Arc<Node>>,
-    /// Any other move may overtake it.
+    /// The message that is held back. Any other move may overtake it.
     pub delayed: Option<Arc<Message>>,
     pub budget: Budget,
     pub past: Past,
@@ -37,11 +37,11 @@ pub enum Move {
 pub enum Event {
     Send(Kind, u64),
     SendDelayed(Kind, u64),
-    /// The answer is lost.
+    /// The message arrives, but its answer is lost.
     SendOneWay(Kind, u64),
     ReleaseVote,
     CarryOutAction,
-    /// Rightly or not.
+    /// The node suspects that its leader has failed, rightly or not.
     SuspectLeader,
     GetPreVote(u64),
     MeasureDistance(Duration),
@@ -62,7 +62,7 @@ pub enum Event {
 }
 
 impl Cluster {
-    /// Node 1 leads, and all promises have run out.
+    /// Returns the initial state: node 1 leads, and all promises have run out.
     pub fn new(bounds: &Bounds) -> Self {
         let leader = LeaderId { term: 1, node_id: 1 };
         let membership = Membership { voters: (1..=bounds.voters).collect(), members: bounds.nodes() };
@@ -93,7 +93,8 @@ impl Cluster {
         Arc::make_mut(&mut self.nodes[id as usize - 1])
     }
 
-    /// `None`: the move is impossible, or beyond the budget.
+    /// Returns the state after a move, or `None` if the move is impossible, exceeds the budget, or changes
+    /// nothing.
     pub fn after(&self, next_move: Move, bounds: &Bounds) -> Option<Self> {
         let mut next = self.clone();
         match next_move {
@@ -109,7 +110,10 @@ impl Cluster {
             }
             Move::At(id, event) => next.apply(id, event, bounds)?,
         }
+
         next.forget_useless_votes();
+
+        // Each node that the move has changed gets to react.
         for (before, node) in self.nodes.iter().zip(&mut next.nodes).filter(|(before, node)| before != node) {
             let node = Arc::make_mut(node);
             node.step(bounds, node.machine.is_canvassing());
@@ -171,7 +175,7 @@ impl Cluster {
             }
             Event::Restart(settings) => {
                 spend(&mut self.budget.restarts)?;
-                // A message belongs to its connection.
+                // A delayed message to this node is lost with its connection.
                 self.delayed.take_if(|message| message.to == id);
                 let node = self.node_mut(id);
                 node.raft.restart();
@@ -218,12 +222,14 @@ impl Cluster {
         Some(())
     }
 
-    /// Any member may be asked at any time: safety must not rest on the checks of an operator's request.
+    /// Asks a node to found an epoch. Any member may be asked at any time, because safety must not depend on
+    /// the checks of an operator's request.
     fn found_epoch(&mut self, id: u64, number: u64, bounds: &Bounds) -> Option<()> {
         spend(&mut self.budget.promotions)?;
         // The members of a zone begin alike, so one of them stands for all as the first founder.
         let may_be_any = bounds.has_rival_founders && !self.past.foundings.is_empty();
         require(may_be_any || (1..id).all(|other| bounds.zone(other) != bounds.zone(id)))?;
+
         let now_ms = (bounds.budget.promotions - self.budget.promotions).into();
         self.past.foundings.push((id, number));
         let node = self.idle(id)?;
@@ -239,9 +245,10 @@ impl Cluster {
         if standings.values().any(|theirs| theirs.has_leader) {
             spend(&mut self.budget.sightings)?;
         }
+
         let node = self.idle(id)?;
         let situation = node.situation(bounds, false);
-        // A survey has acted on each answer before.
+        // A real survey has already acted on each answer as it arrived, so none may cause an action here.
         for theirs in standings.values() {
             node.machine.hear_standing(theirs.clone());
             require(node.machine.step(&situation).is_none())?;
@@ -255,12 +262,12 @@ impl Cluster {
         node.action.is_none().then(|| node.machine.standing(&node.situation(bounds, false)))
     }
 
-    /// The node, if its driver takes a call now.
+    /// Returns the node if it has no pending action, so that its driver would take a call now.
     fn idle(&mut self, id: u64) -> Option<&mut Node> {
         self.node(id).action.is_none().then(|| self.node_mut(id))
     }
 
-    /// Raft ignores a vote for an election that has ended.
+    /// Drops held votes for elections that have ended, because Raft would ignore them.
     fn forget_useless_votes(&mut self) {
         for id in 1..=self.nodes.len() as u64 {
             let Some(candidate) = self.node(id).held_vote else { continue };
@@ -272,6 +279,7 @@ impl Cluster {
     }
 }
 
+/// Takes one from a budget. Returns `None` if it is used up.
 fn spend(left: &mut u8) -> Option<()> {
     *left = left.checked_sub(1)?;
     Some(())

@@ -37,6 +37,7 @@ impl Model for Bounds {
 }
 
 impl Bounds {
+    /// Returns the events to try at a node. `Cluster::after` rejects those that are impossible.
     fn events(&self, cluster: &Cluster, id: u64) -> Vec<Event> {
         let node = cluster.node(id);
         let others = self.nodes().without(id);
@@ -44,6 +45,7 @@ impl Bounds {
             vec![Event::CarryOutAction, Event::ReleaseVote, Event::SuspectLeader, Event::EndChange];
         events.extend(self.settings.iter().copied().map(Event::Restart));
         events.extend(others.iter().map(Event::GetPreVote));
+
         let kinds: &[Kind] = match node.raft.role {
             Role::Follower => &[],
             Role::Candidate { .. } => &[Kind::VoteRequest],
@@ -56,6 +58,7 @@ impl Bounds {
                 [Event::Send(kind, to), Event::SendDelayed(kind, to), Event::SendOneWay(kind, to)]
             }));
         }
+
         if node.raft.is_leader() {
             events.extend([Event::Write, Event::Resign]);
             events.extend([Duration::ZERO, LEASE_MAX].map(Event::MeasureDistance));
@@ -68,6 +71,7 @@ impl Bounds {
                 Some(Change::Proposed) => {}
             }
         }
+
         if self.budget.promotions > 0 {
             let ballots = 1..=cluster.past.foundings.len() as u64 + 1;
             events.extend(ballots.map(|number| Event::FoundEpoch { number }));
@@ -80,7 +84,8 @@ impl Bounds {
     }
 }
 
-/// Another member gains its vote, loses it, or is removed. A leader leaves a change of itself to its successor.
+/// Returns the possible changes of the voters: another member gains its vote, loses it, or is removed. A
+/// leader leaves a change of itself to its successor.
 fn changes(now: Membership, leader: u64) -> impl Iterator<Item = Membership> {
     let all = now.members.without(leader).iter().flat_map(move |id| {
         [

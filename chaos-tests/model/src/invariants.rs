@@ -26,6 +26,7 @@ pub fn all(bounds: &Bounds) -> Vec<Property<Bounds>> {
         Property::always("no promotion with an acknowledged write is given up", no_write_is_withdrawn),
         Property::always("the later of two promotions prevails", later_promotion_prevails),
     ];
+
     // An interrupted promotion may need an operator.
     if bounds.budget.promotions == 0 {
         all.push(Property::always(
@@ -33,7 +34,8 @@ pub fn all(bounds: &Bounds) -> Vec<Property<Bounds>> {
             recovers,
         ));
     }
-    // Else the bounds would say more than was checked.
+
+    // The search must reach the end of the budget, or the bounds would claim more than was checked.
     all.push(Property::sometimes(
         "the whole budget is spent, and a new leader commits",
         |_, cluster: &Cluster| {

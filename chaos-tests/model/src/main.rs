@@ -36,21 +36,25 @@ fn main() -> ExitCode {
     if large || only.is_some() {
         all.extend(bounds::large());
     }
+
     let names = all.iter().map(|bounds| bounds.name).collect::<Vec<_>>().join(", ");
     all.retain(|bounds| only.as_ref().is_none_or(|name| name == bounds.name));
     if all.is_empty() {
         eprintln!("model: --only takes one of {names}");
         return ExitCode::FAILURE;
     }
+
     if all.into_iter().all(|bounds| holds(bounds, threads)) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// Explores all states within the bounds and prints the result. Returns whether every property holds.
 fn holds(bounds: Bounds, threads: usize) -> bool {
     let began = Instant::now();
     // Breadth first, so that a trace is short.
     let checker =
         bounds.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let Bounds { name, zones, budget, .. } = checker.model();
+
     for property in checker.model().properties() {
         match (property.expectation, checker.discovery(property.name)) {
             (Expectation::Always, Some(trace)) => {
@@ -65,6 +69,7 @@ fn holds(bounds: Bounds, threads: usize) -> bool {
             _ => {}
         }
     }
+
     let states = checker.unique_state_count();
     println!("{name}: holds in {states} states ({:.0?}): {} nodes, {budget:?}", began.elapsed(), zones.len());
     true

@@ -19,16 +19,17 @@ pub struct Node {
     pub machine: Machine,
     pub raft: Raft,
     pub epoch: EpochState,
-    /// Decided, and not carried out yet. Meanwhile Raft's messages arrive, but no step is taken.
+    /// An action that the machine has decided on, and that is not carried out yet. Meanwhile Raft's messages
+    /// arrive, but the machine takes no step.
     pub action: Option<Action>,
-    /// A candidate that Raft has voted for, and that does not know yet.
+    /// A candidate that Raft has voted for, and that has not been told yet.
     pub held_vote: Option<LeaderId>,
     pub change: Option<Change>,
     /// The cluster's time when this node last founded an epoch.
     pub now_ms: u64,
 }
 
-/// How far a membership change is that the machine has allowed.
+/// The progress of a membership change that the machine has allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Change {
     Begun,
@@ -44,6 +45,7 @@ impl Node {
         Self { machine, raft, epoch, action: None, held_vote: None, change: None, now_ms: 0 }
     }
 
+    /// Returns what the server's driver would show the machine about this node.
     pub fn situation(&self, bounds: &Bounds, is_leader_lost: bool) -> Situation {
         let raft = &self.raft;
         let (committed_at, committed) = raft.committed();
@@ -60,7 +62,7 @@ impl Node {
             epoch: self.epoch.clone(),
             takes_part: true,
             is_fenced: self.epoch.record.departure.is_some(),
-            // The other times are zero, which allows the most.
+            // The other durations are zero, which restricts the machine least.
             measured: Measurements {
                 is_leader_lost,
                 is_leader_confirmed: raft.is_established(),
@@ -104,7 +106,8 @@ impl Node {
         }
     }
 
-    /// Clocks drift in the worst way: that of every other node runs a third faster than a leader's.
+    /// Advances the node's clock. Clocks drift in the worst way: every other node's runs a third faster than
+    /// a leader's.
     pub fn tick(&mut self, tick: Duration) {
         if let Role::Leader { ages, .. } = &mut self.raft.role {
             ages.iter_mut().for_each(|age| *age = older(*age, tick));
@@ -122,7 +125,7 @@ impl Node {
     }
 }
 
-/// The age of a message one tick later. `None`: it is too old for any lease.
+/// Returns the age of a message one tick later, or `None` if the message is then too old for any lease.
 pub fn older(age: Option<u8>, tick: Duration) -> Option<u8> {
     age.map(|age| age + 1).filter(|age| tick * u32::from(*age) < LEASE_MAX)
 }

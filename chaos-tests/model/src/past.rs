@@ -1,4 +1,4 @@
-//! What has happened, and the nodes may have forgotten.
+//! Facts about the past that the invariants need, and that the nodes may have forgotten.
 
 use conclave_consensus::LeaderId;
 use conclave_proto::log::LogId;
@@ -17,16 +17,19 @@ pub struct Past {
 }
 
 impl Past {
+    /// Records what one move has changed at a node.
     pub fn record(&mut self, before: &Node, after: &Node, bounds: &Bounds) {
         let raft = &after.raft;
         if raft.is_leader() && bounds.has_leases() {
             self.last_elected = self.last_elected.max(raft.vote.leader);
         }
+
         for Entry { id, payload } in &raft.log[..=raft.commit] {
             if let (Payload::Write, Err(place)) = (payload, self.acknowledged.binary_search(id)) {
                 self.acknowledged.insert(place, *id);
             }
         }
+
         let mut truncated =
             before.raft.log.iter().filter(|entry| !raft.log.contains(entry)).map(|entry| entry.id);
         self.has_truncated_commit |=

@@ -1,4 +1,5 @@
-//! Stands in for openraft, whose engine is private. It is what `node/docs/internals/consensus.md` says that we assume of it.
+//! Stands in for openraft, whose engine is private. It has the behaviour that
+//! `node/docs/internals/consensus.md` assumes of openraft.
 
 use conclave_consensus::{LeaderId, Vote};
 use conclave_proto::log::LogId;
@@ -71,7 +72,7 @@ pub struct Entry {
 pub struct Raft {
     pub id: u64,
     pub vote: Vote,
-    /// Begins with a membership.
+    /// The first entry is always a membership.
     pub log: Vec<Entry>,
     pub commit: usize,
     pub role: Role,
@@ -84,8 +85,9 @@ pub enum Role {
         votes: Nodes,
     },
     Leader {
+        /// The nodes that are known to have the leader's whole log.
         have_log: Nodes,
-        /// By node id: the ticks since the newest message was sent that it has answered.
+        /// For each node id, the ticks since the leader sent the newest message that the node has answered.
         ages: [Option<u8>; NODES_MAX + 1],
     },
     /// A leader that neither writes nor reads, until its vote changes.
@@ -99,7 +101,7 @@ impl Raft {
         self.log[self.log.len() - 1].id
     }
 
-    /// Newest first.
+    /// Returns the memberships in the log, newest first.
     pub fn memberships(&self) -> impl Iterator<Item = (LogId, Membership)> {
         self.log.iter().rev().filter_map(|entry| match entry.payload {
             Payload::Membership(membership) => Some((entry.id, membership)),
@@ -115,7 +117,8 @@ impl Raft {
         self.memberships().find(|(id, _)| id.index <= self.commit as u64).expect("the first entry is one")
     }
 
-    /// A membership counts as committed as soon as another follows it.
+    /// Returns the newest committed membership. A membership counts as committed as soon as another follows
+    /// it.
     pub fn committed(&self) -> (LogId, Membership) {
         self.memberships().nth(1).filter(|(id, _)| id.index > self.commit as u64).unwrap_or(self.applied())
     }
@@ -124,13 +127,13 @@ impl Raft {
         matches!(self.role, Role::Leader { .. })
     }
 
-    /// Whether it leads, and has committed an entry of its own.
+    /// Returns whether the node leads, and has committed an entry of its own.
     pub fn is_established(&self) -> bool {
         let LogId { term, node_id, .. } = self.log[self.commit].id;
         self.is_leader() && LeaderId { term, node_id } == self.vote.leader
     }
 
-    /// Returns whether the vote is this node's afterwards.
+    /// Adopts `vote` if it is higher than the node's own. Returns whether the node has this vote afterwards.
     pub fn accept(&mut self, vote: Vote) -> bool {
         if vote > self.vote {
             self.vote = vote;
@@ -143,7 +146,7 @@ impl Raft {
         self.accept(Vote { leader, is_committed: false })
     }
 
-    /// It does not check that the node is a voter.
+    /// Starts an election in the next term. Does not check that the node is a voter.
     pub fn elect(&mut self) {
         if matches!(self.role, Role::Follower | Role::Candidate { .. }) {
             self.vote_for(LeaderId { term: self.vote.leader.term + 1, node_id: self.id });
@@ -176,7 +179,7 @@ impl Raft {
         }
     }
 
-    /// `node` has this leader's whole log.
+    /// Records that `node` has this leader's whole log, and commits the log once a majority has it.
     pub fn count_copy(&mut self, node: u64) {
         let voters = self.effective().voters;
         let last = self.log.len() - 1;
@@ -191,7 +194,8 @@ impl Raft {
         }
     }
 
-    /// Takes over its leader's log. Entries leave before they are committed, so only a later message tells of that.
+    /// Adopts the leader's log. Entries are sent before they are committed, so only a later message can
+    /// report their commit.
     pub fn replicate(&mut self, log: &[Entry], commit: usize) {
         if self.log.starts_with(log) {
             self.commit = self.commit.max(commit);
@@ -201,7 +205,8 @@ impl Raft {
         }
     }
 
-    /// At a leader: the ticks since it sent the newest message that a quorum has answered.
+    /// Returns the ticks since the leader sent the newest message that a quorum has answered. Returns `None`
+    /// if there is no such message, or the node does not lead.
     pub fn quorum_age(&self) -> Option<u8> {
         let Role::Leader { mut ages, .. } = self.role else { return None };
         ages[self.id as usize] = Some(0);
@@ -214,7 +219,7 @@ impl Raft {
         ages.into_iter().flatten().filter(is_enough).min()
     }
 
-    /// After a power cut: only the log and the vote's candidate were synced.
+    /// Restarts as after a power cut: only the log and the vote's candidate were synced.
     pub fn restart(&mut self) {
         self.vote.is_committed = false;
         self.commit = 0;

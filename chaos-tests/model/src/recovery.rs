@@ -5,16 +5,19 @@ use crate::cluster::message::Kind;
 use crate::cluster::{Cluster, Event, Move};
 use crate::raft::Nodes;
 
-/// Each ends with a tick. Enough for a failed handover, a promise and two elections.
+/// The rounds that recovery may take, each ending with a tick. They are enough for a failed handover, a
+/// promise and two elections.
 const ROUNDS: usize = 12;
 
-/// With all nodes, and without each one if the others are a majority by every membership.
+/// Returns whether the cluster recovers from this state: with all nodes, and with any one node dead if the
+/// others are a majority by every membership.
 pub fn recovers(bounds: &Bounds, cluster: &Cluster) -> bool {
     let is_majority = |living: &Nodes| {
         let electing: Nodes = living.iter().filter(|id| !is_non_voter_ahead(cluster, *id, *living)).collect();
         let mut memberships = cluster.nodes.iter().flat_map(|node| node.raft.memberships());
         memberships.all(|(_, membership)| electing.is_majority_of(membership.voters))
     };
+
     bounds
         .nodes()
         .iter()
@@ -28,7 +31,9 @@ pub fn recovers(bounds: &Bounds, cluster: &Cluster) -> bool {
         })
 }
 
-/// A limit of Raft: such a node does not stand, and votes for nobody, not even for one whose older log has made it a voter.
+/// Returns whether the node is a non-voter whose log is ahead of all other living nodes. This is a limit of
+/// Raft: such a node does not stand for election, and votes for nobody, not even for a candidate whose older
+/// log lists it as a voter.
 fn is_non_voter_ahead(cluster: &Cluster, id: u64, living: Nodes) -> bool {
     let own = &cluster.node(id).raft;
     !own.effective().voters.contains(id)
@@ -36,7 +41,8 @@ fn is_non_voter_ahead(cluster: &Cluster, id: u64, living: Nodes) -> bool {
         && living.without(id).iter().all(|other| cluster.node(other).raft.last() < own.last())
 }
 
-/// All messages between the living arrive, and a node suspects its leader only if it hears none.
+/// A run without faults: all messages between living nodes arrive, and a node suspects its leader only if it
+/// hears none.
 struct Calm<'a> {
     bounds: &'a Bounds,
     cluster: Cluster,
@@ -57,6 +63,7 @@ impl Calm<'_> {
                 self.stand(id);
             }
         }
+
         if self.living.iter().any(|id| self.serves(id)) {
             return true;
         }
@@ -64,6 +71,7 @@ impl Calm<'_> {
         false
     }
 
+    /// Makes the move, if it is possible.
     fn make(&mut self, next_move: Move) {
         if let Some(next) = self.cluster.after(next_move, self.bounds) {
             self.cluster = next;
@@ -81,6 +89,7 @@ impl Calm<'_> {
         }
     }
 
+    /// Lets a node collect pre-votes and stand for election.
     fn stand(&mut self, id: u64) {
         self.make(Move::At(id, Event::SuspectLeader));
         for voter in self.living.without(id).iter() {

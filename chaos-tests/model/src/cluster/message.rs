@@ -21,9 +21,9 @@ pub enum Kind {
 pub struct Message {
     pub to: u64,
     epoch: Epoch,
-    /// The sender's.
+    /// The sender's vote.
     vote: Vote,
-    /// In ticks. `None`: its answer proves no lease.
+    /// The message's age in ticks, or `None` if its answer proves no lease.
     pub age: Option<u8>,
     body: Body,
 }
@@ -36,13 +36,14 @@ enum Body {
 }
 
 impl Cluster {
-    /// `None`: the node sends no such message now.
+    /// Builds a message from one node to another. Returns `None` if the node would send no such message now.
     pub fn send(&mut self, kind: Kind, from: u64, to: u64) -> Option<Message> {
         let sender = self.node(from);
         let raft = &sender.raft;
         let vote = raft.vote;
         let epoch = sender.epoch.active().filter(|_| raft.effective().members.contains(to))?;
         let lease = sender.machine.lease.stated();
+
         let body = match (kind, raft.role) {
             (Kind::Heartbeat, Role::Leader { .. }) => Body::Append { log: Vec::new(), commit: 0, lease },
             (Kind::Append, Role::Leader { .. } | Role::Transferring { .. }) => {
@@ -57,16 +58,18 @@ impl Cluster {
             }
             _ => return None,
         };
+
         let age = matches!(body, Body::Append { lease, .. } if !lease.is_zero()).then_some(0);
         Some(Message { to, epoch, vote, age, body })
     }
 
-    /// The answer arrives at once, except for a vote that is granted.
+    /// Delivers a message. Its answer reaches the sender at once, except for a granted vote, which is held.
     pub fn deliver(&mut self, message: Message) {
         let Message { to, epoch, vote, age, body } = message;
         if !self.node(to).epoch.admits(Some(epoch)) {
             return;
         }
+
         let from = vote.leader.node_id;
         let receiver = self.node_mut(to);
         match &body {
@@ -93,6 +96,8 @@ impl Cluster {
                 return;
             }
         }
+
+        // The sender handles the answer, unless its vote has changed since it sent the message.
         let theirs = receiver.raft.vote;
         let sender = &mut self.node_mut(from).raft;
         if sender.vote != vote {
