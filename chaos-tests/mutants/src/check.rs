@@ -14,25 +14,27 @@ use crate::programs::Program;
 use crate::verdict::catch;
 use crate::ways::{BREAK_THE_SETUP, CALM, FEW, Way};
 
-/// A test that takes longer waits for an event that never comes, which is a failure too.
+/// The time limit of a test. A test that takes longer is waiting for an event that never comes, which is a
+/// failure too.
 const TEST_MAX: Duration = Duration::from_secs(180);
-/// A bug that shows itself by chance gets so many runs of its test, or of chaos.
+/// How many runs of a test or of chaos a bug gets, because some bugs show only by chance.
 const RUNS: u32 = 3;
-/// The first run of chaos, which catches most bugs.
+/// The length of the first run of chaos, which catches most bugs.
 const CHAOS_SHORT_SECONDS: u64 = 25;
-/// Each further run, with another seed. On a slow machine, clients need that long to lock a user out.
+/// The length of each further run, with another seed. On a slow machine, clients need that long to lock a
+/// user out.
 const CHAOS_LONG_SECONDS: u64 = 100;
-/// Enough for some samples in each quarter.
+/// The length of a soak: enough for some samples in each quarter of the run.
 const SOAK_SECONDS: u64 = 200;
 /// Extra time for judging and healing.
 const CHAOS_EXTRA: Duration = Duration::from_secs(180);
 const CHAOS_NODES: &str = "3";
-/// Simulated clusters in which a bug must show itself, and those that must be clean without it.
+/// The number of seeds within which a bug must show itself, and the number that must be clean without it.
 const SIM_SEEDS: u64 = 1000;
 const SIM_CLEAN_SEEDS: u64 = 20;
-/// After so many seeds that fail in another way, the bug counts as missed.
+/// After this many seeds that fail in another way, the bug counts as missed.
 const SIM_MISSES_MAX: usize = 20;
-/// How long they may take, on a machine that is busy.
+/// The time limit for all seeds of one way, on a busy machine.
 const SIM_MAX: Duration = Duration::from_secs(3600);
 
 /// Paths of the programs under test, and settings.
@@ -40,11 +42,11 @@ pub struct Harness {
     pub programs: BTreeMap<String, Program>,
     pub conclave: PathBuf,
     pub chaos: PathBuf,
-    /// The simulation of the server with its bugs.
+    /// The simulation, built with the planted bugs.
     pub sim: PathBuf,
     pub out: PathBuf,
     pub seed: u64,
-    /// By way, the result of its run without a bug.
+    /// For each way, the result of its control run without a bug.
     pub controls: BTreeMap<String, Result<(), String>>,
 }
 
@@ -56,7 +58,7 @@ pub struct Finding {
     pub caught: bool,
     /// The checker's or the test's own message, one line.
     pub said: String,
-    /// Of the run that caught the bug, and the earlier runs that did not.
+    /// The time of all runs together, up to the one that caught the bug.
     pub seconds: f64,
     pub operations: Option<u64>,
 }
@@ -95,11 +97,14 @@ struct RunResult {
 }
 
 impl Harness {
+    /// Runs one way with one bug planted, and reports whether the bug was caught.
+    ///
     /// # Errors
-    /// The way itself does not work: nothing was found out about the bug.
+    /// The way itself does not work, so nothing was found out about the bug.
     pub fn try_way(&mut self, row: &PlantedBug, way: Way) -> anyhow::Result<Finding> {
         let name = describe(way);
         self.control(way).map_err(|wrong| anyhow::anyhow!("{name} fails without any bug: {wrong}"))?;
+
         let began = Instant::now();
         let runs = if matches!(way, Way::Sim | Way::SimOnly(_) | Way::Drill(_)) { 1 } else { RUNS };
         let mut operations = None;
@@ -120,16 +125,18 @@ impl Harness {
                 break;
             }
         }
+
         let seconds = began.elapsed().as_secs_f64();
         Ok(Finding { bug: row.name, way: name, caught, said, seconds, operations })
     }
 
-    /// Runs the way without a bug, once for all bugs.
+    /// Checks that the way passes without any bug. The result is cached, so it runs once for all bugs.
     fn control(&mut self, way: Way) -> Result<(), String> {
         let name = describe(way);
         if let Some(known) = self.controls.get(&name) {
             return known.clone();
         }
+
         let result = match self.once(None, way, 0) {
             Ok(seen) => seen.wrong.first().map_or(Ok(()), |wrong| Err(one_line(wrong))),
             Err(error) => Err(format!("{error:#}")),
@@ -172,10 +179,12 @@ impl Harness {
         if let Some(row) = bug {
             command.env(planted::VARIABLE, row.name);
         }
+
         let output = folder.join(format!("{}-{run_number}.txt", file_name(name)));
         let end = run(command, &output, TEST_MAX)?;
         let text = String::from_utf8_lossy(&std::fs::read(&output)?).into_owned();
         anyhow::ensure!(text.contains("running 1 test"), "{program} has no test {name}");
+
         let wrong = match end {
             End::Good => Vec::new(),
             End::Bad => vec![complaint(&text)],
@@ -207,17 +216,22 @@ impl Harness {
         command.args(["--seconds", &seconds.to_string()]);
         command.arg(if way == Way::Soak { "--soak".to_owned() } else { format!("--run-seconds={seconds}") });
         command.arg("--until-violation").env_remove(planted::VARIABLE);
+
         if let Some(row) = bug {
             let flag = if BREAK_THE_SETUP.contains(&row.bug) { "--late-env" } else { "--env" };
             command.args([flag, &format!("{}={}", planted::VARIABLE, row.name)]);
         }
+
+        // Remove an earlier run's report, so that it is not mistaken for this run's.
         let report = folder.join("report.json");
         if report.exists() {
             std::fs::remove_file(&report)?;
         }
+
         let limit = Duration::from_secs(seconds) + CHAOS_EXTRA;
         let end = run(command, &folder.join("output.txt"), limit)?;
         anyhow::ensure!(end != End::Overdue, "chaos did not end within {limit:?}");
+
         let Ok(report) = std::fs::read(&report) else {
             // The cluster could not be founded, or ended on the way.
             let said = std::fs::read_to_string(folder.join("output.txt"))?;
@@ -228,11 +242,13 @@ impl Harness {
                 operations: None,
             });
         };
+
         let report: ChaosReport = serde_json::from_slice(&report)?;
         Ok(RunResult { wrong: report.violations, operations: Some(report.operations.all) })
     }
 
-    /// A seed ends at its first violation. If that is no catch, the seeds after it are tried.
+    /// Runs simulated seeds. The simulation stops at its first violation. If that does not catch the bug, the
+    /// following seeds are tried.
     fn simulate(
         &self,
         bug: Option<&PlantedBug>,
@@ -247,10 +263,12 @@ impl Harness {
         let mut from = self.seed;
         let mut wrong: Vec<String> = Vec::new();
         let mut operations = 0;
+
         while from < until {
             if path.exists() {
                 std::fs::remove_file(&path)?;
             }
+
             let mut command = Command::new(&self.sim);
             command.args([
                 "many",
@@ -264,9 +282,11 @@ impl Harness {
             if let Some(row) = bug {
                 command.env(planted::VARIABLE, row.name);
             }
+
             let end = run(command, &folder.join("output.txt"), SIM_MAX.saturating_sub(began.elapsed()))?;
             anyhow::ensure!(end != End::Overdue, "the simulation did not end within {SIM_MAX:?}");
             let report: SimReport = serde_json::from_slice(&std::fs::read(&path)?)?;
+
             from += report.seeds;
             operations += report.operations;
             for SimViolation { seed, violation } in report.violations {
@@ -274,6 +294,7 @@ impl Harness {
             }
             // A seed whose process broke off is neither clean nor a catch.
             wrong.extend(report.failures.iter().map(|failure| format!("undecided: {}", one_line(failure))));
+
             if wrong.len() >= SIM_MISSES_MAX || bug.is_none_or(|row| catch(row.caught_by, &wrong).is_ok()) {
                 break;
             }
@@ -301,7 +322,7 @@ fn complaint(output: &str) -> String {
     words.or(place.map(one_line)).unwrap_or_else(|| "it failed".to_owned())
 }
 
-/// The text as one line of a table.
+/// Shortens the text to one line that fits into a cell of a Markdown table.
 fn one_line(text: &str) -> String {
     const LENGTH_MAX: usize = 160;
     let line = text.lines().next().unwrap_or_default().replace('|', "/");

@@ -73,6 +73,7 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
     for name in &arguments.bugs {
         conclave_faults::planted::find(name)?;
     }
+
     std::fs::create_dir_all(&arguments.out)?;
     let version = version(arguments)?;
     let mut harness = Harness {
@@ -87,6 +88,7 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
         seed: arguments.seed,
         controls: BTreeMap::new(),
     };
+
     let (mut findings, mut broken) = (Vec::new(), Vec::new());
     for row in BUGS {
         if !arguments.bugs.is_empty() && !arguments.bugs.iter().any(|name| name == row.name) {
@@ -115,16 +117,19 @@ fn mutants(arguments: &Arguments) -> anyhow::Result<bool> {
                     broken.push(format!("{}: {error:#}", row.name));
                 }
             }
+
             Report { version: version.clone(), findings: &findings, broken: &broken }
                 .write(&arguments.out)?;
         }
     }
+
     let report = Report { version, findings: &findings, broken: &broken };
     println!("{}", report.markdown());
     Ok(report.is_good())
 }
 
-/// The version that the server prints, which must name its planted bugs.
+/// Returns the version that the server prints. Fails unless the version says that the server has planted
+/// bugs.
 fn version(arguments: &Arguments) -> anyhow::Result<String> {
     let output = Command::new(&arguments.conclave).arg("--version").output();
     let output = output.with_context(|| format!("there is no server at {}", arguments.conclave.display()))?;

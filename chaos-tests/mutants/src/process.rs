@@ -1,4 +1,4 @@
-//! Runs a program to its end, within a time, with everything that it starts.
+//! Runs a program with a time limit, and ends all processes that it has started.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 const POLL: Duration = Duration::from_millis(20);
-/// After being asked to end, a program may take so long to clean up.
+/// How long a program may take to clean up after it was asked to end.
 const CLEAN_UP: Duration = Duration::from_secs(30);
 
 /// How a program ended.
@@ -17,20 +17,21 @@ const CLEAN_UP: Duration = Duration::from_secs(30);
 pub enum End {
     Good,
     Bad,
-    /// It was ended when its time was over.
+    /// The program exceeded its time limit, and was ended.
     Overdue,
 }
 
-/// A program and all that it starts, which ends with this at the latest.
+/// A program's process group. Dropping this value kills the whole group.
 struct Group(Child);
 
 impl Group {
     fn signal(&self, signal: Signal) {
-        // The child was not waited for, so the number is still its group's.
+        // The child has not been reaped, so its process id still names its group.
         let _gone = kill_process_group(Pid::from_child(&self.0), signal);
     }
 
-    /// Waits for the program to end, without taking its number from it.
+    /// Waits until the program ends or the deadline passes, and returns whether it ended. Does not reap it,
+    /// so that its process id cannot be reused.
     fn ends_by(&self, deadline: Instant) -> anyhow::Result<bool> {
         let program = WaitId::Pid(Pid::from_child(&self.0));
         let look = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
@@ -51,18 +52,20 @@ impl Drop for Group {
     }
 }
 
-/// All output goes to the file `output`.
+/// Runs the command for at most `limit`. All its output goes to the file `output`.
 pub fn run(mut command: Command, output: &Path, limit: Duration) -> anyhow::Result<End> {
     let file = std::fs::File::create(output)?;
     command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0);
     let child =
         command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))?;
     let mut group = Group(child);
+
     if group.ends_by(Instant::now() + limit)? {
         // Processes that a test left behind must not disturb the next.
         group.signal(Signal::KILL);
         return Ok(if group.0.wait()?.success() { End::Good } else { End::Bad });
     }
+
     group.signal(Signal::TERM);
     group.ends_by(Instant::now() + CLEAN_UP)?;
     Ok(End::Overdue)

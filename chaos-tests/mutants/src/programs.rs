@@ -1,4 +1,4 @@
-//! The test programs, as `cargo test --no-run --message-format=json` tells of them.
+//! Finds the test programs in the output of `cargo test --no-run --message-format=json`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,8 @@ struct Profile {
     test: bool,
 }
 
-/// By name of the target: `conclave_storage` has the unit tests, `store` those of that folder.
+/// Reads Cargo's messages, and returns the test programs by target name. For example, `conclave_storage` has
+/// that crate's unit tests, and `store` the tests in the folder of that name.
 pub fn read(path: &Path) -> anyhow::Result<BTreeMap<String, Program>> {
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     let programs = parse(&text)?;
@@ -51,7 +52,8 @@ fn parse(text: &str) -> anyhow::Result<BTreeMap<String, Program>> {
             continue;
         };
         let is_test = message.profile.is_some_and(|profile| profile.test);
-        // A program's own unit tests would have the name of its library's, or of none that is asked for.
+        // A binary's unit tests are skipped: they would have the same name as its library's, or one that no
+        // way asks for.
         if message.reason == "compiler-artifact" && is_test && !target.kind.contains(&"bin".to_owned()) {
             let folder = manifest.parent().unwrap_or(Path::new(".")).to_owned();
             programs.insert(target.name, Program { path, folder });

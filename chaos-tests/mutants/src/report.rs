@@ -40,10 +40,11 @@ impl Report<'_> {
         text.push_str(
             "| bug | tried by | caught | after | operations | what was seen |\n|---|---|---|---|---|---|\n",
         );
+
         for finding in self.findings {
             let operations = finding.operations.map_or_else(String::new, |count| count.to_string());
             let caught = if finding.caught { "yes" } else { "**missed**" };
-            // Writing to a text does not fail.
+            // Writing to a `String` does not fail.
             let _infallible = writeln!(
                 text,
                 "| `{}` | {} | {caught} | {:.1} s | {operations} | {} |",

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use conclave_faults::Checker;
 
-/// The first violation that one of the `named` checkers has reported.
+/// Returns the first violation that one of the `named` checkers has reported.
 ///
 /// # Errors
-/// What was reported instead.
+/// None of them has reported one. The error says what was reported instead.
 pub fn catch<'a>(named: &[Checker], messages: &'a [String]) -> Result<&'a str, String> {
     let Some(first) = messages.first() else { return Err("nothing".to_owned()) };
+
     let mut others = BTreeSet::new();
     for line in messages.iter().flat_map(|message| message.lines()) {
         let Some((checker, violation)) = parse(line) else { continue };
@@ -18,6 +19,7 @@ pub fn catch<'a>(named: &[Checker], messages: &'a [String]) -> Result<&'a str, S
         }
         others.insert(checker.name());
     }
+
     if others.is_empty() {
         return Err(format!("no checker has reported it: {first}"));
     }

@@ -1,8 +1,8 @@
 //! The checks that must notice each planted bug.
 //!
-//! A test sees one bug in a second or a minute and names it; chaos sees it as users would. A bug
-//! has a test wherever one can see it, and a way through chaos wherever clients can; each way that
-//! is listed here must work.
+//! A test finds one bug within a second or a minute, and names it. Chaos sees the bug as users would. A bug
+//! has a test wherever a test can see it, and a way through chaos wherever clients can. Each way that is
+//! listed here must work.
 
 use conclave_faults::Bug;
 
@@ -13,23 +13,26 @@ pub enum Way {
     Test { program: &'static str, name: &'static str },
     /// A run of `conclave-chaos` ends with a violation from a checker that the bug names, and with none if no node has the bug.
     Chaos { faults: &'static str, clients: u8 },
-    /// The same with `--soak`, and without faults.
+    /// Like `Chaos`, but with `--soak` and without faults.
     Soak,
-    /// Simulated clusters: some seed has such a violation, and all are clean without the bug.
+    /// In the simulation, some seed has a violation from a checker that the bug names, and all seeds are
+    /// clean without the bug.
     Sim,
-    /// The same with only this part of the simulation.
+    /// Like `Sim`, but with only this part of the simulation.
     SimOnly(&'static str),
-    /// The same with only this drill of sites.
+    /// Like `Sim`, but with only this drill of sites.
     Drill(&'static str),
 }
 
-/// Only clients, and an operator that fetches snapshots now and then.
+/// The faults of a calm chaos run: there are only clients, and an operator who fetches snapshots now and
+/// then.
 pub const CALM: &str = "snapshot-save";
 
-/// Chaos plants these once its clients work: otherwise it would end before any checker has run.
+/// Chaos plants these bugs only once its clients work, because it would otherwise end before any checker has
+/// run.
 pub const BREAK_THE_SETUP: [Bug; 3] = [Bug::CacheNotUpdated, Bug::RevisionsRounded, Bug::AckBeforeQuorum];
 
-/// Clients at each node.
+/// The number of clients at each node.
 pub const FEW: u8 = 3;
 
 const STORAGE: &str = "conclave_storage";
@@ -43,7 +46,7 @@ const PKI: &str = "conclave_pki";
 const RAFT: &str = "conclave_node_raft";
 const NODE: &str = "conclave_node";
 
-/// The two tables of promises.
+/// The two tests that check a promise for every type of credential, and for every type of object.
 const CREDENTIALS: Way =
     test("compat", "external::every_type_of_credential_ends_or_is_named_and_stays_ended");
 const OBJECTS: Way = test("compat", "external::every_type_of_object_is_protected_and_comes_back");
@@ -56,7 +59,7 @@ const fn chaos(faults: &'static str) -> Way {
     Way::Chaos { faults, clients: FEW }
 }
 
-/// All ways for one bug. A match, so that a new bug without one does not compile.
+/// Returns all ways in which a bug must be noticed.
 pub fn ways(bug: Bug) -> Vec<Way> {
     match bug {
         Bug::AckBeforeFsync
@@ -185,7 +188,8 @@ fn log(bug: Bug) -> Vec<Way> {
             test("store", "durability::a_killed_process_has_lost_nothing_that_it_acknowledged"),
             chaos("kill-all"),
         ],
-        // The state survives a kill, so that hardly anything is read back: for chaos it takes a power cut.
+        // The state survives a kill, so hardly any of the log is read back. Chaos would need a power cut to
+        // see this bug.
         Bug::ReplayedRecordEmptied => {
             vec![test("store", "durability::entries_come_back_from_disk_as_they_were_appended")]
         }
@@ -210,7 +214,7 @@ fn applying(bug: Bug) -> Vec<Way> {
         }
         Bug::LocalClockInApply => vec![time, chaos("clock-off")],
         Bug::TimeRunsBackwards => vec![time],
-        // The clients of chaos delete versions, which are records that stay.
+        // Chaos cannot see this bug: its clients delete versions, whose records stay.
         Bug::DeletesIgnored => {
             vec![test("store", "durability::after_a_power_loss_the_state_is_older_but_whole")]
         }
@@ -401,7 +405,7 @@ fn cluster(bug: Bug) -> Vec<Way> {
             vec![consensus("tests::authorisation::a_certificate_of_this_cluster_alone_lets_nobody_in")]
         }
         Bug::ReadWithoutBarrier => vec![
-            // Followers are mostly too quick for it to be seen in them.
+            // Followers mostly apply too quickly for this bug to show at them, so the test pauses a leader.
             test("cluster", "failover::a_paused_leader_never_answers_stale"),
             chaos("isolate"),
         ],
@@ -426,8 +430,8 @@ fn cluster(bug: Bug) -> Vec<Way> {
                 Way::SimOnly("first-start"),
             ]
         }
-        // Only plans that were overtaken are forwarded, and hardly ever to a leader that dies right
-        // then: chaos meets it in every second run of two minutes.
+        // Only plans that met conflicts are forwarded, and hardly ever to a leader that dies right then.
+        // Chaos meets this bug in only every second run of two minutes.
         Bug::AttemptIgnored => {
             vec![test("cluster", "attempt::a_write_that_was_carried_to_a_leader_that_died_is_made_once")]
         }

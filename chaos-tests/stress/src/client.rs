@@ -12,7 +12,7 @@ pub const PATIENCE: Duration = Duration::from_secs(45);
 /// The users' login mount, and the neighbour's KV v1 mount.
 pub(crate) const MOUNT: &str = "stress";
 const PASSWORD: &str = "only for measuring";
-/// Longer than all jumps of bent clocks together.
+/// The lifetime of the users' tokens. It is longer than all jumps of the nodes' clocks together.
 const LIFETIME: &str = "8760h";
 const SECRETS: &str = "secret/data/modest";
 
@@ -36,7 +36,7 @@ pub struct Attempt {
     pub failure: Option<String>,
 }
 
-/// It has no `Debug`: it holds a token.
+/// A user with a token. The type has no `Debug`, so that the token is never printed.
 #[derive(Clone)]
 pub struct User {
     name: &'static str,
@@ -49,13 +49,14 @@ pub struct Users {
 }
 
 impl Users {
-    /// The cluster must have KV v2 at `secret/`.
+    /// Creates both users with their policies, and logs them in. The cluster must have KV v2 at `secret/`.
     pub async fn create(url: &str, root_token: &str) -> anyhow::Result<Self> {
         let root = Client::new(url, &User { name: "root", token: root_token.to_owned() })?;
         let logins = json!({"type": "userpass", "config": {"max_lease_ttl": LIFETIME}});
         root.put(&format!("sys/auth/{MOUNT}"), &logins).await?;
         root.put(&format!("sys/mounts/{MOUNT}"), &json!({"type": "kv"})).await?;
         root.put(&format!("{SECRETS}/read"), &json!({"data": {"value": 0}})).await?;
+
         let create = async |name: &'static str, folder: &str| {
             let policy = format!(r#"path "{folder}/*" {{ capabilities = ["create", "read", "update"] }}"#);
             root.put(&format!("sys/policies/acl/{name}"), &json!({"policy": policy})).await?;
@@ -66,6 +67,7 @@ impl Users {
             let token = answer["auth"]["client_token"].as_str().context("a login gave no token")?;
             anyhow::Ok(User { name, token: token.to_owned() })
         };
+
         Ok(Self { modest: create("modest", SECRETS).await?, neighbour: create("neighbour", MOUNT).await? })
     }
 }
@@ -79,13 +81,14 @@ pub struct Client {
 
 impl Client {
     pub fn new(url: &str, user: &User) -> anyhow::Result<Self> {
-        // The library wants one even for plain HTTP. Fails only if there is one already.
+        // The HTTP library needs a crypto provider even for plain HTTP. Installing fails only if there is one
+        // already.
         drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let http = reqwest::Client::builder().no_proxy().timeout(PATIENCE).build()?;
         Ok(Self { http, url: url.to_owned(), user: user.clone() })
     }
 
-    /// Clients with different numbers write different secrets.
+    /// Sends one request and times it. Clients with different numbers write different secrets.
     pub async fn attempt(&self, request: Request, number: usize) -> Attempt {
         let sent = Instant::now();
         let answer = match request {

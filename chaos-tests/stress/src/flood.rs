@@ -1,4 +1,4 @@
-//! One user who asks as fast as it can on many connections, and ignores `Retry-After`.
+//! A flood: one user who sends requests as fast as possible on many connections, and ignores `Retry-After`.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::client::{Client, MOUNT, User};
 
 const VALUE_BYTES: usize = 400_000;
-/// After a refusal. Without it the flood would spin where nothing listens.
+/// The pause after a failed request. Without it, the flood would spin where nothing listens.
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Flood {
     pub load: Load,
     pub connections: usize,
     pub lasts: Duration,
-    /// It ends early once so many requests were served, before a disk is full.
+    /// The flood ends early once this many requests were served, so that it does not fill a disk.
     pub served_max: u64,
 }
 
@@ -39,7 +39,7 @@ pub struct Answers {
 }
 
 impl Flood {
-    /// It has a thread of its own, so that other clients of this program do not queue behind it.
+    /// Runs the flood on its own thread, so that other clients of this program do not queue behind it.
     pub async fn run(self, url: &str, user: &User) -> anyhow::Result<Answers> {
         let client = Client::new(url, user)?;
         let (sender, answers) = oneshot::channel();
@@ -53,6 +53,7 @@ impl Flood {
     async fn send(self, client: &Client) -> Answers {
         let body = Bytes::from(json!({"value": "x".repeat(VALUE_BYTES)}).to_string());
         let (served, failed) = (Cell::new(0), Cell::new(0));
+
         let connection = async |number: usize| {
             while served.get() < self.served_max {
                 let answer = match self.load {
@@ -67,11 +68,12 @@ impl Flood {
                 }
             }
         };
+
         drop(tokio::time::timeout(self.lasts, join_all((0..self.connections).map(&connection))).await);
         Answers { served: served.get(), failed: failed.get() }
     }
 
-    /// Replaces the large values by small ones, as far as the node serves.
+    /// Replaces the large values by small ones. Writes that fail are ignored.
     pub async fn shrink(self, url: &str, user: &User) -> anyhow::Result<()> {
         if self.load == Load::LargeWrites {
             let (client, body) = (Client::new(url, user)?, json!({"value": ""}));

@@ -15,7 +15,7 @@ const PROGRAM: &str = "delay-syncs";
 
 pub struct Syncs {
     folder: PathBuf,
-    /// By node and fault. Of several that fit a file, the longest holds.
+    /// The delay rules, by node and fault. If several rules match a file, the longest delay applies.
     rules: Mutex<BTreeMap<(usize, u64), String>>,
 }
 
@@ -31,12 +31,13 @@ impl Syncs {
         Ok(Self { folder: folder.to_owned(), rules: Mutex::default() })
     }
 
-    /// What stands before the node's command line.
+    /// Returns the words to put before the node's command line.
     pub fn wrapper(&self, node: usize) -> [OsString; 3] {
         [self.folder.join(PROGRAM), self.file(node, "delays"), self.file(node, "held")].map(Into::into)
     }
 
-    /// Each sync of the node takes `delay` longer, or each of a file `below` a folder, which needs root.
+    /// Delays each sync of the node by `delay`. With `below`, delays only the files in that folder, which
+    /// needs root.
     pub fn delay(
         &self,
         node: usize,
@@ -49,7 +50,7 @@ impl Syncs {
         self.publish(node)
     }
 
-    /// Ends the fault's delay, also for syncs that wait.
+    /// Ends the fault's delay, also for syncs that are already waiting.
     pub fn release(&self, node: usize, fault: u64) -> anyhow::Result<()> {
         self.rules.lock().remove(&(node, fault));
         self.publish(node)
@@ -60,6 +61,7 @@ impl Syncs {
         std::fs::metadata(self.file(node, "held")).map_or(0, |metadata| metadata.len())
     }
 
+    /// Replaces the node's file of rules atomically, because the wrapper reads it at any time.
     fn publish(&self, node: usize) -> anyhow::Result<()> {
         let rules = self.rules.lock();
         let text: String = rules.range((node, 0)..(node + 1, 0)).map(|(_, rule)| rule.as_str()).collect();
