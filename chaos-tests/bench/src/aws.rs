@@ -13,12 +13,12 @@ use crate::load::KEYS;
 pub struct AwsClient {
     id: String,
     secret: String,
-    /// With its port.
+    /// The node's host and port.
     host: String,
 }
 
 impl AwsClient {
-    /// With a new access key that has this policy.
+    /// Creates a client with a new access key that has this policy.
     pub async fn new(cluster: &Cluster, node: usize, policy: &str) -> anyhow::Result<Self> {
         let made =
             cluster.api(node).put("sys/access-keys", &json!({ "policies": [policy] })).await?.json()?;
@@ -28,7 +28,7 @@ impl AwsClient {
         Ok(Self { id: field("access_key_id")?, secret: field("secret_access_key")?, host: host.to_owned() })
     }
 
-    /// They hold for five minutes.
+    /// Returns the signed headers of a request. They are valid for five minutes.
     fn headers(&self, action: &str, body: &str) -> anyhow::Result<Vec<Header>> {
         let target = format!("secretsmanager.{action}");
         let headers = &[("content-type", "application/x-amz-json-1.1"), ("x-amz-target", target.as_str())];
@@ -42,10 +42,11 @@ impl AwsClient {
         .context("the clock is wrong")
     }
 
-    /// Lua for the request number `n`: `GetSecretValue` of each secret, with a signature of its own.
+    /// Returns the Lua for `GetSecretValue` of each secret, with a signature of its own: the script's
+    /// preamble, and the expression for request number `n`.
     pub fn reads(&self) -> anyhow::Result<(String, String)> {
         let body = |number: &str| format!(r#"{{"SecretId":"bench/{number}"}}"#);
-        // One text, since a Lua function has few constants.
+        // The signatures are one string, because a Lua function can have only a limited number of constants.
         let mut lines = String::new();
         for number in 0..KEYS {
             let headers = self.headers("GetSecretValue", &body(&number.to_string()))?;
@@ -55,6 +56,7 @@ impl AwsClient {
             };
             writeln!(lines, "{}|{}", value("x-amz-date")?, value("authorization")?)?;
         }
+
         let before = format!(
             "local signed = {{}}\n\
              for date, authorization in string.gmatch([[{lines}]], \"([^|\\n]+)|([^\\n]+)\") do\n  \

@@ -36,10 +36,10 @@ struct Body<'b> {
     batch_input: Option<Vec<Body<'b>>>,
 }
 
-/// Serves until it is dropped.
+/// The bare server, which serves until this value is dropped.
 pub struct BareCrypto {
     pub address: String,
-    /// One that it can decrypt.
+    /// A ciphertext that the server can decrypt.
     pub ciphertext: String,
     _server: JoinSet<()>,
 }
@@ -92,7 +92,7 @@ impl Keys {
         Ok(Self { aes: LessSafeKey::new(aes), ed25519, random: SystemRandom::new() })
     }
 
-    /// The `data` of an answer. `None`: the request is malformed.
+    /// Returns the `data` of the answer, or `None` if the request is malformed.
     fn compute(&self, body: &Body<'_>) -> Option<String> {
         if let Some(items) = &body.batch_input {
             let mut results = "{\"batch_results\":[".to_owned();

@@ -1,4 +1,4 @@
-//! The reads of Google's and Azure's APIs as loads. They are of REST: wrk cannot speak gRPC.
+//! Loads that read through Google's and Azure's APIs. They use REST, because wrk cannot speak gRPC.
 
 use anyhow::{Context as _, anyhow};
 use aws_lc_rs::rand::SystemRandom;
@@ -13,13 +13,13 @@ use crate::load::{KEYS, VALUE_BYTES};
 use crate::say;
 
 const WRITES_AT_ONCE: u64 = 16;
-/// The names of these APIs have no slash, so their secrets are at the top of a mount.
+/// The mount of these secrets. Names in these APIs have no slash, so the secrets are at the top of a mount.
 const MOUNT: &str = "bearer";
 const POLICY: &str = "bench-bearer";
 
 pub struct BearerReads {
     token: String,
-    /// As an SDK signs it with the key of a service account.
+    /// A JWT as an SDK signs it with the key of a service account.
     jwt: String,
 }
 
@@ -29,6 +29,7 @@ impl BearerReads {
         let api = cluster.api(leader);
         api.put(&format!("sys/mounts/{MOUNT}"), &json!({ "type": "kv-v2" })).await?;
         api.put("sys/config/cloud-apis", &json!({ "azure_mount": MOUNT })).await?;
+
         say(format_args!("{}: writing {KEYS} secrets for Google's and Azure's APIs", cluster.name));
         let body = json!({ "data": { "value": "x".repeat(VALUE_BYTES) } });
         let secret = move |number| (format!("{MOUNT}/data/{number}"), body.clone());
@@ -47,6 +48,7 @@ impl BearerReads {
         let (now_s, name) = (jiff::Timestamp::now().as_second(), "bench@conclave.invalid");
         let audience = "https://secretmanager.googleapis.com/";
         let claims = json!({ "iss": name, "sub": name, "aud": audience, "iat": now_s, "exp": now_s + 3_600 });
+
         let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let pair = RsaKeyPair::from_pkcs8(&key.secret).map_err(|error| anyhow!("{error}"))?;
         let mut signature = vec![0; pair.public_modulus_len()];
@@ -66,7 +68,7 @@ impl BearerReads {
     }
 }
 
-/// What stands before all else in the script, and the request number `n`. `path` is Lua.
+/// Returns the script's preamble, and the expression for request number `n`. `path` is a Lua expression.
 fn lua(bearer: &str, path: &str) -> (String, String) {
     let headers = format!(
         "wrk.headers[\"X-Vault-Token\"] = nil\nwrk.headers[\"Authorization\"] = \"Bearer {bearer}\"\n"

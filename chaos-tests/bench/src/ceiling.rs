@@ -30,15 +30,18 @@ use crate::cores::Cores;
 use crate::http::Answer;
 use crate::load::{Load, Prepared, Rate, VALUE_BYTES, Work};
 
-/// A record as Conclave stores it: the value with its path, nonce and tag; and two key tokens.
+/// The size of a record as Conclave stores it: the value with its path, nonce and tag.
 const RECORD_BYTES: usize = VALUE_BYTES + 96;
+/// The size of a record's key, which consists of two keyed hashes.
 const KEY_BYTES: usize = 48;
 
+/// Measures a server that answers every request with `sample`.
 pub async fn bare_http(sample: Answer, connections: u32, seconds: u64, cores: Cores) -> anyhow::Result<Rate> {
     anyhow::ensure!(sample.status.is_success(), "the sample for the bare server is {}", sample.status);
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = format!("http://{}", listener.local_addr()?);
     let server = tokio::spawn(answer_everything(listener, sample));
+
     let scripts = tempfile::tempdir()?;
     let script = Work::Read.script(scripts.path(), &Prepared::default())?;
     let rate = Load { address, token: "none".into(), script, connections, seconds, cores }.run().await;
@@ -48,10 +51,11 @@ pub async fn bare_http(sample: Answer, connections: u32, seconds: u64, cores: Co
 
 async fn answer_everything(listener: TcpListener, sample: Answer) {
     let mut headers = sample.headers;
-    // hyper writes these itself.
+    // hyper writes these headers itself.
     for name in [header::CONTENT_LENGTH, header::DATE, header::TRANSFER_ENCODING, header::CONNECTION] {
         headers.remove(name);
     }
+
     let answer: Arc<(HeaderMap, Bytes)> = Arc::new((headers, sample.body));
     while let Ok((stream, _)) = listener.accept().await {
         let answer = answer.clone();
@@ -69,7 +73,8 @@ async fn answer_everything(listener: TcpListener, sample: Answer) {
     }
 }
 
-/// Committed writes a second of this many clients in this process, each waiting for its own before the next.
+/// Returns the committed writes per second of this many clients in this process. Each client waits for its
+/// write before it sends the next.
 pub async fn bare_raft(writers: u32, seconds: u64) -> anyhow::Result<f64> {
     let folder = tempfile::tempdir()?;
     let wires = Wires::default();
@@ -88,6 +93,7 @@ pub async fn bare_raft(writers: u32, seconds: u64) -> anyhow::Result<f64> {
                 .await?;
         wires.connect(id, raft);
     }
+
     let leader = wires.raft(1).context("node 1 was made above")?;
     let members: BTreeMap<NodeId, Node> = (1..=3).map(|id| (id, Node::default())).collect();
     leader.initialize(members).await?;
@@ -104,6 +110,7 @@ pub async fn bare_raft(writers: u32, seconds: u64) -> anyhow::Result<f64> {
     while let Some(count) = tasks.join_next().await {
         written += count??;
     }
+
     for id in 1..=3 {
         if let Some(raft) = wires.raft(id) {
             raft.shutdown().await?;
@@ -112,7 +119,7 @@ pub async fn bare_raft(writers: u32, seconds: u64) -> anyhow::Result<f64> {
     Ok(written as f64 / seconds as f64)
 }
 
-/// A new leader refuses writes until the others have acknowledged it.
+/// Waits until the first write succeeds. A new leader refuses writes until the others have acknowledged it.
 async fn first_write(leader: &Raft) -> anyhow::Result<()> {
     eventually("the first write", async || {
         leader.client_write(Batch::from(log::Batch { time_ms: 1, txns: Vec::new() })).await?;

@@ -29,16 +29,16 @@ const AT_ONCE: u64 = 96;
 const KILLS: u32 = 5;
 /// Serial numbers in one list.
 const PAGE: usize = 10_000;
-/// Revocations whose median time is taken.
+/// The number of revocations whose median time is reported.
 const TIMED: usize = 51;
 
 #[derive(Clone, Copy)]
 enum Work {
-    /// The mount and the role.
+    /// Issues a certificate with its key, by this mount and role.
     Issue(&'static str, &'static str),
-    /// Of a CSR for a P-256 key.
+    /// Signs a CSR for a P-256 key, by this mount and role.
     Sign(&'static str, &'static str),
-    /// About so many serial numbers in turn.
+    /// Asks OCSP about this many serial numbers in turn.
     Ocsp(u32),
 }
 
@@ -52,7 +52,7 @@ const ROWS: [(&str, Work); 7] = [
     ("OCSP about 10,000 certificates", Work::Ocsp(KEYS)),
 ];
 
-/// Returns an application's token.
+/// Creates the mounts, issuers and roles, and returns an application's token.
 async fn prepare(root: &Api) -> anyhow::Result<String> {
     for mount in [EC, RSA] {
         let kind = json!({"type": "pki", "config": {"max_lease_ttl": "8760h"}});
@@ -66,6 +66,7 @@ async fn prepare(root: &Api) -> anyhow::Result<String> {
             root.put(&format!("{mount}/roles/{name}"), &role).await?;
         }
     }
+
     let policy =
         ["issue", "sign"].map(|verb| format!("path \"+/{verb}/*\" {{ capabilities = [\"update\"] }}\n"));
     root.put("sys/policies/acl/certificates", &json!({ "policy": policy.concat() })).await?;
@@ -84,7 +85,7 @@ fn csr() -> anyhow::Result<Value> {
     Ok(json!({ "csr": names.serialize_request(&rcgen::KeyPair::generate()?)?.pem()? }))
 }
 
-/// An OCSP request without the last two bytes of its serial number.
+/// Returns an OCSP request without the last two bytes of its serial number.
 async fn question(api: &Api) -> anyhow::Result<Vec<u8>> {
     let der = api.get(&format!("{EC}/ca")).await?.body;
     let (_, issuer) = X509Certificate::from_der(&der)?;
@@ -111,6 +112,7 @@ impl Work {
                 return write_script(folder, distinct, &request);
             }
         };
+
         let answer = api.put(&path, &body).await?.json()?;
         anyhow::ensure!(answer["data"]["certificate"].is_string(), "{path}: no certificate in the answer");
         write_script(folder, 1, &format!("wrk.format('POST', '/v1/{path}', nil, [[{body}]])"))
@@ -124,6 +126,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         let leader = cluster.leader().await?;
         systems.push((leader, prepare(&cluster.api(leader)).await.context(cluster.name)?));
     }
+
     for (title, work) in ROWS {
         let (folders, mut scripts) = ([tempfile::tempdir()?, tempfile::tempdir()?], Vec::new());
         for ((cluster, (leader, token)), folder) in clusters.iter().zip(&systems).zip(&folders) {
@@ -131,6 +134,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
                 work.script(folder.path(), &cluster.api(*leader).with_token(token)).await.context(title)?,
             );
         }
+
         for (place, after_leader) in [("the leader", 0), ("a follower, beside OpenBao's leader", 1)] {
             let load = |number: usize| {
                 let (nodes, (leader, token)) = (&clusters[number].nodes, &systems[number]);
@@ -147,6 +151,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
             );
         }
     }
+
     let mut figures = Vec::new();
     for (cluster, (leader, _)) in clusters.iter().zip(&systems) {
         cluster.expect_leader(*leader).await?;
@@ -156,6 +161,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         let ((), longest) = api.longest_read(&format!("{EC}/roles/stored"), keys).await?;
         figures.push((RSA_KEYS as f64 / began.elapsed().as_secs_f64(), longest));
     }
+
     let [ours, theirs] = [0, 1].map(|system| format!("{:.1}", figures[system].0));
     let figure =
         format!("{RSA_KEYS_AT_ONCE} connections, {AS_DEPLOYED}: RSA-2048 certificate and key at the leader");
@@ -166,6 +172,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     Ok(())
 }
 
+/// Measures restarts, takeovers and revocations, without and with very many certificates.
 pub async fn measure_many(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
     let mut cluster = Cluster::conclave(&arguments.conclave, Audit::Off).await?;
     prepare(&cluster.api(cluster.leader().await?)).await?;
@@ -174,6 +181,7 @@ pub async fn measure_many(arguments: &Arguments, report: &mut Report) -> anyhow:
         let (leader, of) =
             (cluster.leader().await?, format!("{} stored certificates", thousands(count as f64)));
         cluster.put_many(leader, AT_ONCE, count, |_| (format!("{EC}/issue/stored"), order(EC))).await?;
+
         let follower = (cluster.leader().await? + 1) % cluster.nodes.len();
         cluster.serves(follower).await?;
         cluster.nodes[follower].process.kill();
@@ -183,6 +191,7 @@ pub async fn measure_many(arguments: &Arguments, report: &mut Report) -> anyhow:
         report.row([&format!("{of}: killed node started until it serves"), &start, NONE, NONE, NONE]);
         report.takeover(&of, &failover::kill_repeatedly(&mut cluster, KILLS).await?);
     }
+
     let api = cluster.api(cluster.leader().await?);
     for count in [0, arguments.certificates / 10] {
         revoke_first(&api, count).await?;
@@ -206,6 +215,7 @@ async fn revoke_first(api: &Api, count: u64) -> anyhow::Result<()> {
         return Ok(());
     }
     say(format_args!("Conclave: revoking {count} certificates"));
+    // The issuer's own certificate is listed too, and must not be revoked.
     let issuers = api.get(&format!("{EC}/issuers?list=true")).await?.json()?["data"]["key_info"].to_string();
     let mut serials: Vec<String> = Vec::new();
     while (serials.len() as u64) < count {
@@ -214,13 +224,14 @@ async fn revoke_first(api: &Api, count: u64) -> anyhow::Result<()> {
         let page: Vec<String> = serde_json::from_value(listed["data"]["keys"].clone())?;
         serials.extend(page.into_iter().filter(|serial| !issuers.contains(serial)));
     }
+
     let serials = std::sync::Arc::new(serials);
     let revoke =
         move |number| (format!("{EC}/revoke"), Some(json!({ "serial_number": serials[number as usize] })));
     api.many(AT_ONCE, count, revoke).await
 }
 
-/// The median times from the request until its answer, and until the CRL has it.
+/// Returns the median times from a revocation's request until its answer, and until the CRL lists it.
 async fn time_revocations(api: &Api) -> anyhow::Result<(Duration, Duration)> {
     let (mut answered, mut listed) = (Vec::new(), Vec::new());
     for _ in 0..TIMED {
@@ -228,6 +239,7 @@ async fn time_revocations(api: &Api) -> anyhow::Result<(Duration, Duration)> {
         let serial = issued["data"]["serial_number"].as_str().context("no serial number in the answer")?;
         let digits =
             serial.split(':').map(|byte| u8::from_str_radix(byte, 16)).collect::<Result<Vec<_>, _>>()?;
+
         let began = Instant::now();
         api.put(&format!("{EC}/revoke"), &json!({ "serial_number": serial })).await?;
         answered.push(began.elapsed());
@@ -244,6 +256,7 @@ async fn time_revocations(api: &Api) -> anyhow::Result<(Duration, Duration)> {
         }
         listed.push(began.elapsed());
     }
+
     answered.sort_unstable();
     listed.sort_unstable();
     Ok((answered[TIMED / 2], listed[TIMED / 2]))

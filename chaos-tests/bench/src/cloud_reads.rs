@@ -23,7 +23,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 const IAM_POLICY: &str = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
     "Action": "secretsmanager:GetSecretValue", "Resource": "arn:aws:secretsmanager:*:*:secret:bench/*"}]}"#;
 
-/// A title, and what makes the Lua of a turn: what stands before all else, and the request number `n`.
+/// A title, and a function that returns the Lua of a turn: the script's preamble, and the expression for
+/// request number `n`.
 type Reads<'a> = (&'static str, Box<dyn Fn() -> anyhow::Result<(String, String)> + 'a>);
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -49,6 +50,7 @@ async fn measure_reads(
     let aws = AwsClient::new(cluster, follower, "bench").await?;
     let aws_by_iam = AwsClient::new(cluster, follower, "bench-iam").await?;
     let others = BearerReads::prepare(cluster).await?;
+
     let all: Vec<Reads<'_>> = vec![
         ("AWS GetSecretValue, signature checked", Box::new(|| aws.reads())),
         ("AWS GetSecretValue, signature checked, policy in IAM's language", Box::new(|| aws_by_iam.reads())),
@@ -59,6 +61,7 @@ async fn measure_reads(
         ),
         ("Azure GetSecret", Box::new(|| Ok(others.azure()))),
     ];
+
     let (cores, connections, scripts) =
         (Cores::divide(true)?, arguments.first_connections(), tempfile::tempdir()?);
     for (title, lua) in all {
@@ -72,6 +75,7 @@ async fn measure_reads(
             let (address, token) = (cluster.nodes[follower].address.clone(), token.clone());
             Ok(Load { address, token, script, connections, seconds: TURN_SECONDS, cores })
         };
+
         let measured = Measured::in_turns(2, arguments.seconds, load).await?;
         let [ours, plain] = [0, 1].map(|system| rate_cell(&measured.rate(system)));
         let share = format!("{:.0} % of the KV v2 read there ({plain})", 100.0 * measured.ratio(0, 1));
@@ -82,7 +86,8 @@ async fn measure_reads(
     Ok(())
 }
 
-/// All secrets are in one folder, so that one LIST names them. Each listing follows a write, so that it finds no cached names.
+/// Compares `ListSecrets` with LIST. All secrets are in one folder, so that one LIST names them. Each listing
+/// follows a write, so that it finds no cached names.
 async fn measure_lists(
     arguments: &Arguments,
     cluster: &Cluster,

@@ -20,7 +20,8 @@ pub struct Cores {
 }
 
 impl Cores {
-    /// All to all where they must be shared: on demand, or because there is but one.
+    /// Divides the cores between the load and the servers. Both get all cores if `shared` is set, or if there
+    /// is only one.
     pub fn divide(shared: bool) -> anyhow::Result<Self> {
         let all = sched_getaffinity(None)?;
         let numbers: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|number| all.is_set(*number)).collect();
@@ -64,7 +65,8 @@ fn set_of(numbers: &[usize]) -> CpuSet {
     set
 }
 
-/// Linux hands a thread's cores down to the threads and processes that it starts.
+/// Runs `work` on a thread that has these cores. Linux hands them down to the threads and processes that it
+/// starts.
 fn on<T: Send>(cores: &CpuSet, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     std::thread::scope(|scope| {
         let worker = scope.spawn(|| {

@@ -16,9 +16,9 @@ const FIGURES: [Figure; 4] = [
     figure(Work::Write, Target::Leader),
     figure(Work::Write, Target::Follower(0)),
 ];
-/// Long enough for the handshakes at its start to count for little.
+/// The length of a turn, long enough for the handshakes at its start to count for little.
 const TURN_SECONDS: u64 = 4;
-/// Followers still apply, and the requests that wrk has left still run.
+/// The wait after a turn, in which followers still apply, and the requests that wrk has left still run.
 const SETTLING: Duration = Duration::from_millis(300);
 
 pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
@@ -28,6 +28,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let [ours, theirs] = &clusters;
     let systems = [System::of(ours, &FIGURES).await?, System::of(theirs, &FIGURES).await?.always_at_leader()];
     ours.sync_audit_log().await?;
+
     for figure in &FIGURES {
         let title = format!("{} {}{}", figure.work, figure.at, against(figure.at));
         say(format_args!("processor time: {title}"));
@@ -38,6 +39,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
                 turns[number].push(microseconds_per_request(&clusters[number], load).await?);
             }
         }
+
         let [ours, theirs] = turns.map(median);
         let title = format!(
             "{connections} connections, {AS_DEPLOYED}: processor time of a {title}, audit synced, µs"

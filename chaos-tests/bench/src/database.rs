@@ -14,10 +14,10 @@ use crate::http::Api;
 const SERVER: &str = "node/tests/wire/databases.py";
 const CREATE: &str = r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'; GRANT pg_read_all_data TO "{{name}}";"#;
 
-/// Ends with this value.
+/// A running PostgreSQL, which ends when this value is dropped.
 pub struct PostgreSql {
     process: Child,
-    /// As the engine is configured with them.
+    /// The connection's settings, as the database engine is configured with them.
     settings: Value,
 }
 
@@ -35,7 +35,7 @@ impl PostgreSql {
         Ok(Self { process, settings })
     }
 
-    /// Lets a cluster log in there.
+    /// Mounts the database engine and connects it to this database. Returns a client for the leader.
     pub async fn mount(&self, cluster: &Cluster) -> anyhow::Result<Api> {
         let api = cluster.api(cluster.leader().await?);
         api.put("sys/mounts/database", &json!({"type": "database"})).await?;
@@ -43,7 +43,8 @@ impl PostgreSql {
         Ok(api)
     }
 
-    /// Lets a cluster make users there, and hash their passwords itself with the role `hashed`.
+    /// Lets a cluster create users in this database. With the role `hashed`, the cluster hashes the passwords
+    /// itself.
     pub async fn configure(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let api = self.mount(cluster).await?;
         let mut hashed = self.settings.clone();
@@ -56,7 +57,7 @@ impl PostgreSql {
         Ok(())
     }
 
-    /// A connection of the measurement's own, as the user that the clusters log in as.
+    /// Opens a connection for the benchmark itself, as the user that the clusters log in as.
     pub async fn connect(&self) -> anyhow::Result<Client> {
         let setting = |name: &str| self.settings[name].as_str().with_context(|| format!("no {name}"));
         let url = setting("connection_url")?.replace("{{username}}", "u").replace("{{password}}", "p");
@@ -67,7 +68,7 @@ impl PostgreSql {
         Ok(client)
     }
 
-    /// Users that no cluster knows of, by their numbers: `KIND-0` and so on.
+    /// Creates users that no cluster knows of, named `KIND-0` and so on.
     pub async fn make_plain_users(&self, kind: &str, count: u64) -> anyhow::Result<()> {
         let make = format!(
             "DO $$BEGIN FOR number IN 0..{count} - 1 LOOP EXECUTE format('CREATE ROLE %I LOGIN', '{kind}-' || number); END LOOP; END$$"
@@ -79,7 +80,7 @@ impl PostgreSql {
 impl Drop for PostgreSql {
     fn drop(&mut self) {
         drop(self.process.stdin.take());
-        // It ends with its input.
+        // The script ends when its input is closed.
         let _ended = self.process.wait();
     }
 }

@@ -19,9 +19,9 @@ use crate::report::Report;
 use crate::say;
 use table::Seen;
 
-/// Clients work for so long before the fault, so that it meets open connections.
+/// How long clients work before the fault, so that the fault meets open connections.
 const BEFORE: Duration = Duration::from_secs(1);
-/// Between an answer and the next request of its kind.
+/// The pause between an answer and the next request of the same kind.
 const PAUSE: Duration = Duration::from_millis(50);
 const LOGIN_PAUSE: Duration = Duration::from_millis(500);
 
@@ -74,6 +74,7 @@ async fn measure_one(arguments: &Arguments, fault: Fault, is_peer: bool) -> anyh
         syncs: sync_delay(fault, sizes).map(|_| Syncs::new(folder.path())).transpose()?,
         ..Site::default()
     };
+
     let cluster = if is_peer {
         Cluster::openbao_at(&arguments.bao(), &mut site).await
     } else {
@@ -81,6 +82,7 @@ async fn measure_one(arguments: &Arguments, fault: Fault, is_peer: bool) -> anyh
     };
     let mut cluster = cluster.context("the cluster does not form")?;
     let seen = observe(&mut cluster, &site, fault, sizes).await;
+
     if let Some(logs) = &sizes.keep_logs {
         std::fs::create_dir_all(logs)?;
         for node in &cluster.nodes {
@@ -104,6 +106,7 @@ async fn observe(
     let leader = cluster.leader().await?;
     let followers: Vec<usize> = (0..cluster.nodes.len()).filter(|node| *node != leader).collect();
     let term_before = term(cluster, &followers).await;
+
     let begins = Instant::now() + BEFORE;
     let ends = begins + Duration::from_secs(sizes.fault_seconds);
     let mut clients = Vec::new();
@@ -113,6 +116,7 @@ async fn observe(
             clients.push(tokio::spawn(ask(client, request, *node, ends)));
         }
     }
+
     tokio::time::sleep_until(begins.into()).await;
     say(format_args!(
         "{}: {} leads; from {:.3}: {}",
@@ -122,6 +126,7 @@ async fn observe(
         title(fault, sizes)
     ));
     inject(cluster, site, leader, &users.neighbour, fault, sizes).await?;
+
     let mut clients = try_join_all(clients).await?;
     for attempts in &mut clients {
         attempts.retain(|attempt| attempt.sent + attempt.waited >= begins);
@@ -136,6 +141,7 @@ async fn observe(
         }
     }
     anyhow::ensure!(site.syncs.as_ref().is_none_or(|syncs| syncs.held(leader) > 0), "no sync was delayed");
+
     let elections =
         term(cluster, &followers).await.zip(term_before).map(|(now, before)| now.saturating_sub(before));
     let living =
@@ -182,12 +188,12 @@ async fn ask(client: Client, request: Request, node: usize, ends: Instant) -> Ve
     attempts
 }
 
-/// The newest Raft term that one of the nodes tells of.
+/// Returns the newest Raft term that any of these nodes reports.
 async fn term(cluster: &Cluster, nodes: &[usize]) -> Option<u64> {
     join_all(nodes.iter().map(|node| term_at(cluster.api(*node)))).await.into_iter().max()?
 }
 
-/// Conclave has it in its metrics, and OpenBao in autopilot's state.
+/// Returns a node's Raft term. Conclave reports it in its metrics, and OpenBao in autopilot's state.
 async fn term_at(api: Api) -> Option<u64> {
     let metrics =
         api.get("sys/metrics?format=prometheus").await.map(|answer| answer.body).unwrap_or_default();
@@ -196,6 +202,7 @@ async fn term_at(api: Api) -> Option<u64> {
     {
         return line.rsplit(' ').next()?.parse().ok();
     }
+
     let state = api.get("sys/storage/raft/autopilot/state").await.ok()?.json().ok()?;
     state["data"]["servers"].as_object()?.values().filter_map(|server| server["last_term"].as_u64()).max()
 }

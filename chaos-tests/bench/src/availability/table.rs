@@ -12,9 +12,9 @@ pub const HEAD: &str = "## Availability\n\n\
     |---|---|---|---|---|---|---|---|---|\n";
 
 pub struct Seen {
-    /// Each has requests of one kind at one node, in their order.
+    /// Each client's requests in their order. A client sends one kind of request to one node.
     pub clients: Vec<Vec<Attempt>>,
-    /// `None`: no node told its term.
+    /// The number of elections, or `None` if no node reported its term.
     pub elections: Option<u64>,
     pub peak_bytes: u64,
 }
@@ -31,6 +31,7 @@ pub fn row(fault: &str, system: &str, seen: &anyhow::Result<Seen>) -> String {
         let served = all().filter(|attempt| attempt.request == request && attempt.failure.is_none());
         waits(served.map(|attempt| attempt.waited).collect())
     });
+
     let gap = seen.clients.iter().map(|attempts| write_gap(attempts)).max().unwrap_or_default().as_secs_f64();
     let elections = seen.elections.map_or_else(|| "unknown".to_owned(), |count| count.to_string());
     let memory = mebibytes(seen.peak_bytes);

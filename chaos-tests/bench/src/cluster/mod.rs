@@ -28,13 +28,14 @@ pub struct Cluster {
     pub name: &'static str,
     pub token: String,
     pub nodes: Vec<Node>,
-    /// `None`: it serves without TLS.
+    /// The CA of the nodes' certificates, or `None` if the cluster serves without TLS.
     pub authority: Option<Authority>,
     /// Shares to unseal a restarted node with; empty where its peers do that.
     unseal: Vec<String>,
-    /// Those for the first node after all have ended, where peers do it otherwise.
+    /// The shares that unseal Conclave's first node after all nodes have ended, when no peer can do it.
     key_shares: Vec<String>,
-    /// Removed, with the data, when the cluster is dropped: after the processes, which are fields above.
+    /// The folder with the data, which is removed when the cluster is dropped. It is the last field, so that
+    /// the processes end first.
     folder: TempDir,
 }
 
@@ -77,7 +78,7 @@ struct DevNode {
 }
 
 impl Cluster {
-    /// Conclave and OpenBao as people run them: with TLS and an audit log.
+    /// Starts Conclave and OpenBao as people run them: with TLS and an audit log.
     pub async fn both_as_deployed(arguments: &Arguments) -> anyhow::Result<[Self; 2]> {
         let conclave = Self::start_conclave(&arguments.conclave, Audit::File, Tls::On, None).await?;
         Ok([
@@ -86,22 +87,23 @@ impl Cluster {
         ])
     }
 
-    /// Conclave alone, in the same way.
+    /// Starts only Conclave, with TLS and an audit log.
     pub async fn as_deployed(program: &Path) -> anyhow::Result<Self> {
         Self::start_conclave(program, Audit::File, Tls::On, None).await
     }
 
-    /// Without TLS.
+    /// Starts Conclave without TLS.
     pub async fn conclave(program: &Path, audit: Audit) -> anyhow::Result<Self> {
         Self::start_conclave(program, audit, Tls::Off, None).await
     }
 
-    /// Without TLS and audit log. The data stays in `dir`, and a cluster that is there starts again.
+    /// Starts Conclave without TLS and audit log. The data stays in `dir`, and a cluster that is already
+    /// there starts again.
     pub async fn conclave_in(program: &Path, dir: &Path) -> anyhow::Result<Self> {
         Self::start_conclave(program, Audit::Off, Tls::Off, Some(dir)).await
     }
 
-    /// Without TLS.
+    /// Starts OpenBao without TLS.
     pub async fn openbao(program: &Path, audit: Audit) -> anyhow::Result<Self> {
         Self::start_openbao(program, audit, Tls::Off, &mut Site::default()).await
     }
@@ -123,6 +125,7 @@ impl Cluster {
             .output()
             .with_context(|| format!("cannot run {}", program.display()))?;
         anyhow::ensure!(output.status.success(), "conclave dev: {}", String::from_utf8_lossy(&output.stderr));
+
         let described: DevCluster = serde_json::from_slice(&std::fs::read(dir.join("cluster.json"))?)?;
         let mut nodes = Vec::new();
         for node in described.nodes {
@@ -140,9 +143,10 @@ impl Cluster {
             folder,
         };
         cluster.ready().await?;
+
         if audit == Audit::File {
-            // OpenBao's default for its file: it hands each record to the system, which chooses
-            // when to write.
+            // Records are not synced, to match OpenBao's default, which leaves it to the system when to
+            // write.
             let device = json!({"type": "file", "options": {"file_path": "bench.log", "sync": "false"}});
             cluster.api(0).put("sys/audit/bench", &device).await?;
         }
@@ -157,7 +161,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// OpenBao with integrated storage and its default settings.
+    /// Starts OpenBao with integrated storage and its default settings.
     async fn start_openbao(program: &Path, audit: Audit, tls: Tls, site: &mut Site) -> anyhow::Result<Self> {
         say("starting three OpenBao nodes");
         let mut cluster = Self::empty("OpenBao")?;
@@ -168,6 +172,7 @@ impl Cluster {
         for node in 0..NODES {
             cluster.nodes.push(openbao_node(program, folder, node, audit, listener.as_deref(), site).await?);
         }
+
         cluster.initialise().await?;
         cluster.join_openbao(site).await?;
         cluster.complete().await?;
@@ -189,9 +194,10 @@ impl Cluster {
     /// Waits for the nodes that join, and mounts `secret/`.
     async fn complete(&self) -> anyhow::Result<()> {
         self.ready().await?;
-        // OpenBao's autopilot makes the two others voters after ten quiet seconds; before that a killed
-        // leader is the end.
+        // OpenBao's autopilot makes the two other nodes voters after ten quiet seconds. Before that, the
+        // cluster would not survive the death of its leader.
         self.wait_for_voters().await?;
+
         self.api(0).put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).await?;
         tokio::time::sleep(Duration::from_secs(2)).await;
         // OpenBao refuses requests until it has prepared the mount.
@@ -199,16 +205,18 @@ impl Cluster {
             .await
     }
 
-    /// Returns when the first node leads.
+    /// Initialises and unseals the first node, and waits until it leads.
     async fn initialise(&mut self) -> anyhow::Result<()> {
         let first = self.api(0);
         eventually("the first node answers", async || Ok(first.get("sys/init").await?.status.is_success()))
             .await?;
+
         let shares = json!({"secret_shares": 1, "secret_threshold": 1});
         // OpenBao answers only after its first election, which alone takes up to ten seconds.
         let made = first.call_within(READY, Method::PUT, "sys/init", Some(&shares)).await?.json()?;
         self.token = made["root_token"].as_str().context("init gives a root token")?.to_owned();
         self.unseal = vec![made["keys_base64"][0].as_str().context("init gives a share")?.to_owned()];
+
         self.unseal_node(0).await?;
         eventually("the first node leads", async || Ok(first.get("sys/health").await?.status == 200)).await
     }
@@ -242,7 +250,7 @@ impl Cluster {
         }
     }
 
-    /// A role whose secret id may be used without end, for logins.
+    /// Creates an AppRole whose secret ID may be used any number of times.
     pub async fn app_role(&self) -> anyhow::Result<AppRole> {
         let api = self.api(self.leader().await?);
         api.put("sys/auth/approle", &json!({"type": "approle"})).await?;
@@ -256,7 +264,8 @@ impl Cluster {
         Ok(AppRole { role_id: field(&role, "role_id")?, secret_id: field(&secret, "secret_id")? })
     }
 
-    /// A token whose policy allows the measured requests only: checking it costs more than checking root's.
+    /// Creates a token whose policy allows only the measured requests. Checking it costs more than checking
+    /// root's.
     pub async fn application_token(&self) -> anyhow::Result<String> {
         let api = self.api(self.leader().await?);
         let policy = "path \"secret/data/bench/*\" { capabilities = [\"create\", \"read\", \"update\"] }\n\
@@ -268,7 +277,7 @@ impl Cluster {
         made["auth"]["client_token"].as_str().map(str::to_owned).context("no token in the answer")
     }
 
-    /// Keys to encrypt and sign with, and a ciphertext of one.
+    /// Creates transit keys to encrypt and sign with, and returns a ciphertext.
     pub async fn transit(&self) -> anyhow::Result<String> {
         let api = self.api(self.leader().await?);
         api.put("sys/mounts/transit", &json!({"type": "transit"})).await?;
@@ -281,10 +290,10 @@ impl Cluster {
         made["data"]["ciphertext"].as_str().map(str::to_owned).context("no ciphertext in the answer")
     }
 
-    /// Makes `count` requests at `node`, so many at once; each by its number.
+    /// Sends `count` PUTs to `node`, `at_once` at a time. `request` makes each from its number.
     ///
     /// # Errors
-    /// The first that fails.
+    /// Fails with the error of the first request that fails.
     pub async fn put_many(
         &self,
         node: usize,
@@ -303,7 +312,7 @@ impl Cluster {
         self.folder.path()
     }
 
-    /// The index of the node that says of itself that it leads.
+    /// Waits until a node reports itself as leader, and returns its index.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         let deadline = Instant::now() + READY;
         loop {
@@ -318,8 +327,7 @@ impl Cluster {
         }
     }
 
-    /// # Errors
-    /// Another node leads by now: the figures are not those of the leader.
+    /// Fails if another node than `node` leads by now, because the figures are then not those of the leader.
     pub async fn expect_leader(&self, node: usize) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.leader().await? == node,
@@ -343,6 +351,7 @@ impl Cluster {
         self.nodes.iter_mut().for_each(|node| node.process.kill());
         tokio::time::sleep(outage).await;
         self.nodes.iter_mut().try_for_each(|node| node.process.restart())?;
+
         let (first, mut shares) = (self.api(0), self.key_shares.iter().cycle());
         eventually("the first node is unsealed", async || {
             Ok(first.put("sys/unseal", &json!({"key": shares.next()})).await?.json()?["sealed"] == false)
@@ -391,7 +400,7 @@ impl Cluster {
     }
 }
 
-/// `tls`: the listener's settings for it.
+/// Starts an OpenBao node. `tls` has the listener's TLS settings, if it uses TLS.
 async fn openbao_node(
     program: &Path,
     folder: &Path,
@@ -406,6 +415,7 @@ async fn openbao_node(
     let address = format!("{scheme}://127.0.0.1:{api}");
     let data = folder.join(&name);
     std::fs::create_dir(&data)?;
+
     let config = folder.join(format!("{name}.hcl"));
     let text = format!(
         "storage \"raft\" {{\n  path = \"{}\"\n  node_id = \"{name}\"\n}}\n\
@@ -421,6 +431,7 @@ async fn openbao_node(
         ),
     };
     std::fs::write(&config, text + &audit_section)?;
+
     let mut arguments = site.wrapper(node);
     arguments.extend([
         program.into(),
@@ -437,7 +448,7 @@ pub fn free_port() -> anyhow::Result<u16> {
     Ok(conclave_ports::unused(1)?[0])
 }
 
-/// Asks until the answer is yes; an error counts as a no until the time is up.
+/// Repeats `ask` until it returns true. An error counts as false until the time is up.
 pub async fn eventually(
     what: &str,
     mut ask: impl AsyncFnMut() -> anyhow::Result<bool>,

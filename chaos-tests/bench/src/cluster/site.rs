@@ -13,7 +13,7 @@ use crate::process::Process;
 use crate::relay::Link;
 use crate::say;
 
-/// What surrounds the nodes. It must outlive their cluster.
+/// The links and disks around the nodes. A site must outlive its cluster.
 #[derive(Default)]
 pub struct Site {
     pub link: Option<Link>,
@@ -41,12 +41,12 @@ impl Site {
 }
 
 impl Cluster {
-    /// With default settings, but without TLS for clients.
+    /// Starts OpenBao at this site with default settings, but without TLS for clients.
     pub async fn openbao_at(program: &Path, site: &mut Site) -> anyhow::Result<Self> {
         Self::start_openbao(program, Audit::Off, Tls::Off, site).await
     }
 
-    /// The same for Conclave: one node is initialised, and the others join it.
+    /// Starts Conclave in the same way. One node is initialised, and the others join it.
     pub async fn conclave_at(program: &Path, site: &mut Site) -> anyhow::Result<Self> {
         Self::voters_at(NODES, program, site).await
     }
@@ -56,6 +56,7 @@ impl Cluster {
         let mut cluster = Self::empty("Conclave")?;
         cluster.add_conclave_node(program, site, &[]).await?;
         cluster.initialise().await?;
+
         let mut invitations = Vec::new();
         for _ in 1..count {
             invitations.push(cluster.invitation(site).await?);
@@ -74,7 +75,7 @@ impl Cluster {
         Ok(self.nodes.len() - 1)
     }
 
-    /// The variables with which a node joins.
+    /// Returns the environment variables with which a node joins.
     async fn invitation(&self, site: &mut Site) -> anyhow::Result<[String; 2]> {
         let member = site.join_address(&self.nodes[0]).await?;
         let answer = self.api(0).put("sys/cluster/join-token", &json!({})).await?.json()?;
@@ -96,6 +97,7 @@ impl Cluster {
              --cluster-listen 127.0.0.1:{cluster} --cluster-addr 127.0.0.1:{} --data-dir",
             site.port_for_peers(cluster).await?
         );
+
         let mut line = site.wrapper(self.nodes.len());
         line.extend(["env"].iter().chain(variables).map(OsString::from));
         line.push(program.into());
