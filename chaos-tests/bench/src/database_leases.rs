@@ -1,5 +1,5 @@
-//! Very many users of a PostgreSQL, each with a lease: the memory that these use, and how fast many are revoked that end at
-//! once, in both systems; and whether a takeover takes longer with them.
+//! Measures very many PostgreSQL users with leases. For both systems it reports their memory, and how fast
+//! many leases are revoked that end at once. For Conclave it also reports whether a takeover takes longer.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,8 @@ const CONNECTIONS: u64 = 4;
 const REVOKED_MAX: Duration = Duration::from_secs(600);
 /// Pause between looks at the users that are left.
 const PAUSE: Duration = Duration::from_millis(100);
-/// With passwords that cost the database little, so that the figures are the systems' own.
+/// Creates a user with a password hash that costs the database little, so that the figures are the systems'
+/// own.
 const CREATE: &str = r#"SET LOCAL password_encryption = 'md5'; CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"#;
 const REVOKE: &str = r#"DROP OWNED BY "{{name}}"; DROP ROLE "{{name}}";"#;
 
@@ -34,17 +35,18 @@ struct DatabaseLeases {
     users: u64,
     /// Conclave, and OpenBao.
     systems: [System; 2],
-    /// Those that end at once, and how long PostgreSQL takes for the same statements alone.
+    /// The number of leases that end at once.
     ended: u64,
+    /// How long PostgreSQL alone takes for the statements that revoke as many users.
     bare: Duration,
-    /// Of Conclave: without leases, and with all.
+    /// Conclave's takeovers without leases, and with all of them.
     takeover: [Failover; 2],
 }
 
 pub struct System {
     /// How long it took to make the users.
     pub made: Duration,
-    /// What they added at the leader.
+    /// The resident memory that the users added at the leader.
     pub memory_bytes: u64,
     pub revoked: Duration,
     pub longest_read: Duration,
@@ -54,6 +56,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let (users, ended) = (arguments.users, arguments.users / 10);
     let empty = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let before = failover::measure(empty, KILLS).await?;
+
     let database = PostgreSql::start(arguments)?;
     let mut conclave = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let ours = measure_system(&conclave, &database, users, ended).await?;
@@ -61,10 +64,12 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let after = failover::kill_repeatedly(&mut conclave, KILLS).await?;
     conclave.stop();
     drop(database);
+
     let database = PostgreSql::start(arguments)?;
     let openbao = Cluster::openbao(&arguments.bao(), Audit::File).await?;
     let theirs = measure_system(&openbao, &database, users, ended).await?;
     openbao.stop();
+
     let takeover = [before, after];
     add_rows(report, &DatabaseLeases { users, systems: [ours, theirs], ended, bare, takeover });
     Ok(())
@@ -84,7 +89,8 @@ async fn measure_system(
         api.put(&format!("database/roles/{role}"), &role_of).await?;
     }
     api.put("secret/data/bench/0", &json!({"data": {"value": "a"}})).await?;
-    // The first ones open the connections; that cost is not counted.
+
+    // The first users open the connections, and that cost is not counted.
     make_users(&api, "kept", AT_ONCE).await?;
     let leader = &cluster.nodes[cluster.leader().await?].process;
     let memory_before = leader.resident_bytes()?;
@@ -94,12 +100,13 @@ async fn measure_system(
     let made = began.elapsed();
     let memory_bytes = leader.resident_bytes()?.saturating_sub(memory_before);
     say(format_args!("{}: made within {made:.0?}; {ended} leases end at once", cluster.name));
+
     let client = database.connect().await?;
     let token = cluster.application_token().await?;
     make_users(&api.with_token(&token), "ended", ended).await?;
     let revoke = async {
         let began = Instant::now();
-        // They end with the token that they were asked for with. OpenBao answers when the last one has.
+        // The leases end with the token that requested them. OpenBao answers when the last lease has ended.
         let body = json!({ "token": token });
         let answer = api.call_within(REVOKED_MAX, Method::PUT, "auth/token/revoke", Some(&body)).await?;
         anyhow::ensure!(answer.status.is_success(), "the token is not revoked: {}", answer.status);
@@ -124,11 +131,12 @@ async fn count(client: &tokio_postgres::Client, names: &str) -> anyhow::Result<i
     Ok(client.query_one(question, &[&names]).await?.get(0))
 }
 
-/// How long it takes to drop users as the role says, with nothing else to do.
+/// Returns how long PostgreSQL alone takes to drop this many users with the role's statements.
 async fn revoke_alone(database: &PostgreSql, users: u64) -> anyhow::Result<Duration> {
     say(format_args!("PostgreSQL alone: {users} users are dropped"));
     database.make_plain_users("bare", users).await?;
     let clients = try_join_all((0..CONNECTIONS).map(|_| database.connect())).await?;
+
     let began = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
     for (first, client) in (0..).zip(clients) {
@@ -145,18 +153,20 @@ async fn revoke_alone(database: &PostgreSql, users: u64) -> anyhow::Result<Durat
     Ok(began.elapsed())
 }
 
-/// Leases of database users, in both systems.
+/// Adds the rows for leases of database users in both systems.
 fn add_rows(report: &mut Report, leases: &DatabaseLeases) {
     let [ours, theirs] = &leases.systems;
     let of = format!("{} leases of database users", thousands(leases.users as f64));
     let rate = |made: Duration| thousands(leases.users as f64 / made.as_secs_f64());
     let ratio = theirs.made.as_secs_f64() / ours.made.as_secs_f64();
     report.row([&format!("{of}: made, /s"), &rate(ours.made), &rate(theirs.made), &times(ratio), NONE]);
+
     #[expect(clippy::cast_precision_loss, reason = "far below 2^52 bytes")]
     let share = 100.0 * ours.memory_bytes as f64 / theirs.memory_bytes as f64;
     let [mine, other] = [ours, theirs].map(|system| mebibytes(system.memory_bytes));
     let share = format!("{share:.0} % of OpenBao's");
     report.row([&format!("{of}: resident memory they added, leader"), &mine, &other, &share, NONE]);
+
     let ended = thousands(leases.ended as f64);
     let rate = |time: Duration| leases.ended as f64 / time.as_secs_f64();
     let most = rate(leases.bare);
@@ -175,6 +185,7 @@ fn add_rows(report: &mut Report, leases: &DatabaseLeases) {
     let [mine, other] = [ours, theirs].map(|system| format!("{} ms", system.longest_read.as_millis()));
     let figure = format!("{ended} of them end at once: longest KV read meanwhile");
     report.row([&figure, &mine, &other, NONE, NONE]);
+
     for (of, takeover) in ["0 leases of database users", &of].into_iter().zip(&leases.takeover) {
         report.takeover(of, takeover);
     }

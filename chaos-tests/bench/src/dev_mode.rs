@@ -12,7 +12,8 @@ use crate::http::Api;
 use crate::process::Process;
 use crate::report::{NONE, Report, mebibytes, times};
 
-/// Starts of each program that count. One more comes first, and brings the program into the page cache.
+/// The number of starts of each program that count. One more start comes first, and brings the program into
+/// the page cache.
 const STARTS: usize = 7;
 const TOKEN: &str = "root";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,14 +29,16 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     });
     let programs: Vec<PathBuf> =
         [arguments.conclave.clone(), arguments.bao()].into_iter().chain(vault).collect();
+
     let mut runs = vec![Vec::new(); programs.len()];
     crate::say("server -dev");
-    // In turns, so that a busy moment of the machine hits all alike.
+    // The programs take turns, so that a busy moment of the machine hits all alike.
     for _ in 0..=STARTS {
         for (program, runs) in programs.iter().zip(&mut runs) {
             runs.push(start(program).await?);
         }
     }
+
     let milliseconds = |microseconds: u64| format!("{} ms", microseconds / 1_000);
     let rows: [(&str, &dyn Fn(u64) -> String); 2] =
         [("from its start to the first stored secret", &milliseconds), ("resident memory then", &mebibytes)];
@@ -66,9 +69,11 @@ async fn start(program: &Path) -> anyhow::Result<Figures> {
     let line = [program.into()].into_iter().chain(flags.split(' ').map(OsString::from)).collect();
     let api = Api::new(&format!("http://{address}"), TOKEN);
     let secret = json!({ "data": { "password": "first" } });
+
     let began = Instant::now();
     let mut process = Process::start(line, &folder.path().join("log"))?;
-    // Not `sys/health`: a server may be healthy before its mount takes secrets.
+    // A write is tried instead of `sys/health`, because a server may be healthy before its mount takes
+    // secrets.
     let write = async || api.call(Method::PUT, "secret/data/first", Some(&secret)).await;
     while !write().await.is_ok_and(|answer| answer.status.is_success()) {
         anyhow::ensure!(
@@ -79,6 +84,7 @@ async fn start(program: &Path) -> anyhow::Result<Figures> {
         );
         tokio::time::sleep(PAUSE).await;
     }
+
     let figures = [began.elapsed().as_micros() as u64, process.resident_bytes()?];
     process.stop();
     Ok(figures)

@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::http::Api;
 use crate::say;
 
-/// Retries of `bao` and the pause before each.
+/// How often `bao` retries, and the pause before each retry.
 const PATIENT_RETRIES: u32 = 2;
 const PATIENT_PAUSE: Duration = Duration::from_secs(1);
 const PATIENT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ const AFTER: Duration = Duration::from_secs(1);
 const GONE_MAX: Duration = Duration::from_secs(60);
 
 pub struct Failover {
-    /// Of each kill, the longest time that an eager writer went without an acknowledged write.
+    /// For each kill, the longest time that an eager writer went without an acknowledged write.
     pub gaps: Vec<Duration>,
     /// Requests of patient clients: made, and failed.
     pub patient: u64,
@@ -60,6 +60,7 @@ pub async fn kill_repeatedly(cluster: &mut Cluster, kills: u32) -> anyhow::Resul
         let leader = cluster.leader().await?;
         let episode = Episode::start(cluster, leader);
         tokio::time::sleep(BEFORE).await;
+
         let killed = Instant::now();
         cluster.nodes[leader].process.kill();
         let (gap, patient, failed) = episode.finish(killed).await?;
@@ -67,6 +68,7 @@ pub async fn kill_repeatedly(cluster: &mut Cluster, kills: u32) -> anyhow::Resul
         outcome.gaps.push(gap);
         outcome.patient += patient;
         outcome.patient_failed += failed;
+
         cluster.bring_back(leader).await?;
         cluster.leader().await?;
         // A node that has just come back is not yet caught up: the next kill must not meet a cluster of two.
@@ -100,7 +102,8 @@ impl Episode {
         episode
     }
 
-    /// Waits until every eager writer had a write acknowledged after `killed`, then stops all.
+    /// Waits until the eager writers have had 20 more writes acknowledged, then stops all writers. Returns
+    /// the longest gap after `killed`, and how many patient requests were made and how many failed.
     async fn finish(self, killed: Instant) -> anyhow::Result<(Duration, u64, u64)> {
         let seen = self.acknowledged.load(Ordering::Relaxed);
         while self.acknowledged.load(Ordering::Relaxed) < seen + 20 {
@@ -112,6 +115,7 @@ impl Episode {
         }
         tokio::time::sleep(AFTER).await;
         self.stop.store(true, Ordering::Relaxed);
+
         let mut gap = Duration::ZERO;
         for writer in self.eager {
             gap = gap.max(longest_gap_after(&writer.await?, killed));

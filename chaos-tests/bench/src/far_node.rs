@@ -35,6 +35,7 @@ async fn rows(title: &str, cluster: Cluster, far: usize, arguments: &Arguments) 
     let (leader, round_trip) = (cluster.leader().await?, Duration::from_millis(arguments.far_ms));
     cluster.serves(far).await?;
     let api = cluster.api(far).with_token(&cluster.application_token().await?);
+
     let mut rows = Vec::new();
     for clients in [1, arguments.first_connections()] {
         for (request, method) in [("write", Method::PUT), ("linearizable read", Method::GET)] {
@@ -46,12 +47,13 @@ async fn rows(title: &str, cluster: Cluster, far: usize, arguments: &Arguments) 
             rows.push(format!("| {title} | {clients} | {request} | {median:.2} | {p99:.2} |\n"));
         }
     }
+
     cluster.expect_leader(leader).await?;
     cluster.stop();
     Ok(rows.concat())
 }
 
-/// Of one client, which has a secret of its own.
+/// Returns the response times of one client, which has a secret of its own.
 async fn waits(
     api: &Api,
     method: &Method,
@@ -61,7 +63,7 @@ async fn waits(
     let path = format!("secret/data/bench/{client}");
     let body = (method == Method::PUT).then(|| json!({"data": {"value": "x"}}));
     let request = || api.accepted(method.clone(), &path, body.as_ref());
-    // It opens the connections.
+    // The first request opens the connections, and is not measured.
     request().await?;
     let (started, mut waits) = (Instant::now(), Vec::new());
     while waits.is_empty() || started.elapsed().as_secs() < arguments.seconds {

@@ -79,11 +79,13 @@ async fn of_size(cluster: &Cluster, secrets: u64) -> anyhow::Result<Growth> {
     let (path, body) = policy(policies);
     api.put(&path, &body).await?;
     let policy = began.elapsed();
+
     let began = Instant::now();
     let listed = names(&list(&api, &folder, "").await?)?.len();
     let once = began.elapsed();
     anyhow::ensure!(listed as u64 == secrets, "{listed} of {secrets} names are listed");
     let longest_wait = wait_beside_lists(&api, &folder).await?;
+
     let began = Instant::now();
     page_through(&api, &folder, secrets).await?;
     let pages = began.elapsed();
@@ -98,19 +100,22 @@ async fn of_size(cluster: &Cluster, secrets: u64) -> anyhow::Result<Growth> {
         .put_many(leader, AT_ONCE, secrets, plain)
         .await
         .context("cannot write secrets without versions")?;
+
     api.put(&format!("sys/mounts/{mount}/tune"), &json!({ "options": { "version": "2" } })).await?;
     let (upgrade, upgrade_wait) = background_work(&api, Some(&format!("{mount}/data/name-0"))).await?;
+
     api.call(Method::DELETE, &format!("sys/mounts/{mount}"), None).await?;
     let (clearing, _) = background_work(&api, None).await?;
     Ok(Growth { secrets, list: once, longest_wait, pages, policies, policy, upgrade, upgrade_wait, clearing })
 }
 
-/// How long background tasks go on writing, and the longest that reading `path` took meanwhile.
+/// Returns how long background tasks keep writing, and the longest time that reading `path` took meanwhile.
 async fn background_work(api: &Api, path: Option<&str>) -> anyhow::Result<(Duration, Duration)> {
     let applied = async || {
         let leader = api.get("sys/leader").await?.json()?;
         leader["raft_applied_index"].as_u64().context("the node does not say what it has applied")
     };
+
     let began = Instant::now();
     let (mut last, mut changed) = (applied().await?, Instant::now());
     let mut longest = Duration::ZERO;

@@ -36,12 +36,12 @@ pub struct Answer {
 }
 
 impl Api {
-    /// `address` with its scheme: `http://127.0.0.1:8200`.
+    /// Creates a client for an address with its scheme, such as `http://127.0.0.1:8200`.
     pub fn new(address: &str, token: &str) -> Self {
         Self::trusting(address, token, RootCertStore::empty())
     }
 
-    /// For an address that may begin with `https`.
+    /// Creates a client that trusts these authorities, for an address that may begin with `https`.
     pub fn trusting(address: &str, token: &str, authorities: RootCertStore) -> Self {
         let tls = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
             .with_safe_default_protocol_versions()
@@ -54,7 +54,7 @@ impl Api {
         Self { client, address: address.to_owned(), token: token.to_owned() }
     }
 
-    /// The same node, asked with another token.
+    /// Returns a client for the same node with another token.
     pub fn with_token(&self, token: &str) -> Self {
         Self { token: token.to_owned(), ..self.clone() }
     }
@@ -63,8 +63,8 @@ impl Api {
         self.call_within(TIMEOUT, method, path, body).await
     }
 
-    /// # Errors
-    /// When the node cannot be reached or does not answer within `timeout`. Any status is an answer.
+    /// Sends a request. Fails if the node cannot be reached or does not answer within `timeout`. Any status
+    /// counts as an answer.
     pub async fn call_within(
         &self,
         timeout: Duration,
@@ -82,7 +82,7 @@ impl Api {
         self.send(timeout, request).await
     }
 
-    /// As AWS's clients ask.
+    /// Posts to the path `/`, as AWS's clients do.
     pub async fn post_to_root(&self, headers: &[Header], body: String) -> anyhow::Result<Answer> {
         let request = Request::post(format!("{}/", self.address));
         let request =
@@ -103,22 +103,23 @@ impl Api {
         self.call(Method::GET, path, None).await
     }
 
-    /// # Errors
-    /// When the node cannot be reached or refuses.
+    /// Sends a PUT. Fails if the node cannot be reached or refuses.
     pub async fn put(&self, path: &str, body: &Value) -> anyhow::Result<Answer> {
         self.accepted(Method::PUT, path, Some(body)).await
     }
 
+    /// Sends a request, and fails unless its status is a success.
     pub async fn accepted(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Answer> {
         let answer = self.call(method.clone(), path, body).await?;
         anyhow::ensure!(answer.status.is_success(), "{method} {path}: {} {}", answer.status, answer.text());
         Ok(answer)
     }
 
-    /// Makes `count` requests, so many at once; each by its number. One with a body is a PUT, another a GET.
+    /// Sends `count` requests, `at_once` at a time. `request` makes each from its number. A request with a
+    /// body is a PUT, and any other is a GET.
     ///
     /// # Errors
-    /// The first that fails.
+    /// Fails with the error of the first request that fails.
     pub async fn many(
         &self,
         at_once: u64,
@@ -137,16 +138,17 @@ impl Api {
                 anyhow::Ok(())
             });
         }
+
         while let Some(done) = tasks.join_next().await {
             done??;
         }
         Ok(())
     }
 
-    /// The longest that reading `path` takes while `work` is done, and the work's result.
+    /// Returns the result of `work`, and the longest time that reading `path` took meanwhile.
     ///
     /// # Errors
-    /// That of the work, or a read fails.
+    /// Fails if the work or a read fails.
     pub async fn longest_read<T>(
         &self,
         path: &str,
@@ -166,6 +168,7 @@ impl Api {
                 anyhow::Ok(longest)
             }
         });
+
         let done = work.await;
         is_done.store(true, Ordering::Relaxed);
         let longest = reader.await??;

@@ -47,7 +47,7 @@ enum Signature {
 }
 
 struct Row {
-    /// Its type, which is its name too; for identity tokens the algorithm.
+    /// The key's type, which is also its name. For identity tokens it is the algorithm.
     key: &'static str,
     operation: Operation,
 }
@@ -74,6 +74,7 @@ fn rows() -> Vec<Row> {
         (&RSA, &with_rsa),
         (&ALGORITHMS, &[IdentityToken]),
     ];
+
     let mut rows = Vec::new();
     for (keys, operations) in groups {
         for key in keys {
@@ -124,6 +125,7 @@ impl Row {
     async fn prepare(&self, root: &Api, application: &Api) -> anyhow::Result<Request> {
         let key = self.key;
         self.create_key(root).await?;
+
         let made = async |verb: &str, body: &Value, field: &str| {
             anyhow::Ok(root.put(&format!("transit/{verb}/{key}"), body).await?.json()?["data"][field].take())
         };
@@ -132,6 +134,7 @@ impl Row {
             body[field] = made(verb, &body, field).await?;
             anyhow::Ok(body)
         };
+
         let (verb, body, field) = match self.operation {
             Operation::Encrypt => ("encrypt", text, "ciphertext"),
             Operation::Decrypt => {
@@ -158,7 +161,7 @@ impl Row {
         Request { path: format!("transit/{verb}/{key}"), body: Some(body) }.checked(application, field).await
     }
 
-    /// It is no error if there is one.
+    /// Creates the row's key. It is no error if the key exists already.
     async fn create_key(&self, root: &Api) -> anyhow::Result<()> {
         let key = self.key;
         if matches!(self.operation, Operation::IdentityToken) {
@@ -169,9 +172,10 @@ impl Row {
             .await?;
             return root.put(&format!("identity/oidc/role/{key}"), &json!({"key": key})).await.map(drop);
         }
+
         let settings =
             if key == "hmac" { json!({"type": key, "key_size": 32}) } else { json!({"type": key}) };
-        // Finding primes takes as long as chance will have it.
+        // The timeout is long, because the time to find an RSA key's primes depends on chance.
         let patience = std::time::Duration::from_secs(120);
         let answer =
             root.call_within(patience, Method::PUT, &format!("transit/keys/{key}"), Some(&settings)).await?;
@@ -181,7 +185,7 @@ impl Row {
 }
 
 impl Request {
-    /// Sends it once, and expects `field` in the answer.
+    /// Sends the request once, and fails unless the answer has `field`.
     async fn checked(self, api: &Api, field: &str) -> anyhow::Result<Self> {
         let answer = match &self.body {
             Some(body) => api.put(&self.path, body).await?,
@@ -217,15 +221,17 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         |row: &Row| arguments.rows.is_empty() || arguments.rows.iter().any(|text| row.title().contains(text));
     let rows: Vec<Row> = rows().into_iter().filter(is_wanted).collect();
     anyhow::ensure!(!rows.is_empty(), "no row has the text of --rows; one is called \"rsa-2048 sign\"");
+
     let clusters = Cluster::both_as_deployed(arguments).await?;
     let mut systems = Vec::new();
     for cluster in &clusters {
         systems.push((cluster, application(cluster, &cluster.api(cluster.leader().await?)).await?));
     }
+
     for row in rows {
         let title = row.title();
         let mut outcome = measure_row(&row, &systems, arguments).await;
-        // One election must not cost all other rows.
+        // A failed row is tried again, so that one election does not cost all other rows.
         if let Err(error) = &outcome {
             say(format_args!("{title}: {error:#}; once more"));
             outcome = measure_row(&row, &systems, arguments).await;
@@ -234,12 +240,13 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         say(format_args!("{title}: {:.1}x", measured.ratio(0, 1)));
         report.key(arguments.first_connections(), &title, &measured);
     }
+
     drop(systems);
     clusters.into_iter().for_each(Cluster::stop);
     Ok(())
 }
 
-/// `systems`: each cluster with an application's token.
+/// Measures one row. `systems` has each cluster with an application's token.
 async fn measure_row(
     row: &Row,
     systems: &[(&Cluster, String)],
@@ -252,6 +259,7 @@ async fn measure_row(
         let root = cluster.api(leader);
         requests.push((leader, row.prepare(&root, &root.with_token(token)).await.context(cluster.name)?));
     }
+
     let load = |number: usize| {
         let ((cluster, token), (leader, Request { path, body })) = (&systems[number], &requests[number]);
         Ok(Load {
@@ -264,6 +272,7 @@ async fn measure_row(
         })
     };
     let measured = Measured::in_turns(systems.len(), arguments.short_turns(), load).await?;
+
     for ((cluster, _), (leader, _)) in systems.iter().zip(&requests) {
         cluster.expect_leader(*leader).await?;
     }

@@ -25,7 +25,7 @@ const ROLE: &str = "bench";
 struct Leases {
     leases: u64,
     fill: Duration,
-    /// Of the follower that uses most memory: without leases, and with all.
+    /// The memory of the follower that uses most, without leases and with all of them.
     resident_bytes: [u64; 2],
     takeover: [Failover; 2],
 }
@@ -34,15 +34,18 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let leases = arguments.leases;
     let empty = Cluster::conclave(&arguments.conclave, Audit::Off).await?;
     let before = failover::measure(empty, KILLS).await?;
+
     let mut cluster = Cluster::conclave(&arguments.conclave, Audit::Off).await?;
     prepare(&cluster).await?;
     let resident_before = resident_bytes(&cluster).await?;
+
     say(format_args!("Conclave: {leases} logins"));
     let started = Instant::now();
     fill(&cluster, leases).await?;
     let fill = started.elapsed();
     let counted = counted(&cluster).await?;
     anyhow::ensure!(counted == leases, "the cluster counts {counted} leases after {leases} logins");
+
     let resident_bytes = [resident_before, resident_bytes(&cluster).await?];
     let after = failover::kill_repeatedly(&mut cluster, KILLS).await?;
     cluster.stop();
@@ -50,7 +53,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     Ok(())
 }
 
-/// One login too, so that the role's entity is there.
+/// Creates the role, and logs in once so that the role's entity exists. That login's lease is revoked again.
 async fn prepare(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(cluster.leader().await?);
     api.put("sys/auth/approle", &json!({ "type": "approle" })).await?;
@@ -63,7 +66,7 @@ async fn prepare(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// At all nodes at once.
+/// Logs in `leases` times, spread over all nodes at once.
 async fn fill(cluster: &Cluster, leases: u64) -> anyhow::Result<()> {
     let nodes = cluster.nodes.len() as u64;
     let login = |_| ("auth/approle/login".to_owned(), json!({ "role_id": ROLE }));

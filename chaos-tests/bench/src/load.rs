@@ -1,4 +1,4 @@
-//! The load: `wrk`, which costs the shared machine little and is nobody's own program.
+//! Generates the load with `wrk`, which costs the shared machine little, and belongs to neither system.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -25,7 +25,7 @@ pub struct Rate {
     pub failed: u64,
 }
 
-/// One measurement; run on a thread of its own, since it waits for a process.
+/// One run of wrk. It gets a thread of its own, because it waits for a process.
 pub struct Load {
     pub address: String,
     pub token: String,
@@ -59,26 +59,26 @@ impl Load {
 /// The kind of request that a load repeats.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// Of a KV v2 secret.
+    /// Reads a KV v2 secret.
     Read,
-    /// Of a KV v2 secret.
+    /// Writes a KV v2 secret.
     Write,
-    /// Of KV v2 secrets: one request in [`WRITE_EVERY`] writes one, and the others read.
+    /// Reads KV v2 secrets, and writes one in every [`WRITE_EVERY`] requests.
     Mixed,
-    /// Of the token that the request carries.
+    /// Looks up the token that the request carries.
     Lookup,
-    /// By AppRole.
+    /// Logs in by AppRole.
     Login,
-    /// Of a text of 64 bytes, as the three below.
+    /// Encrypts a text of 64 bytes. The three variants below use the same text.
     Encrypt,
-    /// Of a hundred such texts at once.
+    /// Encrypts a hundred such texts at once.
     EncryptBatch,
     Decrypt,
-    /// With a key of this type.
+    /// Signs with a key of this type.
     Sign(&'static str),
-    /// Made in a PostgreSQL, with a lease.
+    /// Creates a PostgreSQL user with a lease.
     DatabaseUser,
-    /// The database is told the hash of the password, which the system computes.
+    /// Creates such a user, and sends the database a hash of the password, which the system computes.
     HashedDatabaseUser,
 }
 
@@ -101,7 +101,7 @@ pub struct Prepared {
 }
 
 impl Work {
-    /// What one request of it sends; `None`: nothing.
+    /// Returns the body of one request, if it has one.
     pub fn body(self, prepared: &Prepared) -> anyhow::Result<Option<Value>> {
         let text = BASE64.encode([b'x'; 64]);
         Ok(Some(match self {
@@ -163,12 +163,13 @@ fn lua(body: Option<&Value>) -> String {
     body.map_or_else(|| "nil".to_owned(), |body| format!("'{body}'"))
 }
 
-/// `request`: Lua for the request number `n`. All are made once, so that the load spends its time on sending them.
+/// Writes a script that cycles through `distinct` requests. `request` is the Lua expression for request
+/// number `n`. All requests are built once, so that the load spends its time on sending them.
 pub fn write_script(folder: &Path, distinct: u32, request: &str) -> anyhow::Result<PathBuf> {
     write_script_after(folder, "", distinct, request)
 }
 
-/// `before`: Lua that defines what `request` uses.
+/// Like `write_script`, with the Lua in `before` as a preamble that defines what `request` uses.
 pub fn write_script_after(
     folder: &Path,
     before: &str,
@@ -204,17 +205,20 @@ impl std::fmt::Display for Work {
     }
 }
 
+/// Parses the output of wrk.
 fn parse(text: &str) -> anyhow::Result<Rate> {
     let after = |mark: &str| {
         let line = text.lines().find_map(|line| line.trim_start().strip_prefix(mark));
         line.and_then(|rest| rest.split_whitespace().next()).map(str::to_owned)
     };
+
     let per_second = after("Requests/sec:").context("no rate in the output")?.parse()?;
     let mut failed = after("Non-2xx or 3xx responses:").map_or(Ok(0), |count| count.parse())?;
     if let Some(line) = text.lines().find_map(|line| line.trim_start().strip_prefix("Socket errors:")) {
         let counts = line.split(',').filter_map(|part| part.split_whitespace().last());
         failed += counts.filter_map(|count| count.parse::<u64>().ok()).sum::<u64>();
     }
+
     let latency = |mark: &str| after(mark).context("no latency in the output");
     Ok(Rate { per_second, median: latency("50%")?, p99: latency("99%")?, failed })
 }

@@ -33,6 +33,7 @@ async fn measure_cluster(cluster: Cluster, count: u32) -> anyhow::Result<Logins>
     let body = json!({"role_id": app.role_id, "secret_id": app.secret_id});
     // The first logins set the system up; that cost is not counted.
     log_in(&cluster, leader, &body, AT_ONCE).await?;
+
     let node = &cluster.nodes[leader].process;
     let (memory, disk) = (node.resident_bytes()?, size_bytes(cluster.data_folder())?);
     say(format_args!("{}: {count} logins", cluster.name));
@@ -42,6 +43,7 @@ async fn measure_cluster(cluster: Cluster, count: u32) -> anyhow::Result<Logins>
         memory_bytes: node.resident_bytes()?.saturating_sub(memory),
         disk_bytes: size_bytes(cluster.data_folder())?.saturating_sub(disk) / cluster.nodes.len() as u64,
     };
+
     cluster.stop();
     Ok(logins)
 }
@@ -52,7 +54,7 @@ async fn log_in(cluster: &Cluster, node: usize, body: &serde_json::Value, count:
     cluster.put_many(node, AT_ONCE, count, login).await.context("cannot log in")
 }
 
-/// Memory and disk space that very many logins use.
+/// Adds the rows for the memory and disk space that very many logins use.
 fn add_rows(report: &mut Report, ours: &Logins, theirs: &Logins) {
     let with = |what: &str| format!("{} logins: {what}", thousands(f64::from(ours.count)));
     let mut compare = |what: &str, mine: u64, other: u64| {

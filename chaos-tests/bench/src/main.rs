@@ -69,7 +69,7 @@ fn unless_stopped(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Res
     tokio::runtime::Runtime::new()?.block_on(async {
         tokio::select! {
             outcome = work => outcome,
-            // Only a run that ends by itself drops its clusters, which ends their processes.
+            // A signal must make this function return, because dropping the clusters ends their processes.
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
             () = terminated() => Err(anyhow::anyhow!("terminated")),
         }
@@ -129,7 +129,7 @@ fn run_parts(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow
     unless_stopped(run_on_all_cores(arguments, report))
 }
 
-/// Measurements that are not rates: the load decides how long they take, not their result.
+/// Runs the measurements that are not rates. The load decides how long they take, but not their result.
 async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
     if arguments.measures(Part::Dev) {
         dev_mode::measure(arguments, report).await?;
@@ -180,7 +180,7 @@ async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow:
     Ok(())
 }
 
-/// Progress goes to standard error: standard output is the table.
+/// Prints progress to standard error, because standard output is the table.
 fn say(line: impl std::fmt::Display) {
     eprintln!("bench: {line}");
 }

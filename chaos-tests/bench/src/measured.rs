@@ -11,7 +11,7 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// Loads so many systems in turns. `load` gives one turn of a system.
+    /// Loads this many systems in turns. `load` returns one turn of the system with the given number.
     pub async fn in_turns(
         systems: usize,
         turns: u64,
@@ -23,7 +23,8 @@ impl Measured {
                 let load = load(number)?;
                 let in_flight = f64::from(load.connections);
                 let rate = load.run().await?;
-                // The system still works on the requests that wrk has left: not in the next one's turn.
+                // The system still works on the requests that wrk has left, which must not fall into the next
+                // turn.
                 tokio::time::sleep(Duration::from_secs_f64((in_flight / rate.per_second).min(1.0))).await;
                 rates[number].push(rate);
             }

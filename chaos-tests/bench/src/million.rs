@@ -64,6 +64,7 @@ async fn measure_large(
         say(format_args!("{of}: {what}: {value}"));
         report.row([&format!("{of}: {what}"), &value, NONE, NONE, NONE]);
     };
+
     remove_earlier_newcomer(cluster).await?;
     row(report, "time to write them", fill(cluster, dir, secrets).await?);
     row(report, "disk a node, with log", disk_of_node(cluster, dir)?);
@@ -75,7 +76,7 @@ async fn measure_large(
     join(cluster, arguments, |what, value| row(report, what, value)).await
 }
 
-/// A kept cluster still lists the node that joined in the run before.
+/// Removes the node that joined in the previous run, which a kept cluster still lists.
 async fn remove_earlier_newcomer(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(0);
     let listed = api.accepted(Method::GET, "sys/storage/raft/configuration", None).await?.json()?;
@@ -87,6 +88,7 @@ async fn remove_earlier_newcomer(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Writes the secrets that the cluster lacks, and returns the table's cell for the time that this took.
 async fn fill(cluster: &Cluster, dir: &Path, secrets: u64) -> anyhow::Result<String> {
     let present = cluster.api(0).get(WRITTEN).await?;
     anyhow::ensure!(matches!(present.status.as_u16(), 200 | 404), "{WRITTEN}: {}", present.status);
@@ -95,6 +97,7 @@ async fn fill(cluster: &Cluster, dir: &Path, secrets: u64) -> anyhow::Result<Str
         present <= secrets,
         "the kept cluster has {present} secrets, which is more than --secrets"
     );
+
     let (started, mut failed) = (Instant::now(), 0);
     for first in (present..secrets).step_by(STEP as usize) {
         let (api, end) = (cluster.api(cluster.leader().await?), secrets.min(first + STEP));
@@ -105,11 +108,12 @@ async fn fill(cluster: &Cluster, dir: &Path, secrets: u64) -> anyhow::Result<Str
         let time = format!("{} s{}", started.elapsed().as_secs(), failures(failed));
         say(format_args!("{end} secrets after {time}; a node has {memory} of memory, {disk} of disk"));
     }
+
     let part = if present == 0 { String::new() } else { format!(" for the last {}", secrets - present) };
     Ok(format!("{} s{part}{}", started.elapsed().as_secs(), failures(failed)))
 }
 
-/// Reads a second at the leader, each of another secret.
+/// Returns the table's cell for the reads per second at the leader, each of another secret.
 async fn read_all_over(cluster: &Cluster, secrets: u64) -> anyhow::Result<String> {
     let (api, reads) = (cluster.api(cluster.leader().await?), secrets.min(READS_MAX));
     let started = Instant::now();
@@ -118,7 +122,7 @@ async fn read_all_over(cluster: &Cluster, secrets: u64) -> anyhow::Result<String
     Ok(thousands(reads as f64 / started.elapsed().as_secs_f64()) + &failures(failed))
 }
 
-/// Returns how many had to be repeated.
+/// Sends all requests, and returns how many had to be repeated.
 async fn request_all(api: &Api, all: impl Iterator<Item = (String, Option<Value>)>) -> anyhow::Result<u64> {
     let sent = futures::stream::iter(all).map(|(path, body)| {
         let api = api.clone();
@@ -131,7 +135,8 @@ async fn request_all(api: &Api, all: impl Iterator<Item = (String, Option<Value>
     Ok(failed)
 }
 
-/// A PUT if it has a body, else a GET. One failure in millions must not end the run, so it is repeated. Returns 1 then, and else 0.
+/// Sends a PUT if there is a body, or else a GET. A failed request is repeated, because one failure in
+/// millions must not end the run. Returns 1 if it was repeated, and 0 otherwise.
 async fn request(api: &Api, path: &str, body: Option<&Value>) -> anyhow::Result<u64> {
     let method = if body.is_some() { Method::PUT } else { Method::GET };
     let (started, mut failed) = (Instant::now(), 0);
@@ -147,7 +152,7 @@ async fn request(api: &Api, path: &str, body: Option<&Value>) -> anyhow::Result<
     }
 }
 
-/// A non-voter joins while a client writes without pause.
+/// Lets a non-voter join over a long link that keeps breaking, while a client writes without pause.
 async fn join(
     cluster: &mut Cluster,
     arguments: &Arguments,
@@ -158,6 +163,7 @@ async fn join(
     let (leader, started) = (cluster.api(cluster.leader().await?), Instant::now());
     let new = cluster.add_non_voter(&arguments.conclave, &mut site).await?;
     let (api, node) = (cluster.api(new), &cluster.nodes[new]);
+
     let (mut breaks, mut writes, mut failed) = (0_u32, Vec::new(), 0);
     let joins = async {
         while !api.get(&path_of(0)).await.is_ok_and(|answer| answer.status == 200) {
@@ -175,10 +181,12 @@ async fn join(
         }
         anyhow::Ok(())
     };
+
     tokio::select! {
         joined = joins_while_it_breaks => joined?,
         ended = keep_writing(&leader, &mut writes, &mut failed) => ended?,
     }
+
     let title = format!("a new node, {} ms away, until its first linearizable read", arguments.far_ms);
     row(&title, format!("{} s, with {breaks} breaks of the link", started.elapsed().as_secs()));
     let state = mebibytes(size_bytes(&cluster.data_folder().join(&node.name).join("state"))?);
@@ -189,6 +197,7 @@ async fn join(
         format!("{} ms of {}{}", longest.as_millis(), writes.len(), failures(failed)),
     );
     row("peak memory meanwhile, largest node", mebibytes(peak_bytes(cluster)?));
+
     for number in (0..CHECKED).map(|_| rand::random_range(0..arguments.secrets)) {
         let secret = api.accepted(Method::GET, &path_of(number), None).await?.json()?;
         anyhow::ensure!(secret["data"]["data"] == value_of(number), "the new node lacks secret {number}");
@@ -196,7 +205,7 @@ async fn join(
     Ok(())
 }
 
-/// Returns only when a write keeps failing.
+/// Writes without pause, and returns only when a write keeps failing.
 async fn keep_writing(api: &Api, waits: &mut Vec<Duration>, failed: &mut u64) -> anyhow::Result<()> {
     loop {
         let sent = Instant::now();
@@ -210,7 +219,8 @@ fn value_of(number: u64) -> Value {
     json!({"user": format!("user-{number}"), "password": format!("{number:064}")})
 }
 
-/// Paths of a thousand teams with their services, as such a cluster would have.
+/// Returns a secret's path. The paths are those of a thousand teams with their services, as such a cluster
+/// would have.
 fn path_of(number: u64) -> String {
     format!("secret/data/team-{}/service-{}", number % 1000, number / 1000)
 }
@@ -221,6 +231,7 @@ async fn restart_follower(cluster: &mut Cluster, secrets: u64) -> anyhow::Result
     cluster.nodes[follower].process.kill();
     let started = Instant::now();
     cluster.nodes[follower].process.restart()?;
+
     let api = cluster.api(follower);
     let path = path_of(secrets - 1);
     let reads = async || Ok(api.get(&path).await?.status == 200);
