@@ -25,7 +25,7 @@ const STEP: u64 = 250_000;
 const WRITTEN: &str = "secret/data/written";
 /// How long a request that fails is repeated.
 const REPEATED_MAX: Duration = Duration::from_secs(120);
-/// Secrets that are read: enough to fill a node's caches.
+/// The most secrets that are read, enough to fill a node's caches.
 const READS_MAX: u64 = 300_000;
 /// Secrets whose values are checked at the new node.
 const CHECKED: u64 = 1_000;
