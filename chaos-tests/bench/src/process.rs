@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// These keep a program from a cloud's metadata service.
+/// Environment variables that keep a program from contacting a cloud's metadata service.
 pub const NO_METADATA: [(&str, &str); 3] = [
     ("AWS_EC2_METADATA_DISABLED", "true"),
     ("GCE_METADATA_HOST", "127.0.0.1:1"),
@@ -23,7 +23,7 @@ const END: Duration = Duration::from_secs(15);
 const LOG_LINES: usize = 15;
 
 pub struct Process {
-    /// `None` once it has ended: its number may then belong to another process.
+    /// The running process, or `None` once it has ended, because its ID may then belong to another process.
     running: Option<Running>,
     arguments: Vec<OsString>,
     log: PathBuf,
@@ -31,14 +31,16 @@ pub struct Process {
 
 struct Running {
     pid: Pid,
-    /// Only a child can be waited for; a process started by `conclave dev` is somebody else's.
+    /// The child's handle, or `None` for a process that `conclave dev` started, which cannot be waited for.
     child: Option<Child>,
 }
 
 impl Process {
-    /// Takes over a running process: Linux tells its command line. Its environment is not read,
-    /// since a server that guards its memory hides it; what a node needs to start again stands in
-    /// its flags. Only joining needs more (a token, used up by now), and a node joins once.
+    /// Takes over a running process, and reads its command line from `/proc`.
+    ///
+    /// The environment is not read, because a server that guards its memory hides it. The flags have all that
+    /// a node needs to start again. Only joining needs more, a token that is used up by now, and a node joins
+    /// once.
     pub fn adopt(pid: i32, log: &Path) -> anyhow::Result<Self> {
         let line = std::fs::read(format!("/proc/{pid}/cmdline"))
             .with_context(|| format!("process {pid} is not running"))?;
@@ -47,6 +49,7 @@ impl Process {
         if let Some(at) = arguments.iter().position(|argument| argument == "--join-addr") {
             arguments.drain(at..(at + 2).min(arguments.len()));
         }
+
         let pid = Pid::from_raw(pid).context("a process id is never zero")?;
         Ok(Self { running: Some(Running { pid, child: None }), arguments, log: log.to_owned() })
     }
@@ -57,12 +60,12 @@ impl Process {
         Ok(Self { running, arguments, log: log.to_owned() })
     }
 
-    /// SIGKILL: the process gets no chance to say goodbye. Returns when it is gone.
+    /// Sends SIGKILL, and waits until the process is gone.
     pub fn kill(&mut self) {
         self.end_with(Signal::KILL);
     }
 
-    /// SIGTERM, and SIGKILL for one that does not end.
+    /// Sends SIGTERM, and then SIGKILL if the process does not end.
     pub fn stop(&mut self) {
         self.end_with(Signal::TERM);
         self.end_with(Signal::KILL);
@@ -80,7 +83,7 @@ impl Process {
         self.memory_bytes("VmRSS:")
     }
 
-    /// The most resident memory that it has had, in bytes.
+    /// Returns the most resident memory that the process has had, in bytes.
     pub fn peak_bytes(&self) -> anyhow::Result<u64> {
         self.memory_bytes("VmHWM:")
     }
@@ -93,7 +96,7 @@ impl Process {
         Ok(kibibytes * 1024)
     }
 
-    /// Time that its present threads have had of the processors, as the scheduler has measured it.
+    /// Returns the processor time of the process's present threads, as the scheduler has measured it.
     pub fn processor_time(&self) -> anyhow::Result<Duration> {
         let running = self.running.as_ref().context("the process has ended")?;
         let mut time = Duration::ZERO;
@@ -104,12 +107,12 @@ impl Process {
         Ok(time)
     }
 
-    /// The same with the threads that have ended, in steps of 10 ms.
+    /// Returns the processor time including the threads that have ended, in steps of 10 ms.
     pub fn total_processor_time(&self) -> anyhow::Result<Duration> {
         const TICK: Duration = Duration::from_millis(10);
         let running = self.running.as_ref().context("the process has ended")?;
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", running.pid))?;
-        // `utime` and `stime` are fields 14 and 15. The second is the name, which may have spaces.
+        // `utime` and `stime` are fields 14 and 15. Field 2 is the name, which may contain spaces.
         let (_, after_name) = stat.rsplit_once(") ").context("its status has no name")?;
         after_name.split(' ').skip(11).take(2).map(|ticks| Ok(TICK * ticks.parse::<u32>()?)).sum()
     }
@@ -118,7 +121,7 @@ impl Process {
         &self.log
     }
 
-    /// The last lines of its log, to explain a failure.
+    /// Returns the last lines of the process's log, to explain a failure.
     pub fn end_of_log(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -127,7 +130,7 @@ impl Process {
 
     fn end_with(&mut self, signal: Signal) {
         let Some(running) = &mut self.running else { return };
-        // Fails only when the process has ended, which is what is wanted.
+        // Signalling fails only when the process has ended, which is the aim.
         let _ended = kill_process(running.pid, signal);
         let deadline = Instant::now() + END;
         while Instant::now() < deadline {
@@ -163,8 +166,8 @@ impl Running {
     }
 }
 
-/// A zombie that only waits for its parent counts as ended; one whose other threads still run may
-/// hold its locks.
+/// Returns whether a process has ended. A zombie that only waits for its parent counts as ended, unless its
+/// other threads still run and may hold its locks.
 fn has_ended(pid: Pid) -> bool {
     let Ok(line) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return true };
     let is_zombie = line.rsplit(')').next().is_some_and(|rest| rest.starts_with(" Z"));

@@ -26,7 +26,7 @@ const RUNS: usize = 3;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time without a question, in which the longest read is measured for comparison.
 const IDLE: Duration = Duration::from_secs(2);
-/// Every policy allows reading it.
+/// A secret that every policy allows reading.
 const SHARED: &str = "secret/data/shared";
 /// How often the secret of the audit query is read at each node.
 const RARE_READS: u64 = 5;
@@ -34,9 +34,9 @@ const RARE_READS: u64 = 5;
 struct Question {
     title: &'static str,
     path: &'static str,
-    /// With a body, it is a POST.
+    /// The body of a POST, or `None` for a GET.
     body: Option<Value>,
-    /// The rows of a right answer. A quick answer that is wrong must not become a figure.
+    /// The number of rows in a correct answer. A quick answer that is wrong must not become a figure.
     rows: u64,
 }
 
@@ -45,6 +45,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let cluster = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let spare_tokens = fill(&cluster, sizes).await?;
     let audit_bytes = fill_audit_logs(&cluster, sizes).await?;
+
     let [secrets, policies, tokens] =
         [sizes.secrets, sizes.policies, sizes.tokens].map(|n| thousands(n as f64));
     let of = format!("{secrets} secrets, {policies} policies, {tokens} tokens");
@@ -52,15 +53,18 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         say(format_args!("{what}: {value}; {note}"));
         report.row([&format!("{of}: {what}"), value, NONE, NONE, note]);
     };
+
     let follower = (cluster.leader().await? + 1) % cluster.nodes.len();
     let (api, process) = (cluster.api(follower), &cluster.nodes[follower].process);
     row("audit log of a node", &mebibytes(audit_bytes), NONE);
+
     let idle = async {
         tokio::time::sleep(IDLE).await;
         Ok(())
     };
     let ((), longest) = api.longest_read(SHARED, idle).await?;
     row("longest read without a question", &milliseconds(longest), NONE);
+
     let resident_before = process.resident_bytes()?;
     for question in questions(sizes, cluster.nodes.len() as u64) {
         let (times, longest) =
@@ -73,6 +77,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         );
         row(question.title, &format!("{median} (slowest of {RUNS}: {slowest})"), &note);
     }
+
     let note = format!("{} before them", mebibytes(resident_before));
     row("resident memory after the questions", &mebibytes(process.resident_bytes()?), &note);
     cluster.stop();
@@ -85,7 +90,7 @@ fn questions(sizes: QuestionSizes, nodes: u64) -> [Question; 6] {
     [
         get("search for a field's name", "sys/secrets/search?text=stripe", sizes.secrets.div_ceil(1_000)),
         get("search that finds every secret", "sys/secrets/search?text=service", sizes.secrets),
-        // With the roles, and the root token.
+        // The rows include the roles and the root token.
         get("who may read one team's secret", "sys/access/who/secret/team-0/service-0", team_tokens + 2),
         get(
             "who may read a secret of all",
@@ -101,7 +106,7 @@ fn questions(sizes: QuestionSizes, nodes: u64) -> [Question; 6] {
 }
 
 impl Question {
-    /// In ascending order.
+    /// Asks the question `RUNS` times, checks the answers, and returns the times in ascending order.
     async fn times(&self, api: &Api, spare_tokens: u64) -> anyhow::Result<Vec<Duration>> {
         let method = if self.body.is_some() { Method::POST } else { Method::GET };
         let mut times = Vec::new();
@@ -110,6 +115,7 @@ impl Question {
             let answer =
                 api.call_within(ANSWER_TIMEOUT, method.clone(), self.path, self.body.as_ref()).await?;
             times.push(began.elapsed());
+
             let body = answer.json()?;
             anyhow::ensure!(answer.status.is_success(), "{}: {}", answer.status, body["errors"]);
             let data = &body["data"];
@@ -122,14 +128,15 @@ impl Question {
                 self.rows
             );
         }
+
         times.sort();
         Ok(times)
     }
 }
 
-/// Each team has a folder, a policy and a role. Secrets and tokens are dealt out to the teams.
+/// Gives each team a folder, a policy and a role, and deals secrets and tokens out to the teams.
 ///
-/// Returns how many logins were repeated: each may have made a further token.
+/// Returns how many logins were repeated, because each may have made a further token.
 async fn fill(cluster: &Cluster, sizes: QuestionSizes) -> anyhow::Result<u64> {
     let teams = sizes.policies;
     let api = cluster.api(cluster.leader().await?);
@@ -137,12 +144,14 @@ async fn fill(cluster: &Cluster, sizes: QuestionSizes) -> anyhow::Result<u64> {
     for path in [SHARED, "secret/data/rare"] {
         api.put(path, &json!({ "data": { "value": "x" } })).await?;
     }
+
     let secret = |number: u64| {
         let field = if number.is_multiple_of(1_000) { "stripe_key" } else { "password" };
         let data = json!({ "user": format!("user-{number}"), field: format!("{number:064}") });
         (secret_path(number, teams), json!({ "data": data }))
     };
     put_at_all(cluster, "secrets", sizes.secrets, secret).await?;
+
     let policy = |team: u64| {
         let rules = format!(
             "path \"secret/data/team-{team}/*\" {{ capabilities = [\"create\", \"read\", \"update\"] }}\n\
@@ -156,6 +165,7 @@ async fn fill(cluster: &Cluster, sizes: QuestionSizes) -> anyhow::Result<u64> {
     for (path, body) in (0..teams).map(policy) {
         api.put(&path, &body).await?;
     }
+
     let role = |team: u64| {
         let name = format!("team-{team}");
         let role = json!({
@@ -165,6 +175,7 @@ async fn fill(cluster: &Cluster, sizes: QuestionSizes) -> anyhow::Result<u64> {
         (format!("auth/approle/role/{name}"), role)
     };
     put_at_all(cluster, "roles", teams, role).await?;
+
     let login = |number: u64| {
         ("auth/approle/login".to_owned(), json!({ "role_id": format!("team-{}", number % teams) }))
     };
@@ -175,8 +186,8 @@ fn secret_path(number: u64, teams: u64) -> String {
     format!("secret/data/team-{}/service-{}", number % teams, number / teams)
 }
 
-/// Deals the requests out to the nodes, so that their audit logs grow alike. Returns how many were repeated: an election must
-/// not cost the minutes of filling.
+/// Deals the requests out to the nodes, so that their audit logs grow alike. A failed request is repeated, so
+/// that an election does not cost the minutes of filling. Returns the number of repeats.
 async fn put_at_all(
     cluster: &Cluster,
     what: &str,
@@ -199,13 +210,14 @@ async fn put_at_all(
     all.try_fold(0, async |sum, repeats| Ok(sum + repeats)).await
 }
 
-/// With the records of real reads. Returns the size of the smallest log.
+/// Fills the audit logs with the records of real reads, and returns the size of the smallest log.
 async fn fill_audit_logs(cluster: &Cluster, sizes: QuestionSizes) -> anyhow::Result<u64> {
     say(format_args!("Conclave: reading until each audit log has {} MiB", sizes.audit_mib));
     let fill = async |node: usize| {
         let api = cluster.api(node);
         let folder = cluster.data_folder().join("cluster").join(&cluster.nodes[node].name).join("audit");
         api.many(1, RARE_READS, |_| ("secret/data/rare".to_owned(), None)).await?;
+
         let (mut bytes, mut done) = (size_bytes(&folder)?, 0);
         while bytes < sizes.audit_mib << 20 {
             let read = move |number| (secret_path((done + number) % sizes.secrets, sizes.policies), None);
@@ -216,6 +228,7 @@ async fn fill_audit_logs(cluster: &Cluster, sizes: QuestionSizes) -> anyhow::Res
         }
         Ok(bytes)
     };
+
     let all = futures::future::try_join_all((0..cluster.nodes.len()).map(fill)).await?;
     Ok(all.into_iter().min().unwrap_or_default())
 }

@@ -19,7 +19,7 @@ const CHUNKS_MAX: usize = 1024;
 #[derive(Clone)]
 pub struct Link {
     round_trip: Duration,
-    /// Each way takes up to so much more or less.
+    /// Each direction takes up to this percentage more or less time.
     jitter_percent: u8,
     is_broken: watch::Sender<bool>,
     carried_bytes: Arc<AtomicU64>,
@@ -35,14 +35,15 @@ impl Link {
         }
     }
 
-    /// Closes all connections, with what is on its way, and new ones for so long.
+    /// Closes all connections, drops the bytes in transit, and closes new connections for the time of the
+    /// outage.
     pub async fn break_for(&self, outage: Duration) {
         self.is_broken.send_replace(true);
         tokio::time::sleep(outage).await;
         self.is_broken.send_replace(false);
     }
 
-    /// What has arrived so far, in both directions.
+    /// Returns the bytes that have arrived so far, in both directions.
     pub fn carried_bytes(&self) -> u64 {
         self.carried_bytes.load(Ordering::Relaxed)
     }
@@ -66,16 +67,18 @@ impl Link {
     }
 
     async fn connect(&self, near: TcpStream, port: u16) -> std::io::Result<()> {
-        // What TCP's handshake would take.
+        // This is the time that TCP's handshake would take.
         tokio::time::sleep(self.round_trip).await;
         let far = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
+
         let (near, far) = (near.into_split(), far.into_split());
         tokio::join!(self.carry(near.0, far.1), self.carry(far.0, near.1));
         Ok(())
     }
 
+    /// Copies one direction of a connection, and delays each chunk by about half a round trip.
     async fn carry(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let (sender, mut chunks) = tokio::sync::mpsc::channel(CHUNKS_MAX);
         let read = async move {
@@ -87,6 +90,7 @@ impl Link {
                 }
             }
         };
+
         let write = async move {
             while let Some((due, chunk)) = chunks.recv().await {
                 tokio::time::sleep_until(due).await;
@@ -96,6 +100,7 @@ impl Link {
                 self.carried_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
             }
         };
+
         tokio::join!(read, write);
     }
 }

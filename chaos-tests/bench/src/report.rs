@@ -17,7 +17,7 @@ pub struct Report {
     preamble: String,
     began: Option<Ticks>,
     rows: Vec<[String; 5]>,
-    /// Those with columns of their own.
+    /// Further tables, which have columns of their own.
     tables: String,
 }
 
@@ -36,8 +36,10 @@ impl Report {
             let text = String::from_utf8_lossy(&output.stdout);
             anyhow::Ok(text.lines().next().unwrap_or_default().trim().to_owned())
         };
+
         let conclave = version(&arguments.conclave, "--version")?;
         let openbao = version(&arguments.bao(), "version")?;
+
         let preamble = format!(
             "{} · {conclave} ({}) · {openbao} · {} · three nodes each on loopback · unless a row says otherwise: no TLS; \
              load by wrk, {} turns a figure ({} with TLS), {cores}",
@@ -50,7 +52,8 @@ impl Report {
         Ok(Self { preamble, began: Ticks::now(), rows: Vec::new(), tables: String::new() })
     }
 
-    /// One operation with one type of key. If it is slower than OpenBao's, the row says so.
+    /// Adds the row for one operation with one type of key. If Conclave is slower than OpenBao, the row says
+    /// so.
     pub fn key(&mut self, connections: u32, title: &str, measured: &Measured) {
         let note = if measured.ratio(0, 1) < 1.0 { "**SLOWER**" } else { NONE };
         self.rate(&format!("{connections} connections, {AS_DEPLOYED}: {title}, /s"), measured, note);
@@ -104,6 +107,7 @@ impl fmt::Display for Report {
             write!(f, " · steal time: {:.0} %", now.stolen_percent(began))?;
         }
         writeln!(f)?;
+
         if !self.rows.is_empty() {
             writeln!(f, "\n| figure | Conclave | OpenBao | ratio | share, or note |")?;
             writeln!(f, "|---|---|---|---|---|")?;
@@ -132,7 +136,7 @@ pub fn mebibytes(bytes: u64) -> String {
     format!("{} MiB", thousands((bytes / (1024 * 1024)) as f64))
 }
 
-/// `1234567.8` as `1,234,568`.
+/// Rounds a number and groups its digits: `1234567.8` becomes `1,234,568`.
 pub fn thousands(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut text = String::new();

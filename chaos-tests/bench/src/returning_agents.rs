@@ -20,9 +20,9 @@ const PATH: &str = "secret/data/bench/0";
 struct ReturningAgents {
     agents: u32,
     outage: Duration,
-    /// From the first write after the outage until all files have it.
+    /// The time from the first write after the outage until all files have its value.
     delay: Duration,
-    /// Of another client meanwhile.
+    /// The longest read of another client meanwhile.
     longest_read: Duration,
 }
 
@@ -32,6 +32,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let api = cluster.api(0);
     api.put(PATH, &json!({"data": {"value": "before"}})).await?;
     let login = agent::login(&cluster, folder.path()).await?;
+
     say(format_args!("{}: {AGENTS} agents", cluster.name));
     let (mut agents, mut files) = (Vec::new(), Vec::new());
     for number in 1..=AGENTS {
@@ -43,6 +44,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
             all_have(&files, "before").await?;
         }
     }
+
     say(format_args!("{}: no node for {OUTAGE:?}", cluster.name));
     cluster.interrupt(OUTAGE).await?;
     let api = cluster.api(0);
@@ -53,6 +55,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         Ok(began.elapsed())
     };
     let (delay, longest_read) = api.longest_read(PATH, change).await?;
+
     drop(agents);
     cluster.stop();
     add_rows(report, &ReturningAgents { agents: AGENTS, outage: OUTAGE, delay, longest_read });

@@ -13,11 +13,11 @@ use crate::report::{NONE, Report, thousands};
 use crate::say;
 
 const PERIOD: Duration = Duration::from_secs(60);
-/// Long enough that each is rotated twice or more.
+/// How long the roles are watched, long enough that each is rotated twice or more.
 const WATCHED: Duration = Duration::from_secs(150);
 /// Requests in flight.
 const AT_ONCE: u64 = 32;
-/// With passwords that cost the database little.
+/// Rotates a password with a hash that costs the database little.
 const ROTATE: &str =
     r#"SET LOCAL password_encryption = 'md5'; ALTER ROLE "{{name}}" PASSWORD '{{password}}';"#;
 
@@ -37,6 +37,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     let cluster = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let api = database.mount(&cluster).await?;
     api.put("secret/data/bench/0", &json!({"data": {"value": "a"}})).await?;
+
     say(format_args!("Conclave: {roles} static roles"));
     let role = |number| {
         let body = json!({
@@ -46,12 +47,14 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         (format!("database/static-roles/role-{number}"), Some(body))
     };
     api.many(AT_ONCE, roles, role).await.context("cannot make the roles")?;
+
     say(format_args!("Conclave: rotates them for {} s", WATCHED.as_secs()));
     let wait = async {
         tokio::time::sleep(WATCHED).await;
         Ok(())
     };
     let ((), longest_read) = api.longest_read("secret/data/bench/0", wait).await?;
+
     let mut delays = Vec::new();
     for number in 0..roles {
         let told = api.get(&format!("database/static-roles/role-{number}")).await?.json()?;
@@ -64,6 +67,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
             delays.push(between?.saturating_sub(PERIOD));
         }
     }
+
     cluster.stop();
     delays.sort();
     let delay = [delays[delays.len() / 2], delays[delays.len() - 1]];

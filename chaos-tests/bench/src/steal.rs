@@ -11,7 +11,7 @@ pub struct Ticks {
 }
 
 impl Ticks {
-    /// `None`: the system does not tell.
+    /// Reads the current ticks, or returns `None` if the system does not report them.
     pub fn now() -> Option<Self> {
         Self::parse(&std::fs::read_to_string("/proc/stat").ok()?)
     }

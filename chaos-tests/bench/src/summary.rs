@@ -10,7 +10,7 @@ use crate::report::{AGENT, AS_DEPLOYED, NONE, Report, failures, thousands, times
 use crate::say;
 use crate::throughput::{Figure, System, Target, against, figure, measure_figures};
 
-/// Each with new clusters.
+/// The number of runs. Each has new clusters.
 const RUNS: usize = 3;
 
 pub const FIGURES: [Figure; 10] = [
@@ -29,7 +29,7 @@ pub const FIGURES: [Figure; 10] = [
 pub struct Run {
     /// In the order of [`FIGURES`].
     pub figures: Vec<Measured>,
-    /// The same while Conclave syncs its audit log. OpenBao never does.
+    /// The same figures while Conclave syncs its audit log, which OpenBao never does.
     pub synced: Vec<Measured>,
     pub agent: Measured,
 }
@@ -39,7 +39,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     for number in 1..=RUNS {
         say(format_args!("summary: run {number} of {RUNS}"));
         let mut outcome = run(arguments).await;
-        // One election must not cost the other runs.
+        // A failed run is tried again, so that one election does not cost the other runs.
         if let Err(error) = &outcome {
             say(format_args!("{error:#}; once more"));
             outcome = run(arguments).await;
@@ -56,15 +56,17 @@ async fn run(arguments: &Arguments) -> anyhow::Result<Run> {
     let [ours, theirs] = Cluster::both_as_deployed(arguments).await?;
     let systems =
         [System::of(&ours, &FIGURES).await?, System::of(&theirs, &FIGURES).await?.always_at_leader()];
+
     let figures = measure_figures(&systems, &FIGURES, connections, turns, cores).await?;
     ours.sync_audit_log().await?;
     let synced = measure_figures(&systems, &FIGURES, connections, turns, cores).await?;
     let agent = Proxies::start(arguments, &ours, &theirs).await?.measure(connections, turns, cores).await?;
+
     [ours, theirs].into_iter().for_each(Cluster::stop);
     Ok(Run { figures, synced, agent })
 }
 
-/// The reads and the mixed load alone, with the default audit log, in one run of more turns.
+/// Measures only the reads and the mixed load, with the default audit log, in one run of more turns.
 pub async fn measure_mixed(arguments: &Arguments, report: &mut Report) -> anyhow::Result<()> {
     let figures: Vec<Figure> =
         FIGURES.into_iter().filter(|figure| matches!(figure.work, Work::Read | Work::Mixed)).collect();
@@ -72,6 +74,7 @@ pub async fn measure_mixed(arguments: &Arguments, report: &mut Report) -> anyhow
     let systems =
         [System::of(&ours, &figures).await?, System::of(&theirs, &figures).await?.always_at_leader()];
     ours.sync_audit_log().await?;
+
     for &connections in &arguments.connections {
         let all =
             measure_figures(&systems, &figures, connections, arguments.seconds, Cores::divide(true)?).await?;
@@ -83,7 +86,7 @@ pub async fn measure_mixed(arguments: &Arguments, report: &mut Report) -> anyhow
     Ok(())
 }
 
-/// Each figure from its worst run to its best.
+/// Adds a row for each figure, with the range from its worst run to its best.
 pub fn add_rows(report: &mut Report, connections: u32, runs: &[Run]) {
     let mut range = |figure: &str, all: Vec<&Measured>| {
         let figure = format!("{connections} connections, {AS_DEPLOYED}, {} runs: {figure}, /s", runs.len());
@@ -96,6 +99,7 @@ pub fn add_rows(report: &mut Report, connections: u32, runs: &[Run]) {
         let (least, most) = bounds(all.iter().map(|measured| measured.ratio(0, 1)));
         report.row([&figure, &ours, &theirs, &format!("{} to {}", times(least), times(most)), NONE]);
     };
+
     for (index, Figure { work, at }) in FIGURES.iter().enumerate() {
         let title = format!("{work} {at}{}", against(*at));
         range(&title, runs.iter().map(|run| &run.figures[index]).collect());
@@ -104,7 +108,7 @@ pub fn add_rows(report: &mut Report, connections: u32, runs: &[Run]) {
     range(AGENT, runs.iter().map(|run| &run.agent).collect());
 }
 
-/// The least and the most.
+/// Returns the least and the greatest number.
 fn bounds(numbers: impl Iterator<Item = f64>) -> (f64, f64) {
     numbers.fold((f64::INFINITY, 0.0), |(least, most), number| (least.min(number), most.max(number)))
 }

@@ -75,7 +75,8 @@ const DATABASE: [Figure; 4] = [
 /// half as fast a moment later, so no system has all its time at once, and rates are compared turn
 /// by turn.
 pub const TURN_SECONDS: u64 = 1;
-/// The same for users of a database: the requests that are left at the end of a turn take a good part of a second.
+/// The length of a turn for database users. It is longer, because the requests that are left at the end of a
+/// turn take a good part of a second.
 const DATABASE_TURN_SECONDS: u64 = 3;
 
 pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow::Result<()> {
@@ -87,6 +88,7 @@ pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -
     let sample = conclave.api(0).get("secret/data/bench/0").await?;
     conclave.stop();
     openbao.stop();
+
     for (&connections, figures) in arguments.connections.iter().zip(&measured) {
         say(format_args!("ceiling: a bare hyper server with the same bytes, {connections} connections"));
         let reads = ceiling::bare_http(sample.clone(), connections, arguments.seconds, cores).await?;
@@ -97,8 +99,8 @@ pub async fn measure(arguments: &Arguments, cores: Cores, report: &mut Report) -
     Ok(())
 }
 
-/// The same with an audit log that records every request: one file a node, in both systems; and the
-/// cost of the audit log in Conclave.
+/// Measures requests with an audit log in both systems, one file per node. A further Conclave cluster without
+/// an audit log shows what the log costs.
 pub async fn measure_audited(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow::Result<()> {
     let conclave = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let openbao = Cluster::openbao(&arguments.bao(), Audit::File).await?;
@@ -116,7 +118,7 @@ pub async fn measure_audited(arguments: &Arguments, cores: Cores, report: &mut R
     Ok(())
 }
 
-/// Encryption as a service, with an audit log in both systems; beside a server that does nothing else.
+/// Measures transit with an audit log in both systems, beside a server that does nothing else.
 pub async fn measure_transit(arguments: &Arguments, cores: Cores, report: &mut Report) -> anyhow::Result<()> {
     let conclave = Cluster::conclave(&arguments.conclave, Audit::File).await?;
     let openbao = Cluster::openbao(&arguments.bao(), Audit::File).await?;
@@ -134,7 +136,7 @@ pub async fn measure_transit(arguments: &Arguments, cores: Cores, report: &mut R
     Ok(())
 }
 
-/// Users of one PostgreSQL, with an audit log in both systems.
+/// Measures the creation of users in one PostgreSQL, with an audit log in both systems.
 pub async fn measure_database(
     arguments: &Arguments,
     cores: Cores,
@@ -154,7 +156,7 @@ pub async fn measure_database(
     Ok(())
 }
 
-/// The figures with each number of connections.
+/// Measures the figures with each number of connections.
 async fn measure_all(
     systems: &[System<'_>],
     figures: &[Figure],
@@ -186,6 +188,7 @@ pub async fn measure_figures(
         }
         all.push(measured);
     }
+
     for (cluster, leader) in systems.iter().filter_map(|system| system.cluster) {
         cluster.expect_leader(leader).await?;
     }
@@ -195,9 +198,9 @@ pub async fn measure_figures(
 /// A cluster or a bare server, with the data that the load asks for.
 pub struct System<'c> {
     name: &'static str,
-    /// With the node that leads it.
+    /// The cluster and the index of its leader, or `None` for a bare server.
     cluster: Option<(&'c Cluster, usize)>,
-    /// The leader's first. If it is the only one, it gets the load for followers too.
+    /// The nodes' addresses, the leader's first. If there is only one, it gets the load for followers too.
     addresses: Vec<String>,
     /// An application's token, which allows the measured requests only.
     token: String,
@@ -218,6 +221,7 @@ impl<'c> System<'c> {
         if has(Work::Encrypt) {
             prepared.ciphertext = cluster.transit().await?;
         }
+
         let (leader, token) = (cluster.leader().await?, cluster.application_token().await?);
         let mut addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
         addresses.swap(0, leader);
@@ -242,13 +246,14 @@ impl<'c> System<'c> {
         })
     }
 
-    /// Each of Conclave's nodes is compared with OpenBao's leader, which forwards nothing.
+    /// Sends all load to the leader, so that each of Conclave's nodes is compared with OpenBao's leader,
+    /// which forwards nothing.
     pub fn always_at_leader(mut self) -> Self {
         self.addresses.truncate(1);
         self
     }
 
-    /// One turn.
+    /// Returns the load of one turn.
     pub fn load(&self, figure: &Figure, connections: u32, cores: Cores) -> anyhow::Result<Load> {
         let follower = match figure.at {
             Target::Leader => None,
@@ -277,7 +282,7 @@ impl std::fmt::Display for Target {
     }
 }
 
-/// Every secret that the load reads exists before it starts.
+/// Writes every secret that the load reads.
 pub async fn fill(cluster: &Cluster) -> anyhow::Result<()> {
     const AT_ONCE: u64 = 16;
     say(format_args!("{}: writing {KEYS} secrets to read", cluster.name));
@@ -288,7 +293,7 @@ pub async fn fill(cluster: &Cluster) -> anyhow::Result<()> {
     filled.context("cannot write the secrets to read")
 }
 
-/// Without an audit log, beside the ceilings.
+/// Adds the rows without an audit log, beside the ceilings.
 fn add_rows(report: &mut Report, connections: u32, figures: &[Measured], reads: &Rate, writes: f64) {
     for (Figure { work, at }, measured) in SECRETS.iter().zip(figures) {
         let ceiling = if *work == Work::Write { writes } else { reads.per_second };
@@ -302,7 +307,7 @@ fn add_rows(report: &mut Report, connections: u32, figures: &[Measured], reads: 
     report.row([&figure, &thousands(writes), NONE, NONE, NONE]);
 }
 
-/// With an audit log; the third system is Conclave without one.
+/// Adds the rows with an audit log. The third system is Conclave without one.
 fn add_audited_rows(report: &mut Report, connections: u32, figures: &[Measured]) {
     for (Figure { work, at }, measured) in AUDITED.iter().zip(figures) {
         let without = thousands(measured.rate(2).per_second);
@@ -313,7 +318,7 @@ fn add_audited_rows(report: &mut Report, connections: u32, figures: &[Measured])
     }
 }
 
-/// Each rate beside that of a server that does nothing else.
+/// Adds the rows for transit, each beside the rate of a server that does nothing else.
 fn add_transit_rows(report: &mut Report, connections: u32, figures: &[Measured]) {
     for (Figure { work, at }, measured) in TRANSIT.iter().zip(figures) {
         let (most, share) = (measured.rate(2).per_second, 100.0 * measured.ratio(0, 2));

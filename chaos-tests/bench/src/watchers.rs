@@ -19,15 +19,16 @@ const WATCHERS: usize = 1_000;
 const CHANGES: u64 = 100;
 const PAUSE: Duration = Duration::from_millis(50);
 const PATH: &str = "secret/data/bench/0";
-/// Until memory and tasks are as they stay.
+/// How long it takes until the node's memory and tasks have settled.
 const SETTLE: Duration = Duration::from_secs(3);
 const LATEST: Duration = Duration::from_secs(10);
 
 struct Watchers {
     watchers: usize,
-    /// From the sending of a write until a watcher knows of it: the median, 99 of 100, and the longest.
+    /// The time from sending a write until a watcher knows of it: the median, the 99th percentile and the
+    /// longest.
     delay: [Duration; 3],
-    /// Resident memory of the node for each.
+    /// The node's resident memory for each watcher.
     bytes_each: u64,
 }
 
@@ -42,6 +43,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     api.put("sys/policies/acl/watching", &json!({ "policy": rules })).await?;
     let token = api.put("auth/token/create", &json!({ "policies": ["watching"] })).await?.json()?;
     let token = token["auth"]["client_token"].as_str().context("no token was made")?.to_owned();
+
     say(format_args!("Conclave: {WATCHERS} watchers at a follower"));
     let node = &cluster.nodes[follower];
     let before = node.process.resident_bytes()?;
@@ -52,6 +54,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
     }
     tokio::time::sleep(SETTLE).await;
     let bytes_each = node.process.resident_bytes()?.saturating_sub(before) / WATCHERS as u64;
+
     for stream in streams {
         tokio::spawn(follow(stream, told.clone()));
     }
@@ -65,6 +68,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
         }
         tokio::time::sleep(PAUSE).await;
     }
+
     cluster.stop();
     delays.sort();
     let delay = [delays.len() / 2, delays.len() * 99 / 100, delays.len() - 1].map(|at| delays[at]);
@@ -74,7 +78,7 @@ pub async fn measure(arguments: &Arguments, report: &mut Report) -> anyhow::Resu
 
 type Stream = WebSocketStream<TcpStream>;
 
-/// As Vault's clients do.
+/// Subscribes to the secret's events by WebSocket, as Vault's clients do.
 async fn subscribe(address: &str, token: &str) -> anyhow::Result<Stream> {
     let host = address.trim_start_matches("http://");
     let url = format!("ws://{host}/v1/sys/events/subscribe/*?path={PATH}");
@@ -84,7 +88,7 @@ async fn subscribe(address: &str, token: &str) -> anyhow::Result<Stream> {
     Ok(stream)
 }
 
-/// Tells when each event arrives.
+/// Sends the arrival time of each event to `told`.
 async fn follow(mut stream: Stream, told: mpsc::Sender<Instant>) {
     while let Some(Ok(message)) = stream.next().await {
         if message.is_text() && told.send(Instant::now()).await.is_err() {

@@ -2,19 +2,18 @@
 
 use serde_json::{Map, Value};
 
-/// Never made by a mutation of anything else.
+/// The secret. No mutation of other input produces it.
 pub const CANARY: &str = "hunter2-canary";
 /// Stands for the canary in an input, so that libFuzzer can put it anywhere with one byte.
 const MARK: char = '^';
 
-/// The text with every mark replaced.
+/// Returns the text with every mark replaced by the canary.
 pub fn planted(text: &str) -> String {
     text.replace(MARK, CANARY)
 }
 
-/// Replaces the marks in all texts of a body, but in no name: names are the caller's question, and
-/// warnings repeat them. The fields `spared` hold values that an error message may repeat, such as
-/// a mount's path.
+/// Replaces the marks in all string values of a body. Field names are left alone, because warnings repeat
+/// them. So are the fields in `spared`, whose values an error message may repeat, such as a mount's path.
 pub fn plant(body: &mut Map<String, Value>, spared: &[&str]) {
     for (_, value) in body.iter_mut().filter(|(name, _)| !spared.contains(&name.as_str())) {
         plant_in(value);

@@ -20,7 +20,7 @@ pub struct Target {
     run: fn(&[u8]),
 }
 
-/// Each has a folder of its name in `corpus/`.
+/// All targets. Each has a folder of its name in `corpus/`.
 pub const TARGETS: &[Target] = &[
     Target { name: "acme", run: engine::acme },
     Target { name: "aws_engine_answer", run: target::aws_engine::answer },
@@ -77,7 +77,7 @@ pub const TARGETS: &[Target] = &[
 ];
 
 impl Target {
-    /// By its name.
+    /// Finds a target by its name.
     pub fn find(name: &str) -> Option<&'static Self> {
         TARGETS.iter().find(|target| target.name == name)
     }

@@ -1,5 +1,5 @@
-//! The libFuzzer program: one for all targets, since they share what they link.
-//! `CONCLAVE_FUZZ_TARGET` names the one.
+//! The libFuzzer program. One program serves all targets, because they link the same code.
+//! `CONCLAVE_FUZZ_TARGET` selects the target.
 //!
 //! `make fuzz` builds it with coverage counters and runs it; everything else is libFuzzer's (`-help=1`).
 

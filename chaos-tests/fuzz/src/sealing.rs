@@ -1,7 +1,7 @@
-//! The sealed formats made by hand, with keys that are known: to reach what lies behind authentication.
+//! Builds the sealed formats with known keys, so that targets reach the code behind authentication.
 //!
-//! Written from the formats' descriptions and not with the program's own code, so that it also
-//! tells when they drift.
+//! This is written from the formats' descriptions and not with the server's own code, so that it also shows
+//! when the two drift apart.
 
 use std::sync::LazyLock;
 
@@ -32,7 +32,7 @@ pub fn root_key() -> RootKey {
     RootKey::from_bytes(&ROOT_KEY).expect("32 bytes")
 }
 
-/// A keyring as its root key wraps it.
+/// Wraps a keyring's plaintext with the root key.
 pub fn wrapped_keyring(plain: &[u8]) -> Vec<u8> {
     let key = derived(&ROOT_KEY, "keyring-wrap", &CLUSTER);
     let context = [b"conclave/keyring/".as_slice(), &[1], &CLUSTER].concat();
@@ -47,7 +47,7 @@ pub fn one_term() -> Vec<u8> {
     plain
 }
 
-/// Puts right commitments into a keyring's plaintext, for as many whole terms as there are.
+/// Writes the correct commitment into each whole term of a keyring's plaintext.
 pub fn commit(plain: &mut [u8]) {
     let Some(terms) = plain.get_mut(TERMS_AT..) else { return };
     for term in terms.chunks_exact_mut(TERM_BYTES) {
@@ -57,7 +57,7 @@ pub fn commit(plain: &mut [u8]) {
     }
 }
 
-/// A record as the only term seals it, whatever its plaintext.
+/// Seals any plaintext as a record, with the key of the only term.
 pub fn sealed_record(key: &[u8], plain: &[u8]) -> Vec<u8> {
     let term = 1_u32.to_be_bytes();
     let context = [b"conclave/record/".as_slice(), &[1], &term, &CLUSTER, key].concat();

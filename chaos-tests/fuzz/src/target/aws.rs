@@ -14,7 +14,7 @@ use crate::sealing::BARRIER;
 /// 2015-08-30T12:36:00Z, the time of the corpus.
 const NOW_MS: u64 = 1_440_938_160_000;
 
-/// A header a line.
+/// Headers as text, one on each line.
 struct Lines<'a>(&'a [u8]);
 
 impl Headers for Lines<'_> {
@@ -25,7 +25,8 @@ impl Headers for Lines<'_> {
     }
 }
 
-/// The header `Authorization`, then the other headers. No input is signed by the key, or is a session token.
+/// Fuzzes the check of signatures. The first line is the `Authorization` header, and the other headers
+/// follow. No input may pass as signed by the key, or as a session token.
 pub fn signature(input: &[u8]) {
     let text = planted(&String::from_utf8_lossy(input));
     let (first, rest) = first_line(text.as_bytes());
@@ -39,7 +40,7 @@ pub fn signature(input: &[u8]) {
     canary::assert_absent(&format!("{:?}", checked.expect_err("a signature was forged")));
 }
 
-/// Whatever the role's ARN is, the call is a write to `login` below `auth/`.
+/// Fuzzes STS's form. Whatever the role's ARN is, the call must be a write to `login` below `auth/`.
 pub fn web_identity(input: &[u8]) {
     let Ok(form) = parse_query(&planted(&String::from_utf8_lossy(input))) else { return };
     match WebIdentity::parse(&form, &CloudApis::default()) {

@@ -1,6 +1,6 @@
 //! What IAM and STS answer to the engine `aws`.
 
-/// No text grows by being read.
+/// Fuzzes the parser of these answers. The parsed values must not be longer than the document.
 pub fn answer(input: &[u8]) {
     let document = String::from_utf8_lossy(input);
     let read: usize = conclave_drivers::aws_answer(&document).values().flatten().map(|text| text.len()).sum();

@@ -4,13 +4,15 @@ use conclave_scan::Matcher;
 use conclave_toolkit::project_file::ProjectFile;
 use conclave_toolkit::text_file;
 
+/// Fuzzes the project file. A file that parses must print and parse back to itself.
 pub fn project_file(input: &[u8]) {
     if let Ok(file) = text_file::decode(input).and_then(|text| ProjectFile::parse(&text)) {
         assert_eq!(ProjectFile::parse(&file.print()), Ok(file));
     }
 }
 
-/// The first line is a stored value, the rest a file. Nothing around a value hides it.
+/// Fuzzes the scanner. The first line is a stored value, and the rest is a file. No content around a value
+/// may hide it.
 pub fn scan(input: &[u8]) {
     const PLANTED: &str = "Zq7k2Lw9";
     let (value, file) = super::first_line(input);

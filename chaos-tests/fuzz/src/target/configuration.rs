@@ -4,7 +4,8 @@ use conclave_node::config::check_text;
 
 use crate::canary;
 
-/// Every message names file and line, and none repeats the secret that follows the input as a last value.
+/// Fuzzes the configuration's parsers. Every error message must name the file and the line, and none may
+/// repeat a secret that is appended to the input.
 pub fn file(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let with_secret = format!("{text}\njoin_token = \"{}\"\n", canary::CANARY);
@@ -16,6 +17,7 @@ pub fn file(input: &[u8]) {
             let line = place.split(':').next().and_then(|line| line.parse::<usize>().ok());
             assert!(line.is_some_and(|line| (1..=text.lines().count() + 1).contains(&line)), "{message}");
         }
+
         if !text.contains(canary::CANARY) {
             messages(&with_secret).iter().for_each(|message| canary::assert_absent(message));
         }
