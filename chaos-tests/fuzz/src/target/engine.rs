@@ -37,12 +37,12 @@ const LINES_MAX: usize = 24;
 /// Fields whose values error messages may repeat: names and kinds.
 const SPARED: &[&str] = &["from", "to", "plugin_name", "db_name", "username", "credential_type"];
 const HOUSEKEEPING_ROUNDS_MAX: usize = 64;
-/// Things that are settled at a time. Each line makes a few at most.
+/// The most items of due work that are settled at a time. Each line makes a few at most.
 const SETTLED_MAX: usize = 1_000;
 /// Longer than any pause before something is tried again.
 const FAR_MS: u64 = 3_600_000;
 
-/// With a mount of each engine.
+/// A state with a mount of each engine.
 static MOUNTED: LazyLock<State> = LazyLock::new(|| {
     let mut script = Script::new(State::default(), 1);
     for (path, engine_type) in [
@@ -62,16 +62,17 @@ static MOUNTED: LazyLock<State> = LazyLock::new(|| {
     script.state
 });
 
-/// Requests below the mounts.
+/// Fuzzes requests below the mounts.
 pub fn secrets(input: &[u8]) {
     run(input, |line| !line.contains("sys/"));
 }
 
-/// A text with references. Once it is escaped, readers must get it as it is.
+/// Fuzzes the syntax of references. Once a text is escaped, readers must get it unchanged.
 pub fn reference(input: &[u8]) {
     use conclave_kv::reference_syntax::{Piece, escape, pieces};
     let text = String::from_utf8_lossy(input);
     assert!(pieces(&text).count() <= text.len());
+
     let mut escaped = Value::from(&*text);
     escape(&mut escaped);
     let read = pieces(escaped.as_str().unwrap_or_default())
@@ -79,17 +80,18 @@ pub fn reference(input: &[u8]) {
     assert_eq!(read.collect::<Option<String>>().as_deref(), Some(&*text));
 }
 
-/// Bytes for each parser of the PKI engine: CSRs, certificates, CRLs, OCSP requests and names.
+/// Fuzzes each parser of the PKI engine: CSRs, certificates, CRLs, OCSP requests and names.
 pub fn pki_formats(input: &[u8]) {
     conclave_pki::fuzzing::parse(&Script::new(State::default(), 2).context(), input);
 }
 
-/// The signed request of an ACME client, with its keys and identifiers.
+/// Fuzzes the signed request of an ACME client, with its keys and identifiers.
 pub fn acme(input: &[u8]) {
     conclave_pki::fuzzing::parse_acme(&Script::new(State::default(), 2).context(), input);
 }
 
-/// A transit key's backup, as a client uploads it. The restored key works, or the backup is refused.
+/// Fuzzes a transit key's backup, as a client uploads it. The restored key must work, or the backup be
+/// refused.
 pub fn transit_backup(input: &[u8]) {
     let backup = serde_json::json!({ "backup": BASE64.encode(input) });
     let lines = [
@@ -103,15 +105,16 @@ pub fn transit_backup(input: &[u8]) {
     run(lines.join("\n").as_bytes(), |_| true);
 }
 
-/// Requests of engines that make changes in other systems, with what these answer between them: `others.rs`. In the end, nothing
-/// is due that cannot be settled.
+/// Fuzzes the engines that make changes in other systems. Lines between the requests set what these systems
+/// answer, as `others.rs` describes. In the end, all due work must be settled.
 pub fn other_systems(input: &[u8]) {
     let mut script = run(input, |line| !line.contains("sys/"));
     script.state.now_ms += FAR_MS;
     script.settle();
 }
 
-/// Requests that change the table of mounts, with some secrets in them.
+/// Fuzzes requests that change the mount table, with some secrets in the mounts. Housekeeping must end
+/// afterwards.
 pub fn mounts(input: &[u8]) {
     let mut script = run(input, |_| true);
     for _ in 0..HOUSEKEEPING_ROUNDS_MAX {
@@ -157,6 +160,7 @@ impl Script {
         MountTable::load(&self.state, &BARRIER).expect("the table was written by a plan")
     }
 
+    /// Runs one line of the script: `wait SECONDS`, an instruction for the other systems, or a request.
     fn send(&mut self, line: &str) {
         self.state.now_ms += 1;
         if let Some(seconds) = line.strip_prefix("wait ").and_then(|seconds| seconds.parse::<u32>().ok()) {
@@ -166,11 +170,13 @@ impl Script {
         if self.others.are_told(line) {
             return;
         }
+
         let mut words = line.splitn(3, ' ');
         let method = words.next().and_then(|word| Method::from_bytes(word.as_bytes()).ok());
         let uri = words.next().and_then(|word| Uri::try_from(format!("/v1/{word}")).ok());
         let (Some(method), Some(uri)) = (method, uri) else { return };
         let body = words.next().unwrap_or_default();
+
         let parsed = parse_head(&method, &uri, &HeaderMap::new(), String::new())
             .and_then(|call| Ok((call, object(body.as_bytes())?)));
         match parsed {
@@ -182,6 +188,7 @@ impl Script {
         }
     }
 
+    /// Plans a request, checks the plan, and commits it.
     fn answer(&mut self, call: &Call, body: &Map<String, Value>) {
         let plan = match self.plan(call, body) {
             // A missing path is a valid answer.
@@ -193,6 +200,7 @@ impl Script {
             Err(failure) => return check_refusal(&failure),
             Ok(plan) => plan,
         };
+
         plan.reply.warnings.iter().for_each(|warning| canary::assert_absent(warning));
         if let Some(data) = &plan.reply.data {
             serde_json::from_slice::<Value>(data).expect("a reply is JSON");
@@ -200,6 +208,7 @@ impl Script {
         if plan.txn.is_empty() {
             return;
         }
+
         // Some reads write: a backup of a transit key is noted, credentials are made, and CRLs are rotated.
         let writes = call.path.starts_with("transit/")
             || call.path.contains("/creds/")
@@ -220,6 +229,7 @@ impl Script {
             let request = Request::new(call.operation, path, &call.query, body);
             return self.handle(&permit, mount, request);
         }
+
         let context = &mut self.context();
         Ok(match (call.operation, route.pattern) {
             (Operation::Read, "sys/mounts") => mount::list(&table).into(),
@@ -243,7 +253,8 @@ impl Script {
         })
     }
 
-    /// As the server does it: changes in other systems are recorded, made, and decided about.
+    /// Handles a request as the server does: commits each intent, runs its effect, and decides again with the
+    /// result.
     fn handle(&mut self, permit: &Permit, mount: &Mount, request: Request<'_>) -> Result<Plan, Failure> {
         let caller = self.others.caller.clone();
         let requester = Requester { display_name: &caller, ..Requester::default() };
@@ -268,7 +279,7 @@ impl Script {
             Effect::Request(request) => EffectResult::Response(request, self.others.answer.clone().into()),
             Effect::PasswordHash(_) => panic!("no engine hashes a password"),
             Effect::RsaKey { bits } => {
-                // One key stands for all: finding primes would take most of the time.
+                // One key serves all requests, because finding primes would take most of the time.
                 static KEY: std::sync::LazyLock<RsaKey> = std::sync::LazyLock::new(|| {
                     conclave_keys::rsa::generate(2_048).expect("the size is valid")
                 });
@@ -300,7 +311,8 @@ impl Script {
         panic!("what is due has no end");
     }
 
-    /// A change names what it was decided from (I7), and holds nothing in clear (I1).
+    /// Commits a transaction after checking that it names what it was decided from (I7), and holds nothing in
+    /// clear (I1).
     fn check_and_commit(&mut self, txn: Txn) {
         if txn.is_empty() {
             return;
@@ -316,7 +328,7 @@ impl Script {
         self.state.commit(txn);
     }
 
-    /// No mount lies in another, and each serves its own path.
+    /// Asserts that no mount lies in another, and that each serves its own path.
     fn check_mounts(&self) {
         let table = self.table();
         let paths: Vec<&str> = table.iter().map(Mount::path).collect();
@@ -328,7 +340,7 @@ impl Script {
         }
     }
 
-    /// A read returns the value that was written last.
+    /// Asserts after a write of a KV secret that a read returns the written value.
     fn read_back(&mut self, call: &Call, body: &Map<String, Value>) {
         let table = self.table();
         let Some((mount, path)) = table.resolve(&call.path) else { return };
@@ -336,12 +348,14 @@ impl Script {
         if call.operation != Operation::Write || !is_secret || call.path.starts_with("sys/") {
             return;
         }
+
         let query = Default::default();
         let nothing = Map::new();
         let request = Request::new(Operation::Read, path, &query, &nothing);
         let plan = self.handle(&root(Operation::Read), mount, request);
         let reply = plan.expect("what was just written is there").reply;
         let data: Value = serde_json::from_slice(&reply.data.expect("a read has data")).expect("it is JSON");
+
         if mount.is_versioned() {
             assert_eq!((reply.status, &data["data"]), (200, &body["data"]));
         } else {
@@ -350,8 +364,8 @@ impl Script {
     }
 }
 
-/// The permit of the root token's holder. Only policy code makes permits, and only for callers with
-/// a valid token.
+/// Returns a permit of the root token. This takes a real token, because only policy code makes permits, and
+/// only for callers with a valid token.
 pub(super) fn root(operation: Operation) -> Permit {
     const TOKEN: &str = "root";
     static HOLDS_TOKEN: LazyLock<State> = LazyLock::new(|| {
@@ -368,6 +382,7 @@ pub(super) fn root(operation: Operation) -> Permit {
         state.commit(txn);
         state
     });
+
     let state = &*HOLDS_TOKEN;
     let identified = token::identify(state, &BARRIER, &TokenCaches::default(), state.now_ms, TOKEN, None);
     let identified = identified.expect("the token was just made");

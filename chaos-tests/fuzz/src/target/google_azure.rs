@@ -8,7 +8,8 @@ use conclave_proto::path::SecretPath;
 
 use super::{check_refusal, first_line};
 
-/// `METHOD PATH?QUERY` and the body; or `GRPC METHOD` and the message without its frame.
+/// Fuzzes both APIs. The input is `METHOD PATH?QUERY` and the body, or `GRPC METHOD` and the message without
+/// its frame.
 pub fn request(input: &[u8]) {
     let (line, body) = first_line(input);
     let Some((method, target)) = str::from_utf8(line).ok().and_then(|line| line.split_once(' ')) else {
@@ -16,6 +17,7 @@ pub fn request(input: &[u8]) {
     };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let Ok(query) = parse_query(query) else { return };
+
     if let Some(filter) = query.first("filter") {
         gcp::try_filter(filter);
     }
@@ -29,7 +31,7 @@ pub fn request(input: &[u8]) {
     }
 }
 
-/// No name leads out of its folder.
+/// Asserts that no name leads out of its folder, and that only changes have a body.
 fn check(parsed: Result<Translated, Error>) {
     match parsed {
         Ok(request) => {

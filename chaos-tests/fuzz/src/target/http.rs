@@ -24,7 +24,7 @@ const HEADERS_MAX: usize = 16;
 const REQUEST_ID: &str = "fuzz";
 const ATTEMPT: &[u8; 16] = b"one attempt here";
 
-/// `METHOD target`, then a header a line.
+/// Fuzzes a request's head. The input is `METHOD target`, and then one header on each line.
 pub fn head(input: &[u8]) {
     let (first, rest) = first_line(input);
     let mut words = first.splitn(2, |&byte| byte == b' ');
@@ -60,6 +60,7 @@ fn check_call(call: &Call) {
     check_canonical(&call.path);
     let Ok(route) = route::find(call.operation, &call.path) else { return };
     assert!(route.capture(&call.path).is_some(), "a route that does not match its path");
+
     // The leader must understand exactly what this node understood.
     let (same_route, same) = forwarded_call(to_wire(call, &Bytes::from_static(ATTEMPT)), &Arc::default())
         .unwrap_or_else(|failure| panic!("the leader refuses what a node took: {failure}"));
@@ -71,7 +72,8 @@ fn check_call(call: &Call) {
     assert_eq!(same.token().ok(), call.token().ok());
 }
 
-/// A path that was taken is the only spelling of itself: encoded whole, it is taken again as the same.
+/// Asserts that an accepted path is canonical, and that it parses to itself when all of its bytes are
+/// percent-encoded.
 #[track_caller]
 pub fn check_canonical(path: &str) {
     assert!(matches!(SecretPath::parse_prefix(path), Ok(Some(_))), "not canonical");
@@ -80,7 +82,7 @@ pub fn check_canonical(path: &str) {
     assert_eq!(canonical_path(&format!("/v1/{encoded}")).as_deref(), Ok(path));
 }
 
-/// The path of a secret, as it comes and decoded.
+/// Fuzzes the path of a secret, both as it comes and percent-decoded.
 pub fn path(input: &[u8]) {
     let Ok(text) = str::from_utf8(input) else { return };
     let text = planted(text);
@@ -96,6 +98,7 @@ fn check_path(text: &str) {
         Ok(path) => path,
         Err(error) => return canary::assert_absent(&error.to_string()),
     };
+
     assert_eq!(path.as_str(), text);
     let segments: Vec<&str> = path.segments().collect();
     assert_eq!(segments.join("/"), text);
@@ -105,6 +108,7 @@ fn check_path(text: &str) {
     }
     canary::assert_absent(&format!("{path:?}"));
     assert_eq!(SecretPath::parse_prefix(&format!("{text}/")).ok().flatten().as_ref(), Some(&path));
+
     // A key has one encrypted path segment for each segment, and begins with its parent's key.
     let key_of = |segments: &[&str]| BARRIER.key(Kind::KvMeta, segments.iter().copied());
     let key = key_of(&segments);
@@ -112,7 +116,7 @@ fn check_path(text: &str) {
     assert!(key.starts_with(&key_of(&segments[..segments.len() - 1])));
 }
 
-/// A body of JSON.
+/// Fuzzes the parsers of JSON bodies.
 pub fn json_body(input: &[u8]) {
     let body = String::from_utf8_lossy(input);
     let body = planted(&body);
@@ -123,6 +127,7 @@ pub fn json_body(input: &[u8]) {
         check_refusal(&failure);
     }
     drop(serde_json::from_str::<Challenge>(&body));
+
     let taken = match object(body.as_bytes()) {
         Ok(taken) => taken,
         Err(failure) => return check_refusal(&failure),
@@ -130,6 +135,7 @@ pub fn json_body(input: &[u8]) {
     let text = serde_json::to_vec(&taken).expect("names are text");
     let again = object(&text).unwrap_or_else(|failure| panic!("it does not read its own: {failure}"));
     assert_eq!(again, taken);
+
     let (separators, names) = outline(&body);
     let (values_taken, names_taken) = count(&Value::Object(taken));
     // Every value but the first stands behind a separator.
@@ -140,7 +146,8 @@ pub fn json_body(input: &[u8]) {
     }
 }
 
-/// The number of brackets, commas and colons outside texts, and the names before the colons.
+/// Returns the number of opening brackets, commas and colons outside strings, and the names before the
+/// colons.
 fn outline(body: &str) -> (usize, Vec<&str>) {
     let (mut separators, mut names) = (0, Vec::new());
     let (mut text_begins, mut text, mut bytes) = (None, "", body.bytes().enumerate());
@@ -164,7 +171,7 @@ fn outline(body: &str) -> (usize, Vec<&str>) {
     (separators, names)
 }
 
-/// Values and names in a value.
+/// Counts the values and the names in a JSON value.
 fn count(value: &Value) -> (usize, usize) {
     let below: Vec<(usize, usize)> = match value {
         Value::Array(items) => items.iter().map(count).collect(),
@@ -174,7 +181,7 @@ fn count(value: &Value) -> (usize, usize) {
     below.iter().fold((1, 0), |(values, names), below| (values + below.0, names + below.1))
 }
 
-/// A duration, as text and as JSON.
+/// Fuzzes the parsers of durations, as text and as JSON.
 pub fn duration(input: &[u8]) {
     let Ok(text) = str::from_utf8(input) else { return };
     let text = planted(text);
@@ -187,6 +194,7 @@ pub fn duration(input: &[u8]) {
         }
         Err(error) => canary::assert_absent(&error.to_string()),
     }
+
     if let Ok(value) = serde_json::from_str::<Value>(&text) {
         let _ = duration::from_json_s(&value);
     }

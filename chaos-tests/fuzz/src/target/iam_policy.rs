@@ -23,10 +23,11 @@ pub fn document(input: &[u8]) {
     }
 }
 
-/// To know less about a request must never allow more, or deny less.
+/// Evaluates the policy for every action. Knowing less about a request must never allow more, or deny less.
 fn ask(document: Document) {
     document.lint(&CloudApis::default(), &|_, _| true);
     document.findings(Some(ARN));
+
     let (policies, profile) =
         ([Attached { name: "fuzz".into(), document: Arc::new(document) }], Profile::default());
     let resource = Resource {
@@ -36,6 +37,7 @@ fn ask(document: Document) {
         tags: [("team".to_owned(), "*".to_owned())].into(),
         ..Resource::default()
     };
+
     for action in Actions::ALL.iter() {
         let known =
             Question { needs: Actions::of(&[action]), resource: resource.clone(), ..Question::default() };

@@ -16,7 +16,7 @@ use super::first_line;
 use crate::sealing::CLUSTER;
 
 const NODE_ID: u64 = 7;
-/// Stands for a request that is good.
+/// The input that stands for a valid certificate request.
 const GOOD: &[u8] = b"$";
 
 static AUTHORITY: LazyLock<ClusterCa> =
@@ -28,11 +28,12 @@ fn now() -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(1_700_000_000)
 }
 
-/// A certificate, or the name inside one.
+/// Fuzzes the parsers of a node's certificate, and of the name inside it.
 pub fn certificate(input: &[u8]) {
     if let Ok(peer) = PeerIdentity::from_certificate(&CertificateDer::from(input)) {
         assert_eq!(peer.to_string().parse::<PeerIdentity>().ok(), Some(peer));
     }
+
     let Ok(text) = str::from_utf8(input) else { return };
     if let Ok(peer) = text.parse::<PeerIdentity>() {
         assert_eq!(peer.to_string(), text, "a name has one spelling");
@@ -46,7 +47,8 @@ pub fn certificate(input: &[u8]) {
     }
 }
 
-/// The names it asks for, in the first line with commas; then the request: `$`, PEM, or DER.
+/// Fuzzes the issuing of node certificates. The first line has the requested names, separated by commas. The
+/// certificate request follows, as `$`, PEM or DER.
 pub fn request(input: &[u8]) {
     let (names, request) = first_line(input);
     let names = String::from_utf8_lossy(names);
@@ -59,6 +61,7 @@ pub fn request(input: &[u8]) {
         let begin_end = |word| format!("-----{word} CERTIFICATE REQUEST-----");
         format!("{}\n{}\n{}\n", begin_end("BEGIN"), BASE64.encode(request), begin_end("END"))
     };
+
     match AUTHORITY.issue(&pem, NODE_ID, &names, now()) {
         Ok(certificate) => {
             assert!(names.len() <= NAMES_MAX && pem.len() <= CSR_BYTES_MAX);

@@ -28,7 +28,7 @@ use crate::state::{START_MS, State};
 const STS: &str = "https://sts.amazonaws.com/";
 const ROLE_ARN: &str = "arn:aws:iam::123456789012:role/web";
 const SESSION_ARN: &str = "arn:aws:sts::123456789012:assumed-role/web/s";
-/// A request as clients sign it: only the answer to it varies.
+/// A login request as clients sign it. Only STS's answer to it varies.
 const SIGNED: &str = r#"{"role":"web","iam_http_request_method":"POST","iam_request_url":"aHR0cHM6Ly9zdHMuYW1hem9uYXdzLmNvbS8=","iam_request_body":"QWN0aW9uPUdldENhbGxlcklkZW50aXR5JlZlcnNpb249MjAxMS0wNi0xNQ==","iam_request_headers":{"Authorization":"AWS4-HMAC-SHA256 Credential=A/1/us-east-1/sts/aws4_request, SignedHeaders=host, Signature=0"}}"#;
 
 /// A client's certificate and its issuer's. The answers in the corpus are signed with keys that are gone.
@@ -37,7 +37,7 @@ const ALICE: &str = include_str!("alice.pem");
 const GOOD_ANSWER: &[u8] = include_bytes!("../../corpus/ocsp_answer/good");
 const SIGNATURE_BYTES: usize = 60;
 
-/// A mount of each login method, with a user or role that can log in.
+/// A state with a mount of each login method, and a user or role that can log in.
 static MOUNTED: LazyLock<State> = LazyLock::new(|| {
     let mut door = Door::to(State::default(), 11);
     let role = json!({ "bound_iam_principal_arn": ROLE_ARN, "resolve_aws_unique_ids": false, "token_type": "batch" });
@@ -67,10 +67,11 @@ static MOUNTED: LazyLock<State> = LazyLock::new(|| {
     door.state
 });
 
+/// The login methods on a state in memory.
 struct Door {
     state: State,
     rng: StdRng,
-    /// Shown in the handshake.
+    /// The certificates that the client has shown in the TLS handshake.
     certificates: Option<Vec<Bytes>>,
 }
 
@@ -106,7 +107,7 @@ impl Door {
         found.is_some_and(|(method, rest)| method.is_login(rest))
     }
 
-    /// One decision: a login, or a request of a root token's holder.
+    /// Decides one request: a login, or else a request with the root token.
     fn ask(
         &mut self,
         path: &str,
@@ -116,6 +117,7 @@ impl Door {
         let table = self.table();
         let (mount, rest) = table.resolve(path).ok_or(Error::NotFound)?;
         let method = METHODS.of(mount).ok_or(Error::NotFound)?;
+
         let operation = Operation::Write;
         let query = Default::default();
         let results = EffectResults { responses: responses.clone(), ..EffectResults::default() };
@@ -133,6 +135,7 @@ impl Door {
             agreed_ms: START_MS,
             rng: &mut self.rng,
         };
+
         if method.is_login(rest) {
             method.login(&mut ctx, mount, &request)
         } else {
@@ -141,7 +144,7 @@ impl Door {
     }
 }
 
-/// The login path, below `auth/`, in the first line; then the body.
+/// Fuzzes logins. The first line is the login path below `auth/`, and the body follows.
 pub fn login(input: &[u8]) {
     let (path, body) = first_line(input);
     let Ok(path) = str::from_utf8(path) else { return };
@@ -150,11 +153,13 @@ pub fn login(input: &[u8]) {
     if !door.is_login(&path) {
         return;
     }
+
     let mut body = match object(body) {
         Ok(body) => body,
         Err(failure) => return check_refusal(&failure),
     };
     canary::plant(&mut body, &[]);
+
     match door.ask(&path, &body, &ExternalResponses::default()) {
         // A password is checked before a token is issued.
         Ok(PlanOutcome::Blocked(_, Effect::PasswordHash(_))) => {
@@ -182,7 +187,7 @@ pub fn login(input: &[u8]) {
     }
 }
 
-/// STS's answer: its content type in the first line, then the content.
+/// Fuzzes STS's answer. The first line is its content type, and the content follows.
 pub fn sts_answer(input: &[u8]) {
     let (content_type, answer) = first_line(input);
     let Ok(content_type) = str::from_utf8(content_type) else { return };
@@ -193,6 +198,7 @@ pub fn sts_answer(input: &[u8]) {
     else {
         panic!("STS must be asked");
     };
+
     let answer = planted(&String::from_utf8_lossy(answer));
     let response = ExternalResponse {
         status: 200,
@@ -201,6 +207,7 @@ pub fn sts_answer(input: &[u8]) {
     };
     let mut responses = ExternalResponses::default();
     responses.add(external, Arc::new(Ok(response)));
+
     match door.ask("auth/aws/login", &body, &responses) {
         Ok(PlanOutcome::Ready(plan)) => {
             let is_vouched = content_type.starts_with("text/xml")
@@ -216,11 +223,12 @@ pub fn sts_answer(input: &[u8]) {
     }
 }
 
-/// A responder's answer to the question whether a client's certificate was revoked.
+/// Fuzzes an OCSP responder's answer about a client's certificate.
 pub fn ocsp_answer(input: &[u8]) {
     let mut door = Door::open();
     let leaf = CertificateDer::from_pem_slice(ALICE.as_bytes()).expect("it is one");
     door.certificates = Some(vec![Bytes::copy_from_slice(&leaf)]);
+
     let mut responses = ExternalResponses::default();
     loop {
         match door.ask("auth/cert/login", &Map::new(), &responses) {
@@ -244,7 +252,8 @@ pub fn ocsp_answer(input: &[u8]) {
     }
 }
 
-/// A batch token: as it is shown, or, if the first byte is odd, what is sealed in it.
+/// Fuzzes batch tokens. If the first byte is odd, the rest is sealed into a token. Otherwise it is the
+/// token's text.
 pub fn batch_token(input: &[u8]) {
     let Some((&kind, rest)) = input.split_first() else { return };
     let is_sealed = kind & 1 == 1;
@@ -254,6 +263,7 @@ pub fn batch_token(input: &[u8]) {
     } else {
         format!("b.{}", String::from_utf8_lossy(rest))
     };
+
     let state = &*MOUNTED;
     match token::identify(state, &BARRIER, &TokenCaches::default(), START_MS, &text, None) {
         Ok(identified) => {

@@ -29,7 +29,7 @@ use crate::canary;
 /// Statuses of errors that the client must correct.
 const BLAME_CALLER: std::ops::RangeInclusive<u16> = 400..=415;
 
-/// Rules for every refusal of a request.
+/// Asserts the rules that hold for every refusal of a request.
 ///
 /// # Panics
 /// If it blames the server, or repeats a secret to the caller or to the log.
@@ -41,12 +41,12 @@ fn check_refusal(failure: &Failure) {
     canary::assert_absent(&failure.to_string());
 }
 
-/// A body of JSON. Its memory is counted by the target's own bound.
+/// Parses a JSON body. Its memory is limited by the target's own bound.
 fn object(body: &[u8]) -> Result<Map<String, Value>, Failure> {
     parse_object(body, &mut Reservation::default())
 }
 
-/// The first line, and what follows it.
+/// Splits the input into its first line and the rest.
 fn first_line(input: &[u8]) -> (&[u8], &[u8]) {
     let end = input.iter().position(|&byte| byte == b'\n');
     end.map_or((input, &[][..]), |end| (&input[..end], &input[end + 1..]))

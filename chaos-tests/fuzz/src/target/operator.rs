@@ -22,7 +22,8 @@ use crate::state::{START_MS, State};
 static STATIC_KEY: LazyLock<StaticKey> =
     LazyLock::new(|| StaticKey::new("fuzz", &[9; 32]).expect("a name and 32 bytes"));
 
-/// The endpoint in the first line (`init`, `init static` or `rotate`), then the body.
+/// Fuzzes an operator's requests. The first line is the endpoint (`init`, `init static` or `rotate`), and the
+/// body follows.
 pub fn bodies(input: &[u8]) {
     let (endpoint, body) = first_line(input);
     let mut body = match object(body) {
@@ -48,6 +49,7 @@ fn initialize(body: &Map<String, Value>, static_key: Option<StaticKey>) {
     if let Err(failure) = init::Recipients::of(body, parameters.shares, automatic, START_MS) {
         return check_refusal(&failure);
     }
+
     let (shares, threshold) = (parameters.shares, parameters.threshold);
     assert!(check_split(shares, threshold).is_ok() || (automatic && (shares, threshold) == (0, 0)));
     let mut rng = StdRng::seed_from_u64(9);
@@ -60,7 +62,8 @@ fn initialize(body: &Map<String, Value>, static_key: Option<StaticKey>) {
     }
 }
 
-/// A key file, armoured or binary. Whatever is accepted can be encrypted to: a rekey must not fail at its last share.
+/// Fuzzes a PGP key file, armoured or binary. Encrypting to an accepted key must succeed, because a rekey
+/// must not fail at its last share.
 pub fn pgp_key(input: &[u8]) {
     let text = String::from_utf8(input.to_vec()).unwrap_or_else(|_| BASE64.encode(input));
     let body = Map::from_iter([("pgp_key".to_owned(), text.into())]);
@@ -82,6 +85,7 @@ fn rotate(body: &Map<String, Value>) {
         Ok(txn) => txn,
         Err(failure) => return check_refusal(&failure),
     };
+
     state.commit(txn);
     let context =
         Context { view: &state, barrier: &BARRIER, now_ms: START_MS, agreed_ms: START_MS, rng: &mut rng };

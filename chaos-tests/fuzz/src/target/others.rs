@@ -9,7 +9,7 @@ pub struct Others {
     /// The name of the caller who asks for credentials.
     pub caller: String,
     are_down: bool,
-    /// Users whom a database tells of.
+    /// The users that a database lists.
     users: Vec<ExternalUser>,
 }
 
@@ -26,7 +26,8 @@ fn answer(text: &str) -> ExternalResult {
 }
 
 impl Others {
-    /// Whether the line is for them: `down`, `up`, `caller NAME`, `user NAME` or `answer STATUS BODY`.
+    /// Applies the line if it is an instruction for the other systems, and returns whether it was: `down`,
+    /// `up`, `caller NAME`, `user NAME` or `answer STATUS BODY`.
     pub fn are_told(&mut self, line: &str) -> bool {
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
         match word {

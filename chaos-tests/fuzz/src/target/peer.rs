@@ -1,4 +1,4 @@
-//! Messages between nodes: decoded, taken over into Raft's types, and back again to the same.
+//! Messages between nodes, which must survive decoding, conversion to Raft's types, and the way back.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use serde_json::Value;
 use super::check_refusal;
 use super::http::check_canonical;
 
-/// The first byte says which message the rest is.
+/// Fuzzes the messages. The first byte selects which message the rest is.
 pub fn message(input: &[u8]) {
     let Some((&kind, bytes)) = input.split_first() else { return };
     match kind % 11 {
@@ -38,7 +38,8 @@ pub fn message(input: &[u8]) {
     }
 }
 
-/// Whatever histories a member states, two logs share no more than each has.
+/// Asserts for any two histories that the shared index is the same in both directions, and not beyond either
+/// log.
 fn standing(bytes: &[u8]) {
     let Ok(standing) = peer::Standing::decode(bytes) else { return };
     let [one, other] = [standing.promotion, standing.superseded_by]
@@ -55,18 +56,20 @@ fn standing(bytes: &[u8]) {
     }
 }
 
-/// The file from which a node takes its standing. It reads back as written, and not at all with a wrong bit.
+/// Fuzzes the file from which a node takes its standing. It must read back as written, and be refused if one
+/// bit is flipped.
 fn epoch_file(bytes: &[u8]) {
     let Some(record) = epoch::decode(bytes).or_else(|| peer::EpochRecord::decode(bytes).ok()) else { return };
     let mut content = epoch::encode(&record);
     assert_eq!(epoch::decode(&content), Some(record));
+
     let bit = bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>() % (8 * content.len());
     content[bit / 8] ^= 1 << (bit % 8);
     assert_eq!(epoch::decode(&content), None);
 }
 
-/// What was taken over goes out as a message that is taken over as the same; a second time not a
-/// byte changes.
+/// Asserts that a message that was converted by `from` and back by `to` does not change in a second round
+/// trip.
 fn same<M: Message + Default + Clone + PartialEq, T>(
     bytes: &[u8],
     from: impl Fn(M) -> Result<T, convert::ConvertError>,
@@ -74,6 +77,7 @@ fn same<M: Message + Default + Clone + PartialEq, T>(
 ) {
     let Ok(message) = M::decode(bytes) else { return };
     let Ok(taken) = from(message) else { return };
+
     let sent = to(taken);
     let received = M::decode(sent.encode_to_vec().as_slice()).expect("it was just encoded");
     assert!(received == sent);
@@ -81,7 +85,8 @@ fn same<M: Message + Default + Clone + PartialEq, T>(
     assert!(again == sent, "a message changes on its way");
 }
 
-/// A refusal repeats what was asked, so it needs the request as well; length-delimited, one after the other.
+/// Fuzzes the response to a leadership transfer. A refusal repeats the request, so the input is the
+/// length-delimited request, followed by the response.
 fn transfer_response(mut bytes: &[u8]) {
     let Ok(request) = peer::TransferLeaderRequest::decode_length_delimited(&mut bytes) else { return };
     let Ok(request) = wire::transfer_from_proto(&request) else { return };
@@ -89,7 +94,7 @@ fn transfer_response(mut bytes: &[u8]) {
     same(bytes, from, |response| wire::transfer_response_to_proto(&response));
 }
 
-/// A client's request in the envelope of the node that took it.
+/// Fuzzes a client's request as another node forwards it.
 pub fn forwarded(input: &[u8]) {
     let Ok(request) = peer::ForwardRequest::decode(input) else { return };
     let attempt = request.attempt_id.clone();
@@ -99,6 +104,7 @@ pub fn forwarded(input: &[u8]) {
             return assert!((400..=415).contains(&failure.status()), "{}: {failure}", failure.status());
         }
     };
+
     check_canonical(&call.path);
     assert!(route.capture(&call.path).is_some(), "a route that does not match its path");
     assert!(is_request_id(&call.request_id), "an id that is not harmless in a log");

@@ -35,6 +35,7 @@ static SUBJECT: LazyLock<Subject> = LazyLock::new(|| {
     }
 });
 
+/// Fuzzes ACL policies. A policy must print and parse back to itself, and never make its holder root.
 pub fn rules(input: &[u8]) {
     let Ok(text) = str::from_utf8(input) else { return };
     let text = planted(text);
@@ -42,10 +43,12 @@ pub fn rules(input: &[u8]) {
         Err(error) => return canary::assert_absent(&error.to_string()),
         Ok(policy) => policy,
     };
+
     let printed = policy.to_string();
     let again = Policy::parse(&printed).unwrap_or_else(|error| panic!("{error}: printed as {printed}"));
     assert_eq!(without_lines(&again), without_lines(&policy), "printed as {printed}");
     lint(&policy, &|_| Vec::new(), NOW_MS);
+
     let policy = Arc::new(policy);
     for subject in [&Subject::default(), &SUBJECT] {
         let named = Named { name: "fuzz".into(), policy: Arc::clone(&policy), expires_ms: None };
@@ -62,7 +65,7 @@ fn without_lines(policy: &Policy) -> Vec<Rule> {
     policy.rules.iter().map(|rule| Rule { line: 0, ..rule.clone() }).collect()
 }
 
-/// All ways to ask for an access decision must agree.
+/// Asserts that all ways to ask for an access decision agree.
 fn ask(caller: &Caller, path: &str) {
     let parameters = json!({"x": "1", "foo": [true]});
     let (capabilities, scope) = (caller.acl().capabilities(path), Scope::from_resource_policy(""));
@@ -80,6 +83,7 @@ fn ask(caller: &Caller, path: &str) {
             list_limit: Some("2"),
             ..Access::new(operation, path)
         };
+
         let allowed = caller.decide(&access, &scope).is_allowed();
         let early = caller.decide(&Access { parameters: None, ..access }, &scope);
         assert!(

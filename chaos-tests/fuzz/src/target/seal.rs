@@ -25,20 +25,21 @@ use crate::state::{START_MS, State};
 const LINES_MAX: usize = 24;
 const THRESHOLD: u8 = 3;
 
-/// A cluster of five shares, three of which open it.
+/// A cluster with five key shares, any three of which unseal it.
 static SHARED: LazyLock<Initialized> = LazyLock::new(|| {
     let parameters = Parameters { shares: 5, threshold: THRESHOLD, slots: Vec::new() };
     let mut rng = StdRng::seed_from_u64(3);
     seal::initialize(&parameters, CLUSTER, START_MS, &mut rng).expect("five and three fit")
 });
 
-/// A join token's text.
+/// Fuzzes a join token's text.
 pub fn join_token(input: &[u8]) {
     let Ok(text) = str::from_utf8(input) else { return };
     match JoinToken::parse(&planted(text)) {
         Ok(token) => {
             assert_eq!(token.to_text().expose(), text.trim(), "a token has one spelling");
             assert_eq!(format!("{token:?}"), "JoinToken");
+
             let mut rng = StdRng::seed_from_u64(4);
             let state = State::default();
             let context = Context {
@@ -55,7 +56,8 @@ pub fn join_token(input: &[u8]) {
     }
 }
 
-/// Key shares, one a line; `#n` stands for the real share `n`, and `reset` forgets those given.
+/// Fuzzes unsealing with one key share on each line. `#n` stands for the real share `n`, and `reset` forgets
+/// the shares given so far.
 pub fn key_shares(input: &[u8]) {
     let mut rng = StdRng::seed_from_u64(5);
     let mut attempt = UnsealProgress::new(SHARED.config.clone());
@@ -70,6 +72,7 @@ pub fn key_shares(input: &[u8]) {
         let real = real.and_then(|number| SHARED.shares.get(number.checked_sub(1)?));
         let text = real.map_or_else(|| planted(line), |share| share.to_base64().expose().clone());
         check_share(&text);
+
         match attempt.submit(&text, &mut rng) {
             Ok(progress) => {
                 let share = Share::parse(&text).expect("it was taken");
@@ -102,8 +105,8 @@ fn check_share(text: &str) {
     }
 }
 
-/// A caller's token in the first line, its stored record in the second, then the part that it
-/// shares with other tokens.
+/// Fuzzes tokens. The first line is a caller's token, the second is its stored record, and the rest is the
+/// part that it shares with other tokens.
 pub fn token(input: &[u8]) {
     is_known(input);
 }
@@ -133,6 +136,7 @@ fn is_known(input: &[u8]) -> bool {
         }
         state.commit(txn);
     }
+
     let caches = TokenCaches::default();
     match tokens::identify(&state, &BARRIER, &caches, START_MS, token, Some(CALLER)) {
         Ok(identified) => {
@@ -149,6 +153,7 @@ fn is_known(input: &[u8]) -> bool {
                 &[],
             );
             assert_eq!(serde_json::json!(data)["id"], token);
+
             let mut rng = StdRng::seed_from_u64(7);
             let txn = {
                 let mut ctx = Context {
@@ -173,8 +178,8 @@ fn is_known(input: &[u8]) -> bool {
     }
 }
 
-/// A stored record: the first byte says whether the rest is the record, or the plaintext of one
-/// that is sealed well.
+/// Fuzzes stored records. The first byte selects whether the rest is the stored record, or a plaintext that
+/// is then sealed correctly.
 pub fn record(input: &[u8]) {
     const KEY: &[u8] = b"\x22sixteen byte key";
     let Some((&kind, rest)) = input.split_first() else { return };
@@ -184,6 +189,7 @@ pub fn record(input: &[u8]) {
         assert!(matches!(refused, Err(Error::Corrupt(_))));
         return;
     }
+
     let sealed = sealed_record(KEY, rest);
     let expected = rest.split_first_chunk::<2>().and_then(|(length, rest)| {
         let (path, payload) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
@@ -199,7 +205,8 @@ pub fn record(input: &[u8]) {
     }
 }
 
-/// A keyring: the first byte says whether the rest is one as it is stored, or what the root key wraps.
+/// Fuzzes the keyring. The first byte selects whether the rest is the stored keyring, or a plaintext that is
+/// then wrapped with the root key, with or without correct commitments.
 pub fn keyring(input: &[u8]) {
     let Some((&kind, rest)) = input.split_first() else { return };
     let wrapped = match kind & 3 {
@@ -211,6 +218,7 @@ pub fn keyring(input: &[u8]) {
             wrapped_keyring(&plain)
         }
     };
+
     match Keyring::unwrap(&root_key(), &CLUSTER, &wrapped) {
         Ok(keyring) => {
             assert!(kind & 3 != 0, "forged without the root key");
@@ -219,6 +227,7 @@ pub fn keyring(input: &[u8]) {
                 let terms = (rest.len() - TERMS_AT) / TERM_BYTES;
                 assert_eq!(usize::try_from(keyring.active_term()), Ok(terms));
             }
+
             let mut rng = StdRng::seed_from_u64(7);
             let rotated = keyring.rotate(&mut rng, START_MS).expect("inputs are short of the most terms");
             let back = rotated.wrap(&root_key(), &CLUSTER, &mut rng);
@@ -229,7 +238,7 @@ pub fn keyring(input: &[u8]) {
     }
 }
 
-/// The seal's configuration, as it is stored.
+/// Fuzzes the seal's stored configuration.
 pub fn config(input: &[u8]) {
     let config = match SealConfig::from_bytes(input) {
         Ok(config) => config,
@@ -237,6 +246,7 @@ pub fn config(input: &[u8]) {
     };
     assert_eq!(SealConfig::from_bytes(&config.to_bytes()).as_ref(), Ok(&config));
     assert!(config.threshold() <= config.shares());
+
     let mut rng = StdRng::seed_from_u64(8);
     let key_id = config.static_key_id().unwrap_or("none");
     if let Ok(key) = StaticKey::new(key_id, &[7; 32]) {
@@ -244,6 +254,7 @@ pub fn config(input: &[u8]) {
     }
     let known = RootKey::from_bytes(&[7; 32]).expect("32 bytes");
     assert!(!config.is_root_key(&known));
+
     let mut attempt = UnsealProgress::new(config);
     for share in &SHARED.shares {
         let taken = attempt.submit(share.to_base64().expose(), &mut rng);

@@ -20,7 +20,8 @@ use crate::sealing::BARRIER;
 
 const PARTS_MAX: usize = 64;
 
-/// The first byte says what the rest is: the file, what is packed in it, or the state in a file that is good.
+/// Fuzzes backup files. The first byte selects whether the rest is the file, its uncompressed content, or the
+/// state in a valid file.
 pub fn file(input: &[u8]) {
     let Some((&kind, rest)) = input.split_first() else { return };
     match kind & 3 {
@@ -34,8 +35,8 @@ pub fn file(input: &[u8]) {
     }
 }
 
-/// Without the keys, nobody can make a file that passes for the cluster's, or one that unpacks to
-/// more than it claims.
+/// Asserts that a file made without the keys neither passes for the cluster's, nor unpacks to more than gzip
+/// allows.
 fn refused(file: &[u8]) {
     let mut unpacked = 0;
     let result = backup::read(file, &mut |record| {
@@ -49,11 +50,11 @@ fn refused(file: &[u8]) {
     }
 }
 
-/// Most bytes that gzip makes of one.
+/// The most bytes that gzip can expand one byte to.
 const GZIP_RATIO_MAX: usize = 1_032;
 const INPUT_BYTES_MAX: usize = 64 * 1024;
 
-/// A file with all records that the state begins with.
+/// Writes the records at the start of `state` into a valid backup, and asserts that they read back unchanged.
 fn good(state: &[u8]) {
     let (mut reader, mut again, mut records) = (state, Vec::new(), 0);
     while let Ok(Some(record)) = read_record(&mut reader) {
@@ -74,19 +75,20 @@ fn good(state: &[u8]) {
     assert_eq!(back, again);
 }
 
-/// Where a snapshot arrives: in memory if the machine has a file system there, since each file is synced.
+/// Creates the folder in which a snapshot arrives. It is in memory if possible, because each file is synced.
 fn folder() -> TempDir {
     let memory = Path::new("/dev/shm");
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     folder.expect("a temporary folder can be made")
 }
 
-/// Messages of a transfer, length-delimited, one after the other.
+/// Fuzzes a snapshot's transfer. The input is its messages, length-delimited, one after the other.
 pub fn parts(mut input: &[u8]) {
     let mut next = || SnapshotPart::decode_length_delimited(&mut input).ok()?.part;
     let Some(Part::Header(header)) = next() else { return };
     let chunks = std::iter::from_fn(next).take(PARTS_MAX);
     let chunks = chunks.filter_map(|part| if let Part::Chunk(chunk) = part { Some(chunk) } else { None });
+
     let folder = folder();
     let store = SnapshotStore::open(folder.path().join("kept"), folder.path().join("incoming"));
     let inbox = SnapshotInbox::new(Arc::new(store.expect("the folder is empty")));
@@ -95,6 +97,7 @@ pub fn parts(mut input: &[u8]) {
         Err(StorageError::Snapshot(_) | StorageError::Convert(_)) => {}
         Err(error) => panic!("the sender is to blame: {error}"),
     }
+
     let left = folder.path().join("incoming").read_dir().expect("it is there").count();
     assert!(left <= 1, "more stays behind than the folder to resume from");
     let outside = folder.path().read_dir().expect("it is there").count();
@@ -114,10 +117,12 @@ fn receive(
         let file = usize::try_from(chunk.file).expect("it was taken, so there is such a file");
         content[file].extend_from_slice(&chunk.data);
     }
+
     let snapshot = writer.finish()?;
     for (file, content) in announced.iter().zip(&content) {
         assert_eq!((file.bytes, &file.sha256[..]), (content.len() as u64, &Sha256::digest(content)[..]));
     }
+
     let mut back: Vec<Vec<u8>> = vec![Vec::new(); announced.len()];
     for chunk in snapshot.chunks(SNAPSHOT_CHUNK_BYTES_MAX) {
         let chunk = chunk.expect("the files are there");

@@ -15,13 +15,14 @@ use sha2::{Digest as _, Sha256};
 
 const ENTRIES_MAX: u64 = 64;
 
-/// Log entries, length-delimited, applied one after the other by two replicas.
+/// Fuzzes log entries, which are length-delimited, and which two replicas apply one after the other.
 pub fn log_entries(mut input: &[u8]) {
     let (mut one, mut other) = (MapKeyspace::default(), MapKeyspace::default());
     for index in 1..=ENTRIES_MAX {
         let Ok(entry) = log::Entry::decode_length_delimited(&mut input) else { break };
         let Ok(entry) = entry_from_proto(entry) else { continue };
         let EntryPayload::Normal(batch) = entry.payload else { continue };
+
         let time_before = one.time_ms();
         let Ok(answer) = apply(&mut one, index, &batch);
         let Ok(same) = apply(&mut other, index, &batch);
@@ -42,7 +43,7 @@ fn recomputed(state: &MapKeyspace) -> StateHash {
     hash
 }
 
-/// A stored record, and a key of the expiry index.
+/// Fuzzes the formats of a stored record, and of a key of the expiry index.
 pub fn record(input: &[u8]) {
     let decoded = StoredRecord::decode(input);
     match (EncodedRecord::from_stored(input.to_vec()), &decoded) {
@@ -55,12 +56,14 @@ pub fn record(input: &[u8]) {
         (Err(_), Err(_)) => {}
         _ => panic!("two readers of one format disagree"),
     }
+
     if let Ok((time_ms, key)) = parse_index_key(input) {
         assert_eq!(index_key(time_ms, &key), input);
     }
 }
 
-/// A snapshot's manifest: the first byte says whether the rest is the file, or what stands behind its digest.
+/// Fuzzes a snapshot's manifest. The first byte selects whether the rest is the file, or the content behind a
+/// correct digest.
 pub fn manifest(input: &[u8]) {
     let Some((&kind, rest)) = input.split_first() else { return };
     let content = match kind & 1 {

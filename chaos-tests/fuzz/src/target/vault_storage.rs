@@ -8,10 +8,12 @@ use conclave_vault_storage::testing::{ROOT_KEY, encrypted, gzip, members, open, 
 
 use crate::canary;
 
-/// Compressed values may cost more than a target is allowed. A unit test has their limit.
+/// The size at which a compressed value is skipped, because it may cost more memory than a target is allowed.
+/// A unit test covers the real limit.
 const DECOMPRESSED_BYTES_MAX: u64 = 16 * 1024;
 
-/// What opens has no entry that fails later, and each is counted and found.
+/// Asserts that a snapshot that opens has no entry that fails later, and that each entry is counted and
+/// found.
 fn check(snapshot: &[u8]) {
     let store = match open(snapshot, "") {
         Ok(store) => store,
@@ -46,6 +48,7 @@ pub fn entry(input: &[u8]) {
     if std::io::copy(&mut unpacked, &mut std::io::sink()).is_ok_and(|bytes| bytes == DECOMPRESSED_BYTES_MAX) {
         return;
     }
+
     let encrypted_keys = ["core/mounts", "logical/i/packer/buckets/1", "core/namespaces/n"];
     let other_keys = ["core/seal-config", "core/hsm/barrier-unseal-keys", "logical/u/a"];
     let mut all = storage(&[]);

@@ -37,6 +37,7 @@ pub fn operations(input: &[u8]) {
             script.send(line);
             continue;
         };
+
         canary::plant(&mut body, SPARED);
         let answer = match perform(&mut script, &indexes, action, &body) {
             Ok(answer) => answer,
@@ -45,6 +46,8 @@ pub fn operations(input: &[u8]) {
                 continue;
             }
         };
+
+        // A version that was just written must read back unchanged.
         if let ("CreateSecret" | "PutSecretValue" | "UpdateSecret", Some(id)) =
             (action, answer.get("VersionId"))
         {
@@ -70,6 +73,7 @@ fn perform(
     let (path, table) = (format!("secret/{path}"), script.table());
     let fields = if operation.changes() { body.clone() } else { query.fields() };
     let request = Request { engines: ENGINES, ..Request::new(operation, &path, &query, &fields) };
+
     let caller = Caller::from(Acl::root());
     let Plan { txn, reply } =
         dialects::handle(&mut script.context(), cloud, &root(operation), &caller, &table, indexes, &request)?;
