@@ -236,8 +236,21 @@ impl PostgreSql {
     }
 }
 
-/// Truncates a name to the length that the server stores.
+/// Truncates a name to the length that the server stores. Like the server, it drops a character that does
+/// not fit completely.
 fn cut(name: &str) -> &str {
     const NAME_BYTES_MAX: usize = 63;
-    name.get(..NAME_BYTES_MAX).unwrap_or(name)
+    &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_name_is_cut_before_a_character_that_does_not_fit() {
+        assert_eq!(cut("short"), "short");
+        assert_eq!(cut(&"a".repeat(64)), "a".repeat(63));
+        assert_eq!(cut(&"é".repeat(32)), "é".repeat(31));
+    }
 }
