@@ -15,6 +15,8 @@ use crate::failure::Failure;
 const QUERY_BYTES_MAX: usize = 8 * 1024;
 /// Longest request id taken from a client.
 const REQUEST_ID_BYTES_MAX: usize = 64;
+/// The prefix of the API's help route, which describes the path that follows it.
+const PATH_HELP: &str = "sys/internal/path-help/";
 
 /// Returns the operation that an HTTP method asks for.
 ///
@@ -85,6 +87,15 @@ pub fn target(operation: Operation, path: String) -> Result<String, Failure> {
         return Err(Failure::invalid("cannot write to a path ending in '/'"));
     }
     Ok(path)
+}
+
+/// Returns the path of the help for `path`, if the query asks for help. The caller must then read the returned
+/// path whatever the method is, because a client that asks for help on a request must not make that request.
+pub fn help_path(path: &str, query: &Query) -> Option<String> {
+    match query.first("help") {
+        Some(help) if !help.is_empty() => Some(format!("{PATH_HELP}{path}")),
+        _ => None,
+    }
 }
 
 pub fn parse_query(raw: &str) -> Result<Query, Failure> {

@@ -22,7 +22,7 @@ use super::client;
 use crate::config::listener::Proxies;
 use crate::failure::Failure;
 use crate::request_syntax::{
-    self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
+    self, canonical_path, help_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
 };
 use crate::service::{Body, Call, CallHeaders, Consistency, Unread};
 
@@ -42,8 +42,6 @@ const MFA: HeaderName = HeaderName::from_static(wire::HEADER_MFA);
 /// The maximum number of headers in a request, the same as hyper's limit for HTTP/1. With HTTP/2, a header
 /// can be a single byte on the wire and take a hundred times as much memory here until the request ends.
 const HEADERS_MAX: usize = 100;
-/// The prefix of the API's help route, which describes the path that follows it.
-const PATH_HELP: &str = "sys/internal/path-help/";
 
 /// A malformed request: the data for its response and its audit records.
 pub struct MalformedRequest {
@@ -117,10 +115,9 @@ pub fn parse_head(
         )));
     }
 
-    let (operation, path) = match query.first("help") {
-        // A client that asks for help on a request must not make that request, whatever its method is.
-        Some(help) if !help.is_empty() => (Operation::Read, format!("{PATH_HELP}{path}")),
-        _ => {
+    let (operation, path) = match help_path(&path, &query) {
+        Some(help) => (Operation::Read, help),
+        None => {
             let operation = operation(method, &query)?;
             (operation, target(operation, path)?)
         }

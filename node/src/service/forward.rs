@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use conclave_kernel::Operation;
 use conclave_proto::peer::{ForwardRequest, ForwardResponse, Header};
 use conclave_proto::wire;
 use hyper::header::{HeaderName, HeaderValue};
@@ -19,7 +20,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::raft::transport::peers::PeerError;
 use crate::request_syntax::{
-    self, canonical_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
+    self, canonical_path, help_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
 };
 
 /// Retry-After as it travels in a forwarded answer, in seconds.
@@ -120,7 +121,12 @@ pub fn forwarded_call(
     let (raw_path, raw_query) = request.uri.split_once('?').unwrap_or((&request.uri, ""));
     let mut query = parse_query(raw_query)?;
     let operation = request_syntax::operation(&request.method)?;
-    let path = target(operation, canonical_path(raw_path)?)?;
+    let path = canonical_path(raw_path)?;
+    let (operation, path) = match help_path(&path, &query) {
+        Some(help) => (Operation::Read, help),
+        None => (operation, target(operation, path)?),
+    };
+
     let route = route::find(operation, &path)?;
     if !is_request_id(&request.request_id) || request.attempt_id.len() != ATTEMPT_ID_BYTES {
         return Err(Failure::invalid("the forwarded request has an invalid ID"));
@@ -322,7 +328,6 @@ fn from_wire(response: ForwardResponse) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use conclave_kernel::Operation;
     use conclave_kernel::cloud_apis::{Api, CloudOperation};
 
     use super::*;
@@ -359,6 +364,18 @@ mod tests {
         assert_eq!((route.is_engine(), call.path.as_str()), (true, "secret/data/a b"));
         assert_eq!((call.headers.idempotency_key.as_deref(), call.headers.wrap_ttl_s), (Some("k"), Some(60)));
         assert!(to_wire(&call, &request().attempt_id) == request());
+    }
+
+    #[test]
+    fn a_forwarded_request_for_help_does_nothing_at_its_path() {
+        let uri = hyper::Uri::from_static("/v1/database/creds/app?help=1");
+        for method in [hyper::Method::GET, hyper::Method::PUT] {
+            let call =
+                crate::http::parse_head(&method, &uri, &hyper::HeaderMap::new(), "r-1".to_owned()).unwrap();
+            let (_, received) = read(to_wire(&call, &request().attempt_id)).unwrap();
+            assert_eq!(received.operation, Operation::Read);
+            assert_eq!(received.path, "sys/internal/path-help/database/creds/app");
+        }
     }
 
     #[test]
