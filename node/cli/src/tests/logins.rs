@@ -139,3 +139,24 @@ fn invalid_login_options_are_a_usage_error_and_a_wrong_password_is_a_refusal() {
     let refused = run("login -method=userpass username=bob password=x", &[no]);
     assert!(refused.code == 2 && refused.text.contains("invalid username or password"), "{refused:?}");
 }
+
+#[test]
+fn a_second_factor_is_not_reported_as_removed_if_its_group_cannot_be_read() {
+    let mounts = r#"{"request_id":"r","data":{"userpass/":{"type":"userpass","accessor":"acc"}}}"#;
+    let lookup = r#"POST identity/lookup/entity {"alias_mount_accessor":"acc","alias_name":"bob"}"#;
+    let remove = |status: u16, body: &'static str| {
+        let script = [
+            ("GET sys/auth", 200, mounts),
+            ("GET auth/userpass/users/bob", 200, r#"{"request_id":"r","data":{}}"#),
+            (lookup, 200, r#"{"request_id":"r","data":{"id":"e-1"}}"#),
+            ("GET identity/group/name/totp", status, body),
+        ];
+        run("auth totp -remove bob", &script)
+    };
+
+    let without_group = remove(404, r#"{"errors":[]}"#);
+    assert_eq!(without_group.code, 0, "{without_group:?}");
+
+    let denied = remove(403, r#"{"errors":["permission denied"]}"#);
+    assert!(denied.code == 2 && denied.text.contains("permission denied"), "{denied:?}");
+}

@@ -173,8 +173,9 @@ async fn create_entity(user: &str, accessor: &str, client: &Client) -> Result<St
 }
 
 async fn remove_factor(user: &str, entity: Option<String>, client: &Client) -> Result<Report, Failure> {
-    let group = client.send(Request::get(GROUP)).await;
-    if let (Some(entity), Ok(_)) = (entity, group) {
+    if let Some(entity) = entity
+        && has_group(client).await?
+    {
         let leaving = GroupRequest { remove_member_entity_ids: vec![entity.clone()], ..Default::default() };
         client.send(Request::post(GROUP, leaving.to_body())).await?;
         client.send(secret_request("admin-destroy", &method(client).await?, &entity)).await?;
@@ -182,6 +183,15 @@ async fn remove_factor(user: &str, entity: Option<String>, client: &Client) -> R
     Ok(Report::done(format!(
         "Success! {user} no longer needs a code, unless another login enforcement requires one"
     )))
+}
+
+/// Whether the group exists whose members need a code to log in.
+async fn has_group(client: &Client) -> Result<bool, Failure> {
+    match client.send(Request::get(GROUP)).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.status() == Some(404) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Returns the ID of this command's TOTP method, and creates the method if it does not exist.
