@@ -642,6 +642,15 @@ fn keys_are_replaced_step_by_step() {
 }
 
 #[test]
+fn the_command_that_verifies_new_recovery_keys_names_its_target() {
+    let made = r#"{"nonce":"n-1","complete":true,"keys_base64":["qg=="],"verification_nonce":"n-2"}"#;
+    let given = (r#"PUT sys/rekey-recovery-key/update {"key":"KEY","nonce":"n-1"}"#, 200, made);
+    let outcome = run("operator rekey -target=recovery -nonce=n-1 KEY", &[given]);
+    let next = "conclave operator rekey --target=recovery --verify --nonce=n-2";
+    assert!(outcome.text.contains(next), "{}", outcome.text);
+}
+
+#[test]
 fn a_wrapped_answer_is_shown_as_its_token_and_unwrapped() {
     let wrapped = r#"{"request_id":"","data":null,"wrap_info":{"token":"s.w","accessor":"acc","ttl":60,
         "creation_time":"t","creation_path":"secret/data/a"},"warnings":null,"auth":null}"#;

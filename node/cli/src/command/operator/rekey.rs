@@ -163,7 +163,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             replaced.warn(EARLIER_BACKUPS);
             replaced
         }
-        (true, false) => new_keys(&answer)?,
+        (true, false) => new_keys(&answer, args.target)?,
         (false, verify) => report(&answer, verify),
     };
     Ok(with_warnings(shown, result.warnings))
@@ -235,13 +235,17 @@ fn key_lines(made: &NewKeyShares) -> String {
 }
 
 /// Reports the new keys, which are shown here and never again.
-fn new_keys(answer: &Value) -> Result<Report, Failure> {
+fn new_keys(answer: &Value, target: Target) -> Result<Report, Failure> {
     let made = NewKeyShares::from_json(answer)?;
     let mut text = key_lines(&made);
+    let target_flag = match target {
+        Target::Barrier => "",
+        Target::Recovery => " --target=recovery",
+    };
     match &made.verification_nonce {
         Some(nonce) => text.push_str(&format!(
             "\nThe old keys stay valid until a quorum of the new ones is verified:\n\
-             conclave operator rekey --verify --nonce={nonce}\n"
+             conclave operator rekey{target_flag} --verify --nonce={nonce}\n"
         )),
         None if made.encryption.backup => text.push_str("\nThe old keys are no longer valid.\n"),
         None => text.push_str(
@@ -285,11 +289,17 @@ mod tests {
     fn new_keys_are_shown_with_what_is_left_to_do() {
         let mut answer =
             json!({"complete": true, "keys_base64": ["qg==", "uw=="], "verification_nonce": "n-1"});
-        let text = new_keys(&answer).unwrap().render(Format::Table, None).unwrap();
+        let text = new_keys(&answer, Target::Barrier).unwrap().render(Format::Table, None).unwrap();
         assert!(text.starts_with("Key 1: qg==\nKey 2: uw==\n\nThe old keys stay valid"), "{text}");
         assert!(text.contains("--nonce=n-1"), "{text}");
         answer.as_object_mut().unwrap().remove("verification_nonce");
-        assert!(new_keys(&answer).unwrap().render(Format::Table, None).unwrap().contains("no longer valid"));
+        assert!(
+            new_keys(&answer, Target::Barrier)
+                .unwrap()
+                .render(Format::Table, None)
+                .unwrap()
+                .contains("no longer valid")
+        );
     }
 
     #[test]
