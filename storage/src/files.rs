@@ -155,10 +155,6 @@ pub fn bytes_below(path: &Path, extension: &str) -> u64 {
         .sum()
 }
 
-pub fn remove_directory(path: &Path) -> Result<(), StorageError> {
-    fs::remove_dir_all(path).map_err(StorageError::io("remove", path))
-}
-
 /// Removes a file or a folder, if it is there.
 pub fn remove_all(path: &Path) -> Result<(), StorageError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };

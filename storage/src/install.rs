@@ -59,7 +59,7 @@ impl StateFolder {
         let state = StateDb::open(path, &self.backing, create)?;
         for name in files::names_in(&self.path)? {
             if name != active && name.parse::<u64>().is_ok() {
-                files::remove_directory(&self.path.join(name))?;
+                files::remove_all(&self.path.join(name))?;
             }
         }
         Ok(state)
@@ -93,9 +93,7 @@ impl StateFolder {
         // Fill the folder of the next generation. An interrupted installation may have left one behind.
         let generation = self.active()?.map_or(1, |generation| generation + 1);
         let path = self.path.join(folder_name(generation));
-        if path.exists() {
-            files::remove_directory(&path)?;
-        }
+        files::remove_all(&path)?;
         hit(Point::InstallBegin);
         materialize(snapshot, &path)?;
         hit(Point::InstallFilled);
@@ -122,7 +120,7 @@ impl StateFolder {
 
     fn forget(&self, generation: u64) {
         // A folder that cannot be removed now is removed at the next start.
-        let _ = files::remove_directory(&self.path.join(folder_name(generation)));
+        let _ = files::remove_all(&self.path.join(folder_name(generation)));
     }
 
     fn active(&self) -> Result<Option<u64>, StorageError> {

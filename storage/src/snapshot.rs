@@ -227,14 +227,14 @@ impl SnapshotStore {
         for name in files::names_in(&folder)? {
             let path = folder.join(&name);
             let number = name.parse::<u64>().ok();
-            let manifest = if number.is_some() { Manifest::read(&path)? } else { None };
+            let manifest = if number.is_some() && path.is_dir() { Manifest::read(&path)? } else { None };
             match number.zip(manifest) {
                 Some(found) if newest.as_ref().is_none_or(|(number, _)| *number < found.0) => {
                     if let Some((older, _)) = newest.replace(found) {
-                        files::remove_directory(&folder.join(folder_name(older)))?;
+                        files::remove_all(&folder.join(folder_name(older)))?;
                     }
                 }
-                _ => files::remove_directory(&path)?,
+                _ => files::remove_all(&path)?,
             }
         }
 

@@ -231,6 +231,18 @@ async fn leftovers_of_a_crash_are_removed_at_start() {
 }
 
 #[tokio::test]
+async fn stray_files_among_snapshots_and_states_do_not_prevent_a_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    drop(leader(path, 3).await);
+
+    for stray in ["snapshots/.DS_Store", "snapshots/00000077", "state/.DS_Store", "state/00000077"] {
+        std::fs::write(path.join(stray), "rubbish").unwrap();
+        assert_eq!(open(path).reader.applied_index(), 4, "{stray}");
+    }
+}
+
+#[tokio::test]
 async fn a_crash_between_keeping_a_snapshot_and_switching_to_it_is_finished_at_start() {
     let directory = tempfile::tempdir().unwrap();
     let mut source = leader(&directory.path().join("a"), 10).await;
