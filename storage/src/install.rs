@@ -99,7 +99,7 @@ impl StateFolder {
         hit(Point::InstallFilled);
 
         let state = StateDb::open(path, &self.backing, false).inspect_err(|_| self.forget(generation))?;
-        // Until the pointer names the folder, every error retires the instance, which removes the folder.
+        // Before the pointer is written, every error retires the instance, which removes the folder.
         let progress = state.progress().inspect_err(|_| state.retire())?;
         if progress.last_applied != meta.last_log_id {
             state.retire();
@@ -112,7 +112,10 @@ impl StateFolder {
         // afterwards, which a start accepts only with that snapshot.
         let kept = snapshots.adopt(snapshot).inspect_err(|_| state.retire())?;
         hit(Point::InstallKept);
-        self.set_active(generation).inspect_err(|_| state.retire())?;
+
+        // An error must not retire the instance here, because the pointer already names the new folder if only
+        // the last sync failed. The next start removes whichever folder the pointer does not name.
+        self.set_active(generation)?;
         hit(Point::InstallSwitched);
         snapshots.make_current(&kept);
         Ok(Arc::new(state))

@@ -79,3 +79,49 @@ async fn a_shorter_log_is_on_disk_before_it_grows_again() {
         ]
     );
 }
+
+/// Makes a folder impossible to open for a sync, or possible again. The files in the folder stay usable.
+#[cfg(target_os = "linux")]
+fn set_unreadable(folder: &std::path::Path, is_unreadable: bool) {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+
+    let mode = if is_unreadable { 0o300 } else { 0o700 };
+    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode)).unwrap();
+
+    // The mode binds root only while the calling thread does without its capabilities.
+    let mut sets = capabilities(None).unwrap();
+    sets.effective = if is_unreadable { CapabilitySet::empty() } else { sets.permitted };
+    set_capabilities(None, sets).unwrap();
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn an_installed_state_stays_if_the_sync_of_its_pointer_fails() {
+    use openraft::storage::RaftStateMachine as _;
+
+    let _armed = failpoint::arm().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let mut source = open(&directory.path().join("a"));
+    source.log.save_vote(&vote(1)).await.unwrap();
+    append(&mut source.log, vec![blank(0), blank(1)]).await;
+    common::apply(&mut source.state_machine, vec![blank(0), blank(1)]).await;
+    let snapshot = source.state_machine.get_current_snapshot().await.unwrap().unwrap();
+
+    let path = directory.path().join("b");
+    let mut target = open(&path);
+    target.log.save_vote(&vote(1)).await.unwrap();
+    append(&mut target.log, vec![blank(0)]).await;
+
+    // The pointer is replaced, and then its folder cannot be synced.
+    let states = path.join("state");
+    failpoint::watch(Point::InstallKept, move |_| set_unreadable(&states, true));
+    let installed = target.state_machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await;
+    set_unreadable(&path.join("state"), false);
+    assert!(installed.is_err());
+    assert_eq!(std::fs::read_to_string(path.join("state/ACTIVE")).unwrap(), "00000002\n");
+
+    drop(target);
+    assert_eq!(open(&path).reader.applied_index(), 1);
+}
