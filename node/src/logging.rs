@@ -83,9 +83,13 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
     modules.insert(0, general.to_string());
 
     // These parts of the server are crates, which log under their own names.
-    let filter = ["audit", "identity", "raft"].iter().fold(modules.join(","), |filter, part| {
-        filter.replace(&format!("conclave_node::{part}"), &format!("conclave_node_{part}"))
-    });
+    let filter =
+        ["audit", "certificates", "identity", "raft"].iter().fold(modules.join(","), |filter, part| {
+            filter.replace(&format!("conclave_node::{part}"), &format!("conclave_node_{part}"))
+        });
+
+    // Existing settings may still call the crate of certificates by its former name.
+    let filter = filter.replace("conclave_node_identity", "conclave_node_certificates");
     filter.parse::<Targets>().map(|_| filter.clone()).map_err(|_| refuse())
 }
 
@@ -248,6 +252,14 @@ mod tests {
         }
         for setting in ["verbose", "inf", "info,loud", "openraft=loud", "info debug", "'info'"] {
             assert!(filter_of(setting).unwrap_err().contains("log_level must be"), "{setting}");
+        }
+    }
+
+    #[test]
+    fn a_filter_reaches_the_crate_of_certificates_by_its_present_and_former_names() {
+        for module in ["conclave_node::certificates", "conclave_node::identity", "conclave_node_identity"] {
+            let filter = filter_of(&format!("{module}::ca=debug")).unwrap();
+            assert_eq!(filter, "warn,conclave_node_certificates::ca=debug", "{module}");
         }
     }
 
