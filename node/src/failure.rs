@@ -350,9 +350,8 @@ impl std::fmt::Display for Failure {
             Self::Rule(error @ (Error::NotFound | Error::LeaseQuota { .. })) => write!(f, "{error}"),
             // Paths are secret: the client may see its own, a log may not.
             Self::NotAllowed { .. } => f.write_str(DENIED),
-            Self::NoRoute { .. } | Self::NoMountToSee { .. } | Self::RateLimited { .. } => {
-                f.write_str("no such path")
-            }
+            Self::NoRoute { .. } | Self::NoMountToSee { .. } => f.write_str("no such path"),
+            Self::RateLimited { .. } => f.write_str("rate limit quota exceeded"),
             failure => f.write_str(&failure.messages().join(": ")),
         }
     }
@@ -428,5 +427,11 @@ mod tests {
         assert_eq!(failure.status(), 503);
         assert_eq!(failure.retry_after(), Some(Duration::from_secs(1)));
         assert!(failure.messages()[0].contains("5000 ms"));
+    }
+
+    #[test]
+    fn a_rate_limit_is_logged_as_such_without_its_path() {
+        let failure = Failure::RateLimited { path: "canary".to_owned(), retry_after: Duration::ZERO };
+        assert_eq!(failure.to_string(), "rate limit quota exceeded");
     }
 }
