@@ -64,7 +64,7 @@ pub fn printable_lines(text: &str) -> String {
 /// Quotes `word` if necessary, for a command that people paste into a shell.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-@:+,=".contains(c);
-    if word.chars().all(is_plain) {
+    if !word.is_empty() && word.chars().all(is_plain) {
         word.to_owned()
     } else {
         format!("'{}'", printable(word).replace('\'', r"'\''"))
@@ -164,5 +164,10 @@ mod tests {
         assert_eq!(printable("größe/鍵 'a' \\"), "größe/鍵 'a' \\");
         assert_eq!([quoted("a/b-1"), quoted("it's $(b);")], ["a/b-1", r"'it'\''s $(b);'"]);
         assert_eq!(printable_lines("a\x07\n\tb\r"), "a\\u{7}\n\tb\\r");
+    }
+
+    #[test]
+    fn an_empty_word_is_quoted() {
+        assert_eq!(quoted(""), "''");
     }
 }
