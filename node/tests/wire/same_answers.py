@@ -239,7 +239,8 @@ class OpenBao:
         os.mkdir(data)
         config = os.path.join(self.folder.name, "bao.hcl")
         with open(config, "w", encoding="utf-8") as file:
-            file.write(f'storage "raft" {{\n path = "{data}"\n node_id = "n1"\n}}\n'
+            # With the default multiplier, a lone node waits five to ten seconds before it elects itself.
+            file.write(f'storage "raft" {{\n path = "{data}"\n node_id = "n1"\n performance_multiplier = 1\n}}\n'
                        f'listener "tcp" {{\n address = "127.0.0.1:{port}"\n cluster_address = "127.0.0.1:{free_port()}"\n tls_disable = true\n'
                        # These need no token in OpenBao and one in Conclave; the answers are the same.
                        ' disable_unauthed_rekey_endpoints = false\n disable_unauthed_generate_root_endpoints = false\n}\n'
