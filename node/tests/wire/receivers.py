@@ -111,6 +111,16 @@ def failures_are_findings(url: str) -> None:
     equal(len(findings("receiver")), 1, "failing receivers after one was removed")
 
 
+def hurry_the_failing_rotation() -> None:
+    """A rotation is a finding after six failures. They take a minute by themselves, but each request ends the pause before the next."""
+
+    def is_listed() -> bool:
+        call("secret/rotate/key", {})
+        return bool(findings("failing"))
+
+    eventually(is_listed, "the rotation does not keep failing", PATIENCE_S)
+
+
 def an_emergency_outlives_the_leader() -> None:
     call("sys/auth/userpass", {"type": "userpass"})
     call("auth/userpass/users/dan", {"password": CANARY})
@@ -153,6 +163,7 @@ def main() -> None:
             call(f"sys/alerts/receivers/{chat}", {"console_url": f"{CONSOLE}/ui/"})
     check("must be a URL" in conclave("receiver", "add", "slack", "console_url=conclave.example:8200", code=2), "no scheme")
     failures_are_findings(url)
+    hurry_the_failing_rotation()
     all_get("This is a test", "secret/tls#past")
     an_emergency_outlives_the_leader()
     all_get("node-down", "No backups", "The receiver gone", "secret/rotation/key")
