@@ -4,6 +4,7 @@ import socket
 import ssl
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from agent_runs import Run
@@ -149,9 +150,12 @@ def those_of_lost_issuers_are_replaced() -> None:
 def main() -> None:
     root = conclave("pki", "init", "-mount=mesh", "-field=certificate", "mesh.test")
     post("sys/policies/acl/mesh", {"policy": POLICY})
-    revoked_ones_are_replaced()
-    those_of_lost_issuers_are_replaced()
-    services_talk_through_renewals(root)
+    # The renewals mostly wait, so the other parts run meanwhile.
+    with ThreadPoolExecutor() as pool:
+        renewals = pool.submit(services_talk_through_renewals, root)
+        revoked_ones_are_replaced()
+        those_of_lost_issuers_are_replaced()
+        renewals.result()
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import hvac
 
@@ -175,8 +176,11 @@ def without_the_cluster(client, narrow, revoked):
     check(sum(sorted(took)[:50]) < 2, f"a known outage makes reads slow: {took}")
     equal(password(read("changed")), "second", "the newest version")
     equal(password(read("shop", narrow)), "first", "another token reads what it may")
-    for name, token in (("deleted", None), ("fresh", None), ("never-read", None), ("changed", narrow), ("shop", revoked), ("shop", "s.unknown")):
-        check(read(name, token).status >= 400, f"{name} is served in an outage")
+    refused = (("deleted", None), ("fresh", None), ("never-read", None), ("changed", narrow), ("shop", revoked), ("shop", "s.unknown"))
+    # Each of these waits two seconds for the cluster.
+    with ThreadPoolExecutor(len(refused)) as pool:
+        for (name, _), answer in zip(refused, pool.map(lambda case: read(*case), refused)):
+            check(answer.status >= 400, f"{name} is served in an outage")
     equal(aws("/secretsmanager/get?secretId=shop").json["SecretString"], '{"password":"first"}', "programs of AWS read on")
     equal(aws("/v1/changed").json["SecretString"], '{"password":"second"}', "they get the newest version")
     equal(aws("/v1/deleted").json["__type"], "ServiceUnavailable", "and none that is deleted")
