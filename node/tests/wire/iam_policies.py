@@ -12,7 +12,7 @@ from typing import Any
 from aws_clients import FOLLOWERS, LEADER, api, client, new_key, refused
 from basics import check, equal
 from cloud_clients import azure, google, google_refuses, raised
-from wire import CA_CERT, conclave, request
+from wire import CA_CERT, conclave, keep_connections, request
 
 ARN = "arn:aws:secretsmanager:us-east-1:123456789012:secret:"
 PRINCIPAL = "arn:aws:iam::123456789012:"
@@ -483,6 +483,7 @@ def a_rotation_function_reaches_only_its_secrets() -> None:
     refused(DENIED, caller.aws.get_secret_value, SecretId="not-rotated")
 
 
+keep_connections()
 api("POST", "auth/token/roles/iam", {"allowed_entity_aliases": ["iam-*"]})
 a_callers_policy_allows_at_every_api()
 statements_reach_only_secrets_in_regions()

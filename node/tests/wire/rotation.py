@@ -16,7 +16,7 @@ import time
 import types
 
 from certificates import authority, issued
-from wire import NODES, bao, bao_json, check, equal, eventually, free_port, request
+from wire import NODES, bao, bao_json, check, equal, eventually, free_port, keep_connections, request
 
 DOCUMENT = os.path.join(os.path.dirname(__file__), "../../docs/guides/rotation.md")
 FOLDER = os.path.dirname(os.environ["CLUSTER_JSON"])
@@ -160,6 +160,7 @@ def is_over(count):
 
 
 def main():
+    keep_connections()
     folder = tempfile.mkdtemp(prefix="conclave-rotation-")
     ca_cert = authority(folder)
     with open(os.path.join(folder, "server.pem"), "w", encoding="utf-8") as file:

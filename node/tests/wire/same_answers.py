@@ -11,7 +11,7 @@ import tempfile
 import time
 
 from login_requests import LOGIN_DIFFERENT, LOGIN_OWN_WORDS, LOGINS
-from wire import BAO, NODES, TOKEN, check, free_port, request
+from wire import BAO, NODES, TOKEN, check, free_port, keep_connections, request
 
 WRAP = {"X-Vault-Wrap-TTL": "60"}
 MERGE = {"Content-Type": "application/merge-patch+json"}
@@ -347,6 +347,7 @@ def describe(answer):
 
 
 def main():
+    keep_connections()
     findings = []
     conclave = leader()
     with OpenBao() as openbao:

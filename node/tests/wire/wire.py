@@ -4,12 +4,14 @@ A failed check ends the script with an error message and exit code 1.
 """
 
 import atexit
+import http.client
 import json
 import os
 import shutil
 import ssl
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.error
 import urllib.request
@@ -24,6 +26,7 @@ TOKEN = CLUSTER["root_token"]
 CA_CERT = CLUSTER["ca_cert"]
 _HOME = tempfile.mkdtemp(prefix="conclave-wire-")
 atexit.register(shutil.rmtree, _HOME, ignore_errors=True)
+_KEPT = None
 
 
 def environment(node, token=TOKEN):
@@ -75,6 +78,34 @@ class Answer:
         return json.loads(self.body) if self.body else None
 
 
+class _KeptConnections(urllib.request.HTTPSHandler):
+    """Gives each thread one connection to each node."""
+
+    by_host = threading.local()
+
+    def https_open(self, call):
+        connections = vars(self.by_host)
+        if call.host not in connections:
+            connections[call.host] = http.client.HTTPSConnection(call.host, timeout=TIMEOUT_S, context=ssl.create_default_context(cafile=CA_CERT))
+        connection = connections[call.host]
+        while True:
+            is_new = connection.sock is None
+            try:
+                connection.request(call.get_method(), call.selector, call.data, dict(call.header_items()))
+                return connection.getresponse()
+            except OSError as error:
+                connection.close()
+                # The node may have closed the connection since its last answer.
+                if is_new or isinstance(error, TimeoutError):
+                    raise
+
+
+def keep_connections():
+    """Makes `request` reuse its TLS connections. A handshake takes ten times the processor time of a request."""
+    global _KEPT
+    _KEPT = urllib.request.build_opener(_KeptConnections)
+
+
 def request(address, method, path, body=None, token=TOKEN, headers=None):
     """Sends one plain request. A `body` of text or bytes is sent as it is, any other as JSON."""
     data = body if body is None or isinstance(body, (str, bytes)) else json.dumps(body)
@@ -84,7 +115,7 @@ def request(address, method, path, body=None, token=TOKEN, headers=None):
         call.add_header("X-Vault-Token", token)
     for name, value in (headers or {}).items():
         call.add_header(name, value)
-    tls = ssl.create_default_context(cafile=CA_CERT) if CA_CERT and address.startswith("https") else None
+    tls = ssl.create_default_context(cafile=CA_CERT) if CA_CERT and address.startswith("https") and not _KEPT else None
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         answer = _send(call, tls)
@@ -96,7 +127,7 @@ def request(address, method, path, body=None, token=TOKEN, headers=None):
 
 def _send(call, tls):
     try:
-        with urllib.request.urlopen(call, timeout=TIMEOUT_S, context=tls) as answer:
+        with _KEPT.open(call, timeout=TIMEOUT_S) if _KEPT else urllib.request.urlopen(call, timeout=TIMEOUT_S, context=tls) as answer:
             return Answer(answer.status, answer.headers, answer.read())
     except urllib.error.HTTPError as error:
         return Answer(error.code, error.headers, error.read())
