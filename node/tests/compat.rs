@@ -116,12 +116,12 @@ fn references_follow_their_targets() {
 /// The KMS is the transit engine of a real OpenBao, and of another cluster.
 #[test]
 fn seals_in_a_kms_unseal_and_are_changed_while_it_fails() {
-    Basic.run(&["seals.py"]);
+    Basic.run_on_one_node(&["seals.py"]);
 }
 
 #[test]
 fn nodes_with_one_configuration_form_a_cluster_that_grows_shrinks_and_heals() {
-    Basic.run(&["forming.py grows_and_heals is_marked names_mistakes"]);
+    Basic.run_on_one_node(&["forming.py grows_and_heals is_marked names_mistakes"]);
 }
 
 #[test]
@@ -330,12 +330,12 @@ fn bao_makes_root_tokens_replaces_keys_and_unwraps() {
 
 #[test]
 fn founding_is_resumed_after_crashes_and_strangers_are_not_admitted() {
-    Basic.run(&["forming.py resumes refuses_and_waits"]);
+    Basic.run_on_one_node(&["forming.py resumes refuses_and_waits"]);
 }
 
 #[test]
 fn bao_joins_nodes_by_key_shares_and_by_the_seal() {
-    Basic.run(&["forming.py joins"]);
+    Basic.run_on_one_node(&["forming.py joins"]);
 }
 
 #[test]
