@@ -1,6 +1,7 @@
 //! A few seeds, each run as the program runs them: clean, the same twice, and with a violation if a
 //! bug is planted.
 
+use std::iter::once;
 use std::process::Command;
 
 use serde_json::Value;
@@ -12,6 +13,10 @@ const TROUBLE_MS: &str = "12000";
 const BUG_TROUBLE_MS: &str = "8000";
 /// Seeds in which each planted bug must show at least once.
 const BUG_SEEDS: u64 = 30;
+/// Seeds that have shown a rare event, which the searches below try first. If a change of the server makes
+/// such a seed draw something else, its search only takes longer.
+const SEED_WITH_OLDER_COPY: u64 = 22;
+const SEED_WITH_UNSYNCED_VOTE: u64 = 23;
 
 fn run(seed: u64, trouble_ms: &str, arguments: &[&str]) -> Value {
     let done = Command::new(env!("CARGO_BIN_EXE_conclave-sim"))
@@ -28,7 +33,7 @@ fn run(seed: u64, trouble_ms: &str, arguments: &[&str]) -> Value {
 fn seeds_are_clean() {
     let mut reports = are_clean(REGRESSIONS);
     // Any change of the server changes what a seed draws, and some events are rare. Even seeds have churn.
-    let mut further = (2..=100).step_by(2);
+    let mut further = once(SEED_WITH_OLDER_COPY).chain((2..=100).step_by(2));
     for name in ["commands", "changes_of_voters", "absences", "older_copies", "recoveries"] {
         while reports.iter().all(|report| report["churn"][name].as_u64().unwrap() == 0) {
             let seed = further.next().unwrap_or_else(|| panic!("no seed had {name}"));
@@ -109,26 +114,27 @@ fn all_drills_of_sites_are_clean_and_repeatable() {
 }
 
 #[track_caller]
-fn is_found(bug: &str) {
+fn is_found(bug: &str, first_seed: u64) {
     let violated =
         |seed, arguments: &[&str]| run(seed, BUG_TROUBLE_MS, arguments)["violation"] != Value::Null;
     // A seed that is not clean anyway proves nothing. Without a bug, an even seed would be another run: churn.
+    let others = (1..2 * BUG_SEEDS).step_by(2).filter(|seed| *seed != first_seed);
     let found =
-        (1..2 * BUG_SEEDS).step_by(2).any(|seed| violated(seed, &["--bug", bug]) && !violated(seed, &[]));
+        once(first_seed).chain(others).any(|seed| violated(seed, &["--bug", bug]) && !violated(seed, &[]));
     assert!(found, "{BUG_SEEDS} seeds did not notice {bug}");
 }
 
 #[test]
 fn a_disk_that_lies_about_syncs_is_found() {
-    is_found("lying-sync");
+    is_found("lying-sync", 1);
 }
 
 #[test]
 fn a_vote_that_is_not_synced_is_found() {
-    is_found("unsynced-vote");
+    is_found("unsynced-vote", SEED_WITH_UNSYNCED_VOTE);
 }
 
 #[test]
 fn a_record_that_vanishes_is_found() {
-    is_found("lost-record");
+    is_found("lost-record", 1);
 }
