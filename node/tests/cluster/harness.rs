@@ -136,8 +136,9 @@ impl Cluster {
         let ClusterFile { root_token, unseal_keys, mut nodes, .. } = file;
         for node in &mut nodes {
             program.clone_into(&mut node.program);
-            lock_port(&node.api_addr);
-            lock_port(&node.cluster_addr);
+            for address in [&node.api_addr, &node.cluster_addr] {
+                conclave_ports::take_over(address).expect("the port's lock");
+            }
         }
         Self { dir, root_token, unseal_keys, nodes, client, children: Vec::new() }
     }
@@ -498,17 +499,6 @@ fn trusting(ca_cert: &Path) -> Client {
 
 pub fn free_port() -> u16 {
     conclave_ports::unused(1).expect("a free port")[0]
-}
-
-/// The locks of `conclave dev --detach` have ended with it.
-fn lock_port(address: &str) {
-    let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
-    let began = Instant::now();
-    // Another test holds the lock for a moment, until it finds the port in use.
-    while let Err(error) = conclave_ports::lock(port) {
-        assert!(began.elapsed() < PATIENCE, "port {port}: {error}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 /// Waits until `holds`, or fails the test.

@@ -8,8 +8,7 @@ use crate::suite::{Suite, installed};
 const CONCLAVE: &str = env!("CARGO_BIN_EXE_conclave");
 const PYTHON: &str = "venv/bin/python";
 
-/// For tests of answers. With the default heartbeats, an idle cluster of a debug build takes a sixth of a core, and a busy machine
-/// causes elections.
+/// For tests of answers. With the default heartbeats, a busy machine causes elections.
 const SLOW_HEARTBEATS: &[(&str, &str)] = &[
     ("CONCLAVE_HEARTBEAT_MS", "400"),
     ("CONCLAVE_ELECTION_TIMEOUT_MIN_MS", "1500"),
@@ -119,7 +118,16 @@ impl DevCluster {
             .output()
             .expect("the program runs");
         assert!(output.status.success(), "conclave dev: {}", String::from_utf8_lossy(&output.stderr));
-        Self { folder }
+        let cluster = Self { folder };
+
+        // Without the locks, another test could take the ports of a node that a script has killed.
+        let description: serde_json::Value = serde_json::from_slice(&output.stdout).expect("cluster.json");
+        for node in description["nodes"].as_array().expect("nodes") {
+            for address in [&node["api_addr"], &node["cluster_addr"]] {
+                conclave_ports::take_over(address.as_str().expect("an address")).expect("the port's lock");
+            }
+        }
+        cluster
     }
 }
 

@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 /// Above the well-known ports, and below the ephemeral ports of Linux (`net.ipv4.ip_local_port_range`
 /// begins at 32768): no outgoing connection takes a port before the server opens it, or while the server
@@ -15,6 +16,8 @@ use std::sync::{Mutex, PoisonError};
 const RANGE: Range<u16> = 10_000..32_768;
 /// Distance between the first ports of two processes with consecutive process IDs.
 const STRIDE: u32 = 12;
+/// How long another process may hold the lock on a port that is being taken over, on a busy machine.
+const TAKE_OVER_MAX: Duration = Duration::from_secs(60);
 
 static LOCKS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
@@ -56,9 +59,22 @@ pub fn unused_pair() -> io::Result<u16> {
     }
 }
 
-/// Takes over the lock on a port that another process has chosen, so that no third one takes it while its server restarts.
-pub fn lock(port: u16) -> io::Result<()> {
-    let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
+/// Takes over the lock on the port of `address`, such as `https://127.0.0.1:10200`, so that no other process takes the
+/// port while its server restarts. The locks of `conclave dev --detach` end with that command, so its callers need this.
+pub fn take_over(address: &str) -> io::Result<()> {
+    let port = address.rsplit(':').next().unwrap_or_default();
+    let port: u16 = port.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+
+    let began = Instant::now();
+    let lock = loop {
+        match UdpSocket::bind((Ipv4Addr::LOCALHOST, port)) {
+            Ok(lock) => break lock,
+            Err(error) if began.elapsed() > TAKE_OVER_MAX => return Err(error),
+            // A process that looks for ports holds the lock for a moment, until it finds the port in use.
+            Err(_) => std::thread::sleep(Duration::from_millis(1)),
+        }
+    };
+
     LOCKS.lock().unwrap_or_else(PoisonError::into_inner).push(lock);
     Ok(())
 }
@@ -69,17 +85,35 @@ mod tests {
 
     use super::*;
 
+    fn is_locked(port: u16) -> bool {
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_err()
+    }
+
     #[test]
     fn unused_ports_are_all_different_and_out_of_the_way_of_connections() {
         let ports = [unused(6).unwrap(), unused(6).unwrap()].concat();
         assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 12);
         assert!(ports.iter().all(|port| RANGE.contains(port)));
-        assert!(ports.iter().all(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, *port)).is_err()));
+        assert!(ports.iter().all(|port| is_locked(*port)));
     }
 
     #[test]
     fn both_ports_of_a_pair_are_locked() {
         let first = unused_pair().unwrap();
-        assert!(lock(first).is_err() && lock(first + 1).is_err());
+        assert!(is_locked(first) && is_locked(first + 1));
+    }
+
+    #[test]
+    fn a_lock_is_taken_over_once_its_holder_lets_go() {
+        let holder = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let address = holder.local_addr().unwrap();
+        let releasing = std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_millis(20));
+            drop(holder);
+        });
+
+        take_over(&format!("https://{address}")).unwrap();
+        releasing.join().unwrap();
+        assert!(is_locked(address.port()));
     }
 }

@@ -73,6 +73,7 @@ struct DevCluster {
 struct DevNode {
     id: serde_json::Value,
     api_addr: String,
+    cluster_addr: String,
     pid: i32,
     log: PathBuf,
 }
@@ -129,6 +130,8 @@ impl Cluster {
         let described: DevCluster = serde_json::from_slice(&std::fs::read(dir.join("cluster.json"))?)?;
         let mut nodes = Vec::new();
         for node in described.nodes {
+            conclave_ports::take_over(&node.api_addr)?;
+            conclave_ports::take_over(&node.cluster_addr)?;
             let name = node.id.as_str().map_or_else(|| node.id.to_string(), str::to_owned);
             nodes.push(Node { name, address: node.api_addr, process: Process::adopt(node.pid, &node.log)? });
         }
