@@ -61,6 +61,23 @@ fn only_programs_of_tests_lose_their_optimisation() {
 }
 
 #[test]
+fn only_the_server_of_the_tests_loses_its_random_addresses() {
+    let has_fixed_address = |arguments: &str| {
+        let mut command = Command::new(root().join("deploy/build/rustc"));
+        printed(&command.arg("echo").args(arguments.split(' ')).output().unwrap()).contains("model=static")
+    };
+    assert!(has_fixed_address("--crate-name conclave -C opt-level=1"));
+    for used_by_people in [
+        r#"--crate-name conclave -C opt-level=1 --cfg feature="full""#,
+        "--crate-name conclave -C opt-level=3",
+        "--crate-name conclave_trial -C opt-level=1",
+        "--crate-name conclave_client -C opt-level=1",
+    ] {
+        assert!(!has_fixed_address(used_by_people), "{used_by_people}");
+    }
+}
+
+#[test]
 fn a_crate_is_compiled_incrementally_from_its_second_time_on() {
     let folder = tempfile::tempdir().unwrap();
     let passed = || {

@@ -5,10 +5,9 @@
 
 use std::process::ExitCode;
 
-#[path = "main.rs"]
-mod program;
+mod main;
 
 fn main() -> ExitCode {
     conclave_faults::disable();
-    program::main()
+    main::main()
 }
