@@ -6,7 +6,15 @@ import sys
 import tempfile
 from pathlib import Path
 
-from rattler import Gateway, MatchSpec, RepoDataRecord, Subdir, VirtualPackage, install, solve
+from rattler import (
+    Gateway,
+    MatchSpec,
+    RepoDataRecord,
+    Subdir,
+    VirtualPackage,
+    install,
+    solve,
+)
 
 CHANNEL = "conda-forge"
 # A firewall may drop packets in silence. Without these limits, the setup would never get to compiling instead.
@@ -56,7 +64,7 @@ def main() -> None:
         asyncio.run(install_packages(arguments))
     except TimeoutError:
         sys.exit(f"conda: {CHANNEL} does not respond in time")
-    except Exception as error:  # The library's errors have no common base class.
+    except Exception as error:  # noqa: BLE001  # The library's errors have no common base class.
         sys.exit(f"conda: {error}")
 
 
