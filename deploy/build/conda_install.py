@@ -2,6 +2,8 @@
 
 import argparse
 import asyncio
+import os
+import signal
 import sys
 import tempfile
 from pathlib import Path
@@ -16,7 +18,9 @@ from rattler import (
     solve,
 )
 
-CHANNEL = "conda-forge"
+# As for conda itself, this variable names a mirror that has the channels below it.
+MIRROR = os.environ.get("CONDA_CHANNEL_ALIAS")
+CHANNEL = f"{MIRROR.rstrip('/')}/conda-forge" if MIRROR else "conda-forge"
 # A firewall may drop packets in silence. Without these limits, the setup would never get to compiling instead.
 INDEX_TIMEOUT_SECONDS = 120
 DOWNLOAD_TIMEOUT_SECONDS = 900
@@ -35,8 +39,8 @@ async def find_without_dependencies(gateway: Gateway, packages: list[str]) -> li
     for package in packages:
         matches = [record for record in candidates + portable if MatchSpec(package).matches(record)]
         if not matches:
-            raise LookupError(f"{CHANNEL} has no {package} for this machine")
-        records.append(matches[0])
+            raise LookupError(f"conda-forge has no {package} for this machine")
+        records.append(max(matches, key=lambda record: record.version))
     return records
 
 
@@ -63,7 +67,9 @@ def main() -> None:
     try:
         asyncio.run(install_packages(arguments))
     except TimeoutError:
-        sys.exit(f"conda: {CHANNEL} does not respond in time")
+        sys.exit("conda: conda-forge does not respond in time")
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
     except Exception as error:  # noqa: BLE001  # The library's errors have no common base class.
         sys.exit(f"conda: {error}")
 
