@@ -31,13 +31,12 @@ async def find_with_dependencies(gateway: Gateway, packages: list[str]) -> list[
 
 
 async def find_without_dependencies(gateway: Gateway, packages: list[str]) -> list[RepoDataRecord]:
-    [candidates] = await gateway.query([CHANNEL], [Subdir.current()], packages, recursive=False)
     # Packages that only have headers and static libraries can be the same for all platforms.
-    [portable] = await gateway.query([CHANNEL], ["noarch"], packages, recursive=False)
+    [native, portable] = await gateway.query([CHANNEL], [Subdir.current(), "noarch"], packages, recursive=False)
 
     records = []
     for package in packages:
-        matches = [record for record in candidates + portable if MatchSpec(package).matches(record)]
+        matches = [record for record in native + portable if MatchSpec(package).matches(record)]
         if not matches:
             raise LookupError(f"conda-forge has no {package} for this machine")
         records.append(max(matches, key=lambda record: record.version))
