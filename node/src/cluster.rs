@@ -6,6 +6,7 @@ pub mod contacts;
 pub mod cuts;
 pub mod files;
 mod format;
+pub mod history;
 pub mod lag;
 pub mod last_reads;
 pub mod long_read;
@@ -34,7 +35,7 @@ use conclave_proto::log::Txn;
 use conclave_proto::peer::{ProposeRequest, Reason, StateHash, StatusResponse};
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Node as Address, RaftMetrics};
-use conclave_storage::{Opened, StateReader, StateView, StorageError};
+use conclave_storage::{LogReader, Opened, StateReader, StateView, StorageError};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -73,6 +74,7 @@ pub struct Cluster {
     pub cluster_id: ClusterId,
     pub node_id: u64,
     pub reader: StateReader,
+    pub log: LogReader,
     pub read_index: ReadIndexService,
     pub peers: Peers,
     pub deadlines: Deadlines,
@@ -145,6 +147,7 @@ impl Cluster {
         };
 
         storage.reader.changes().follow(WATCHED_KINDS);
+        let log = storage.log.reader();
         let raft = RaftNode::start(raft_config, storage).await?;
 
         tokio::spawn({
@@ -168,6 +171,7 @@ impl Cluster {
             cluster_id: peer.cluster_id,
             node_id: peer.node_id,
             reader: raft.reader().clone(),
+            log,
             read_index: raft.read_index.clone(),
             deadlines: raft.deadlines.clone(),
             peers: raft.peers.clone(),

@@ -11,6 +11,7 @@ use crate::backup::slot;
 use crate::cluster::Cluster;
 use crate::formation::progress::Progress;
 use crate::node::Node;
+use crate::node::comparison::Advice;
 use crate::raft::Role;
 use crate::raft::membership::guard::{DISK_FULL, SYNC_HUNG};
 
@@ -129,8 +130,28 @@ pub fn problems(node: &Node) -> Vec<Problem> {
     // problems.
     if !problems.is_empty() {
         problems.extend(node.formation.waiting().map(Problem::Waiting));
+        problems.extend(advice(node).map(|advice| Problem::Waiting(advice.waits_for)));
     }
     problems
+}
+
+/// Returns the commands that would let this node serve, if it has no leader and needs an operator.
+pub fn commands(node: &Node) -> Vec<String> {
+    if node.formation.with_pending(node.tls.peer().ok(), |_| ()).is_some() {
+        return vec!["conclave operator unseal".to_owned()];
+    }
+    advice(node).map(|advice| advice.commands).unwrap_or_default()
+}
+
+/// Returns the advice from the last comparison with the other nodes, unless the node has a leader since, or
+/// the promotion of its site is the better way.
+fn advice(node: &Node) -> Option<Advice> {
+    if let Some(cluster) = node.cluster()
+        && without_leader(&cluster).is_none_or(|problem| awaited_promotion(&cluster, &problem).is_some())
+    {
+        return None;
+    }
+    node.comparisons.advice.lock().clone()
 }
 
 fn own_problems(node: &Node) -> Vec<Problem> {

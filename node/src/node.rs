@@ -2,10 +2,12 @@
 
 pub mod aside;
 pub mod ballast;
+pub mod comparison;
 mod entry;
 mod error;
 mod loss;
 mod parting;
+mod recovery;
 
 use std::net::TcpListener;
 use std::sync::atomic::AtomicBool;
@@ -22,7 +24,9 @@ use conclave_storage::{Opened, Options, StorageError, Store, durable};
 use futures::FutureExt as _;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{Mutex, watch};
+use tokio_util::sync::DropGuard;
 
+use self::comparison::Comparisons;
 use self::entry::{OwnEntry, certificate_names};
 pub use self::error::StartError;
 use self::loss::{Data, open_storage};
@@ -68,6 +72,9 @@ pub struct Node {
     cluster: ArcSwapOption<Cluster>,
     /// Held by the operation that makes this node a member: init or join, one at a time.
     bootstrap: Mutex<Bootstrap>,
+    /// Bound at startup, so that a port that is in use is reported immediately. `None` in a simulation.
+    cluster_port: Option<TcpListener>,
+    pub comparisons: Comparisons,
     /// Turns true when the node has a cluster.
     joined: watch::Sender<bool>,
     /// The handler that answers other nodes.
@@ -97,10 +104,11 @@ pub struct Node {
 }
 
 /// The parts that a node keeps ready until it belongs to a cluster.
+#[derive(Default)]
 pub struct Bootstrap {
     storage: Option<Data>,
-    /// Bound at startup, so that a port that is in use is reported immediately.
-    cluster_port: Option<TcpListener>,
+    /// While a node that has withdrawn holds this, it tells the others which data it has.
+    reporting: Option<DropGuard>,
     /// The key for all attempts with a join token, if the node's own key cannot be used.
     pub joining_key: Option<NodeKey>,
 }
@@ -114,10 +122,8 @@ impl Node {
         let (storage, loss) = open_storage(&config.data_dir, || open_store(&config, None))?;
         let cluster_port = bind_cluster_port(&config)?;
 
-        let bootstrap =
-            Bootstrap { storage: Some(storage), cluster_port: Some(cluster_port), joining_key: None };
         let executor = Arc::new(PooledExecutor::new(config.service_account_dir.clone()));
-        Self::open_with(config, bootstrap, loss, Some(prometheus), None, executor)
+        Self::open_with(config, storage, Some(cluster_port), loss, Some(prometheus), None, executor)
     }
 
     /// As [`Node::open`], for a simulation: no port is opened.
@@ -128,13 +134,13 @@ impl Node {
     ) -> Result<Arc<Self>, StartError> {
         finish_leaving(&config)?;
         let (storage, loss) = open_storage(&config.data_dir, || open_store(&config, Some(&environment)))?;
-        let bootstrap = Bootstrap { storage: Some(storage), cluster_port: None, joining_key: None };
-        Self::open_with(config, bootstrap, loss, None, Some(environment), executor)
+        Self::open_with(config, storage, None, loss, None, Some(environment), executor)
     }
 
     fn open_with(
         config: Config,
-        bootstrap: Bootstrap,
+        storage: Data,
+        cluster_port: Option<TcpListener>,
         loss: Option<Loss>,
         prometheus: Option<PrometheusHandle>,
         environment: Option<Environment>,
@@ -144,8 +150,7 @@ impl Node {
         let names = certificate_names(&config, config.formation.entries());
         let own = identity.load_or_create_provisional(&config.node_name, &names, SystemTime::now())?;
 
-        let is_empty =
-            matches!(&bootstrap.storage, Some(Data::Open(storage)) if storage.reader.applied_index() == 0);
+        let is_empty = matches!(&storage, Data::Open(storage) if storage.reader.applied_index() == 0);
         // Data without a member's identity cannot take part in its cluster, and must not become part of a new
         // one.
         if own.peer().is_none() && !is_empty {
@@ -165,7 +170,9 @@ impl Node {
             environment,
             executor,
             cluster: ArcSwapOption::empty(),
-            bootstrap: Mutex::new(bootstrap),
+            bootstrap: Mutex::new(Bootstrap { storage: Some(storage), ..Bootstrap::default() }),
+            cluster_port,
+            comparisons: Comparisons::default(),
             joined: watch::Sender::new(false),
             peer_service: OnceLock::new(),
             rejoining: ArcSwapOption::from_pointee(loss.as_ref().map(|loss| loss.explain(NOT_ASKED_YET))),
@@ -198,8 +205,9 @@ impl Node {
     /// Closes the connections with which other nodes have probed this empty node's cluster port. Nothing
     /// accepts them yet, and a full backlog would make the port stop answering.
     pub fn clear_cluster_port(&self) {
-        if let Ok(bootstrap) = self.bootstrap.try_lock()
-            && let Some(port) = &bootstrap.cluster_port
+        if let Ok(_nobody_joins) = self.bootstrap.try_lock()
+            && self.cluster().is_none()
+            && let Some(port) = &self.cluster_port
             && port.set_nonblocking(true).is_ok()
         {
             port.incoming().take(QUEUED_CONNECTIONS_MAX).map_while(Result::ok).for_each(drop);
@@ -309,22 +317,23 @@ impl Node {
         let cluster =
             Cluster::start(&self.config, Arc::clone(&self.tls), *storage, environment, faults).await?;
 
+        bootstrap.reporting = None;
+        self.comparisons.report_on(&cluster);
         match &self.environment {
-            None => {
-                let cluster_port = bootstrap.cluster_port.take().ok_or(StartError::Again)?;
-                cluster.raft().serve(cluster_port, Arc::clone(peer_service))?;
-            }
+            None => cluster.raft().serve(self.cluster_listener()?, Arc::clone(peer_service))?,
             Some(given) => {
                 let stopped = cluster.raft().failure().map(drop).boxed();
                 given.transport.serve(cluster.raft().services(Arc::clone(peer_service)), stopped);
             }
         }
 
-        // Before it takes part, the node asks the other members whether its data is an older copy.
+        // Before it takes part, the node asks the other members whether its data is an older copy, or
+        // belongs to another history than theirs.
         let patience = if self.has_moved { MOVED_PATIENCE } else { ROLLBACK_CHECK_WAIT };
+        let checks = futures::future::join(cluster.raft().recall(patience), self.check_history());
         let recalled = tokio::select! {
             biased;
-            recalled = cluster.raft().recall(patience) => recalled,
+            (recalled, compared) = checks => recalled.or(compared),
             // The members to ask may have moved, so they may have to be found first.
             never = discovery::run(&self.config, &self.tls, &cluster, || self.address().cluster_addr) => match never {},
         };
@@ -336,7 +345,14 @@ impl Node {
         self.cluster.store(Some(Arc::clone(&cluster)));
         cluster.raft().take_part();
         self.joined.send_replace(true);
+        self.comparisons.unseal(&cluster);
         Ok(cluster)
+    }
+
+    /// Returns a handle of the cluster port for one server. The port stays bound when that server ends.
+    fn cluster_listener(&self) -> Result<TcpListener, StartError> {
+        let port = self.cluster_port.as_ref().ok_or(StartError::Again)?;
+        port.try_clone().map_err(|error| StartError::Raft(error.into()))
     }
 
     /// Whether the other members knew this one at another address when it started.

@@ -1,4 +1,4 @@
-//! `conclave operator recover`: a cluster whose quorum is lost for good begins anew with one remaining member.
+//! `conclave operator recover -data-dir`: a cluster whose quorum is lost for good begins anew with one remaining member.
 //!
 //! It works on a stopped node's directory. By default it only describes what it would do. It refuses while a
 //! member that it would exclude still answers: that one could go on without this node, and there would be two
@@ -11,18 +11,22 @@ use std::path::Path;
 use std::time::Duration;
 
 use conclave_api::cluster::offline::{ExcludedMember, QuorumRecovery};
+use conclave_proto::peer::CompareRequest;
 use conclave_runtime::dns::Names;
 use conclave_schema::Encode as _;
 use conclave_storage::recover::OfflineStore;
 use conclave_storage::types::{LogId, Node};
-use conclave_storage::{EPOCH_FILE, Options, Store, durable};
+use conclave_storage::{EPOCH_FILE, Options, durable};
 use serde_json::Value;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use self::inventory::StoppedNode;
 use crate::certificates::{Identity, Link, LiveTls};
-use crate::node::{LOSS_FILE, Loss, aside};
+use crate::node::aside::{self, Note};
+use crate::node::{LOSS_FILE, Loss};
+use crate::raft::comparison::Route;
+use crate::raft::comparison::recovery::has_withdrawn;
 use crate::raft::roster::epoch;
 use crate::raft::roster::peer_book::PeerBook;
 use crate::raft::transport::dial;
@@ -34,13 +38,28 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Describes the recovery of the member in `data_dir`, and performs it if `apply` is set. `from` names a
-/// folder of data that the node has set aside, to use instead of the current data.
+/// folder of data that the node has set aside, to use instead of the current data. `force` allows
+/// data that is known to be outdated.
 ///
 /// # Errors
 /// The directory is in use, is beyond repair or is not a member's, or a member that would be excluded still
 /// answers.
-pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, String> {
+pub fn run(data_dir: &Path, from: Option<&str>, apply: bool, force: bool) -> Result<Value, String> {
     let stopped = StoppedNode::lock(data_dir)?;
+    if let Some(loss) = stopped.loss.as_ref().filter(|loss| loss.is_outdated())
+        && from.is_none()
+        && !force
+    {
+        return Err(format!(
+            "{}. Start all nodes that are left: they go on with the newest data by themselves, or 'conclave doctor' says \
+             what they wait for. To go on with this data all the same, add -force",
+            loss.reason()
+        ));
+    }
+
+    // Without `from`, the data in use is replaced only by its repaired copy.
+    let is_data_in_use_damaged =
+        from.is_none() || !matches!(stopped.open(None)?, Ok((store, _)) if store.damage().is_none());
     let (remains, known_as) = match stopped.open(from)? {
         Ok(opened) => opened,
         Err(reason) if from.is_some() => return Err(reason),
@@ -83,6 +102,7 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, St
         node_id,
         node: node.name,
         cluster_addr: node.cluster_addr,
+        key_pin: node.key_pin,
     };
     let mut report = QuorumRecovery {
         node: identity.name().to_owned(),
@@ -107,7 +127,7 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool) -> Result<Value, St
             drop(remains);
             recover_in_place(data_dir, own.node_id)
         } else {
-            recover_from_copy(data_dir, remains, own.node_id, known_as)
+            recover_from_copy(data_dir, remains, own.node_id, known_as, is_data_in_use_damaged)
         };
         let forced = forced.map_err(|error| error.to_string())?;
         epoch::settle_recovery(data_dir, forced).map_err(|error| error.to_string())?;
@@ -130,9 +150,14 @@ fn recover_from_copy(
     copy: OfflineStore,
     node_id: u64,
     known_as: u64,
+    is_replaced_data_damaged: bool,
 ) -> Result<LogId, Box<dyn Error>> {
     let forced = copy.make_sole_member(node_id, known_as)?;
-    Store::set_aside(data_dir, &data_dir.join(aside::new_name(data_dir, aside::REPLACED_PREFIX)))?;
+    aside::set_aside(
+        data_dir,
+        &aside::new_name(data_dir),
+        Note { is_damaged: is_replaced_data_damaged, is_automatic: false },
+    )?;
 
     // Remove the marker before the move. With the marker, a start would take the new data for a leftover.
     durable::remove(&data_dir.join(LOSS_FILE))?;
@@ -147,7 +172,7 @@ fn recover_from_copy(
 }
 
 /// Returns the names and addresses of the `members` that complete a TLS handshake with their own
-/// certificates.
+/// certificates, and have not withdrawn.
 fn answering(identity: Identity, names: &Names, members: &[(u64, Node)]) -> Result<Vec<String>, String> {
     let tls = LiveTls::new(identity).map_err(|error| error.to_string())?;
     let runtime = Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
@@ -157,8 +182,12 @@ fn answering(identity: Identity, names: &Names, members: &[(u64, Node)]) -> Resu
         let tls = &tls;
         async move {
             loop {
-                if dial::handshake(tls, names, *id, &node.cluster_addr, Link::Calls).await.is_ok() {
-                    return Some(format!("{} ({})", node.name, node.cluster_addr));
+                if dial::handshake(tls, names, Some(*id), &node.cluster_addr, Link::Calls).await.is_ok() {
+                    let route = Route::Tls(tls, names);
+                    let compared =
+                        route.compare(&node.cluster_addr, CompareRequest::default(), ANSWER_TIMEOUT).await;
+                    let takes_part = compared.is_none_or(|compared| !has_withdrawn(&compared.report));
+                    return takes_part.then(|| format!("{} ({})", node.name, node.cluster_addr));
                 }
                 if Instant::now() + ATTEMPT_PAUSE >= deadline {
                     return None;

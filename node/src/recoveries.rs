@@ -8,6 +8,7 @@ use conclave_kernel::fields::moment_ms_of;
 use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::durable;
+use conclave_storage::types::Node;
 use serde_json::Value;
 
 /// One line of JSON for each recovery of this directory, the newest last.
@@ -30,6 +31,23 @@ pub fn excluded_ids(data_dir: &Path) -> Vec<u64> {
     let excluded =
         recoveries.flat_map(|recovery| recovery["excluded"].as_array().cloned().unwrap_or_default());
     excluded.filter_map(|member| member["node_id"].as_u64()).collect()
+}
+
+/// Returns the members that the last recovery has left out.
+pub fn last_excluded(data_dir: &Path) -> Vec<(u64, Node)> {
+    let Some(recovery) = noted(data_dir).pop() else { return Vec::new() };
+    let parse = |member: &Value| {
+        let text = |field: &str| Some(member[field].as_str()?.to_owned());
+        // The note of an earlier release has no pin, so that member's key could not be judged.
+        let node = Node {
+            name: text("node")?,
+            cluster_addr: text("cluster_addr")?,
+            key_pin: text("key_pin")?,
+            ..Node::default()
+        };
+        Some((member["node_id"].as_u64()?, node))
+    };
+    recovery["excluded"].as_array().into_iter().flatten().filter_map(parse).collect()
 }
 
 /// Where the recoveries of this directory have cut the cluster's history.

@@ -9,7 +9,6 @@ use crate::cluster::clock::ACCEPT_COMMAND;
 use crate::cluster::writers::Volume;
 use crate::disk::MIB;
 use crate::node::Node;
-use crate::node::aside::{DIVERGED_PREFIX, SUPERSEDED_PREFIX};
 
 /// This many recent logins from one address at one mount are a flood. The count halves every ten minutes, so
 /// it is reached by one burst, or by about 3.5 logins a second for an hour.
@@ -65,7 +64,7 @@ pub const ALL: [Warning; 9] = [
     },
     Warning {
         code: "lost-writes",
-        summary: "this node keeps writes that a promotion may have lost",
+        summary: "this node keeps writes that a promotion or a restore may have lost",
         find: of_superseded_data,
     },
     Warning { code: "dns", summary: "this node cannot resolve the name of a member", find: of_names },
@@ -134,17 +133,6 @@ fn of_logins(_: &Node, cluster: &Cluster) -> Vec<Finding> {
 
 fn of_divergence(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for folder in cluster.files.set_aside.lock().iter().filter(|folder| folder.starts_with(DIVERGED_PREFIX)) {
-        let problem = format!(
-            "The node's data contradicted its cluster's. It is kept in {folder}, and may have the only copy of some writes and \
-             revocations: what was revoked there works again"
-        );
-        let remedy = "To read it, copy the data directory to a machine without a network, run this there, and start that node. Then \
-                      delete the folder";
-        let command = format!("conclave operator recover -data-dir=COPY -from={} -apply", quoted(folder));
-        findings.push(finding(problem, remedy).with_command(command));
-    }
-
     let differing = cluster.differing.lock().clone();
     for other in differing.into_iter().filter_map(|node_id| cluster.node(node_id)) {
         let problem = format!(
@@ -247,12 +235,12 @@ fn rounded(duration_ms: u64) -> String {
 }
 
 fn of_superseded_data(_: &Node, cluster: &Cluster) -> Vec<Finding> {
-    if !cluster.files.set_aside.lock().iter().any(|folder| folder.starts_with(SUPERSEDED_PREFIX)) {
+    if cluster.files.with_lost_writes.lock().is_empty() {
         return Vec::new();
     }
-    let problem = "The node keeps its data from before another site was promoted, which may have lost writes and revocations";
+    let problem = "The node keeps data from before a promotion or a restore, which may have writes that the cluster lacks";
     let remedy = "Fetch or repeat what you need, and then delete the data with -drop";
-    vec![finding(problem.to_owned(), remedy).with_command("conclave operator site lost")]
+    vec![finding(problem.to_owned(), remedy).with_command("conclave operator lost")]
 }
 
 fn of_names(_: &Node, cluster: &Cluster) -> Vec<Finding> {

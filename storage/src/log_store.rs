@@ -5,6 +5,8 @@
 //! could undo. An entry on disk is `[format version u8][protobuf]`, and its key is the index,
 //! big-endian.
 
+mod inspection;
+
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -203,6 +205,10 @@ impl LogStore {
     /// The last entry, or the last purged one if there is none.
     pub fn last(&self) -> Option<LogId> {
         self.log.memory.lock().extent.last
+    }
+
+    pub fn reader(&self) -> LogReader {
+        LogReader { log: self.log.clone() }
     }
 
     /// The vote on disk.
@@ -524,7 +530,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn get_log_reader(&mut self) -> LogReader {
-        LogReader { log: self.log.clone() }
+        self.reader()
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
@@ -566,10 +572,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        if let Some(id) = self.log.memory.lock().committed {
-            return Ok(Some(id));
-        }
-        Ok(read_meta::<log::LogId>(&self.log.db, COMMITTED_KEY)?.map(|id| log_id_from_proto(&id)))
+        Ok(self.reader().committed()?)
     }
 
     async fn append<I>(&mut self, entries: I, done: IOFlushed<TypeConfig>) -> Result<(), io::Error>

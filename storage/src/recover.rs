@@ -1,4 +1,4 @@
-//! Offline recovery from permanent loss of quorum: turns a member into a cluster of one node.
+//! Recovery from loss of quorum: makes a member the only voter, while Raft does not run.
 //!
 //! Raft cannot do that, because a change of membership requires the lost quorum. So an entry that
 //! makes this node the only voter is appended to the log, in a term that no other node has seen.
@@ -78,6 +78,10 @@ impl OfflineStore {
         self.membership.membership()
     }
 
+    pub fn opened(&self) -> &Opened {
+        &self.opened
+    }
+
     /// The last entry in the log.
     pub fn last(&self) -> Option<LogId> {
         self.opened.log.last()
@@ -105,26 +109,39 @@ impl OfflineStore {
             StorageError::damaged(format!("the log does not know node {known_as} as a member"))
         })?;
 
-        // The new entry gets a term above that of the vote and of every entry.
-        let last = self.last();
-        let voted = self.opened.log.vote().map_or(0, |vote| vote.leader_id.term);
-        let term = voted.max(last.map_or(0, |last| last.committed_leader_id().term)) + 1;
-        let leader = LeaderId::new(term, node_id);
-        let log_id = LogId::new(leader, last.map_or(0, |last| last.index() + 1));
-
-        let alone = Membership::new(
-            vec![[node_id].into()],
-            BTreeMap::from([(node_id, Node { suffrage: Suffrage::Voter, ..node })]),
-        )
-        .expect("the voter is among the nodes");
-        let entry = Entry { log_id, payload: EntryPayload::Membership(alone) };
-        self.opened.log.write_offline(&Vote { leader_id: leader, committed: false }, &entry)?;
-        Ok(log_id)
+        let alone = BTreeMap::from([(node_id, Node { suffrage: Suffrage::Voter, ..node })]);
+        make_sole_voter(&self.opened, node_id, alone, 0)
     }
 }
 
+/// Durably appends a membership of `nodes`, in which only `node_id` votes. The entry's term is above
+/// `after_term`, the vote and every entry. The store must be opened again to see the entry, whose ID is
+/// returned.
+///
+/// # Errors
+/// [`StorageError::Damaged`]: `node_id` is not among the nodes. Or the disk's error.
+pub fn make_sole_voter(
+    opened: &Opened,
+    node_id: NodeId,
+    nodes: BTreeMap<NodeId, Node>,
+    after_term: u64,
+) -> Result<LogId, StorageError> {
+    let membership = Membership::new(vec![[node_id].into()], nodes)
+        .map_err(|_| StorageError::damaged(format!("the log does not know node {node_id} as a member")))?;
+
+    let last = opened.log.last();
+    let voted_term = opened.log.vote().map_or(0, |vote| vote.leader_id.term);
+    let last_term = last.map_or(0, |last| last.committed_leader_id().term);
+    let leader = LeaderId::new(after_term.max(voted_term).max(last_term) + 1, node_id);
+    let log_id = LogId::new(leader, last.map_or(0, |last| last.index() + 1));
+
+    let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
+    opened.log.write_offline(&Vote { leader_id: leader, committed: false }, &entry)?;
+    Ok(log_id)
+}
+
 /// The newest membership, from the unapplied entries of the log or else from the state.
-fn newest_membership(opened: &Opened) -> Result<StoredMembership, StorageError> {
+pub fn newest_membership(opened: &Opened) -> Result<StoredMembership, StorageError> {
     let applied = opened.reader.applied_index();
     if opened.log.purged().is_some_and(|purged| purged.index() > applied) {
         let what = "a received snapshot is not installed yet: start the node once, stop it, and try again";

@@ -1,4 +1,4 @@
-//! Reads the data that a node has set aside because another site was promoted.
+//! Reads the data that a node has set aside because its cluster has gone on with another history.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use crate::cache_budget::CacheBudget;
 use crate::chunk::{Chunk, ExpiryFloor};
 use crate::error::StorageError;
 use crate::format;
-use crate::log_store::READ_BYTES_MAX;
+use crate::log_store::{LogReader, READ_BYTES_MAX};
 use crate::reader::StateReader;
 use crate::store::{Opened, Options, Store};
 use crate::types::{Entry, LogId};
@@ -42,6 +42,10 @@ impl SupersededStore {
 
     pub fn reader(&self) -> &StateReader {
         &self.0.reader
+    }
+
+    pub fn log(&self) -> LogReader {
+        self.0.log.reader()
     }
 
     /// Returns the ID of the last applied entry.

@@ -576,6 +576,11 @@ impl conclave_node::raft::Transport for Transport {
         .boxed()
     }
 
+    fn node_at(&self, cluster_addr: &str) -> Option<u64> {
+        let machine = cluster_addr.strip_prefix('n')?.strip_suffix(":1")?.parse().ok()?;
+        self.net.0.lock().raft_id(machine)
+    }
+
     fn is_refused(&self, to: u64) -> BoxFuture<'static, bool> {
         let (from, to) = (self.node_id, self.net.machine_of(to));
         let mut state = self.net.0.lock();

@@ -33,7 +33,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 use super::NodeKey;
 use super::ca::{first_certificate, is_for_peers, is_signed_by_any, validity_of_der};
-use super::{CaFingerprint, Identity, IdentityError, PeerIdentity};
+use super::{CaFingerprint, ClusterId, Identity, IdentityError, PeerIdentity};
 
 const ALPN_HTTP2: &[u8] = b"h2";
 const ALPN_HTTP1: &[u8] = b"http/1.1";
@@ -156,17 +156,20 @@ impl LiveTls {
         is_signed_by_any(&credential.ca_pem, &self.provider, statement, signature)
     }
 
-    /// Configures one connection to the cluster port of node `node_id`. Any other node is refused.
+    /// Configures one connection to the cluster port of node `node_id`. Any other node is refused. With
+    /// `None`, every node of this cluster is accepted.
     ///
     /// # Errors
     /// [`IdentityError::NotMember`] before init or join.
-    pub fn cluster_client(&self, node_id: u64, link: Link) -> Result<Arc<ClientConfig>, IdentityError> {
+    pub fn cluster_client(
+        &self,
+        node_id: impl Into<Option<u64>>,
+        link: Link,
+    ) -> Result<Arc<ClientConfig>, IdentityError> {
         let material = self.current.load();
         let own = material.identity.peer().ok_or(IdentityError::NotMember)?;
-        let expectation = ThisNode {
-            expected: PeerIdentity { cluster_id: own.cluster_id, node_id },
-            roots: material.roots.clone(),
-        };
+        let expectation =
+            ThisNode { cluster_id: own.cluster_id, node_id: node_id.into(), roots: material.roots.clone() };
         let verifier = Verifier { expectation, algorithms: self.provider.signature_verification_algorithms };
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -421,7 +424,9 @@ impl<E: Expectation> ServerCertVerifier for Verifier<E> {
 /// Expects one specific member of one cluster.
 #[derive(Debug)]
 struct ThisNode {
-    expected: PeerIdentity,
+    cluster_id: ClusterId,
+    /// `None` stands for any node of the cluster.
+    node_id: Option<u64>,
     roots: Arc<RootCertStore>,
 }
 
@@ -434,9 +439,11 @@ impl Expectation for ThisNode {
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), rustls::Error> {
         let found = peer_of(end_entity, &self.roots, algorithms)?;
-        if found != self.expected {
+        let expected =
+            PeerIdentity { cluster_id: self.cluster_id, node_id: self.node_id.unwrap_or(found.node_id) };
+        if found != expected {
             return Err(other(IdentityError::WrongHolder {
-                expected: self.expected.to_string(),
+                expected: expected.to_string(),
                 found: found.to_string(),
             }));
         }

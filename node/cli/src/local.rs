@@ -31,8 +31,8 @@ pub struct Server {
     /// `conclave server ...`: receives the arguments after the word `server`, unparsed.
     pub main: fn(Vec<OsString>) -> ExitCode,
     /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
-    /// applies it if the flag is true. The second argument may name a folder that the node has set aside, to
-    /// recover from. `Err` is an error message.
+    /// applies it if the first flag is true. The second argument may name a folder that the node has set aside, to
+    /// recover from. The last flag allows data that is known to be outdated. `Err` is an error message.
     pub recover: Recover,
     /// `conclave doctor -data-dir`: reports the data of stopped nodes. `Err` is an error message.
     pub examine_data: ExamineData,
@@ -66,7 +66,7 @@ pub struct OwnNode {
 }
 
 pub type RecoverRoot = fn(&OwnNode) -> Result<Value, String>;
-pub type Recover = fn(&Path, Option<&str>, bool) -> Result<Value, String>;
+pub type Recover = fn(&Path, Option<&str>, bool, bool) -> Result<Value, String>;
 pub type ExamineData = fn(&[PathBuf]) -> Result<Value, String>;
 pub type BackupVerify = fn(&Path, Option<&Path>) -> Result<Value, String>;
 pub type PolicyFormat = fn(&str) -> Result<String, String>;

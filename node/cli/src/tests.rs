@@ -44,7 +44,7 @@ fn run_at(address: &str, line: &str) -> Outcome {
     let server = crate::Server {
         main: |_| std::process::ExitCode::FAILURE,
         examine_data: |_| Err("not asked for".to_owned()),
-        recover: |_, _, _| Err("not asked for".to_owned()),
+        recover: |_, _, _, _| Err("not asked for".to_owned()),
         recover_root: |_| Err("not asked for".to_owned()),
         audit_search: |_, _| Err("not asked for".to_owned()),
         audit_verify: |_, _, _| Err("not asked for".to_owned()),

@@ -13,7 +13,7 @@ use conclave_api::cluster::node::DoctorFinding;
 use conclave_kernel::backend::{Engines, RecordTypes};
 use conclave_kernel::failing::{self, Work};
 pub use conclave_kernel::finding::{Finding, shown};
-use conclave_kernel::hold::Hold;
+use conclave_kernel::hold::{Hold, Scope};
 pub use conclave_kernel::shell::quoted;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Operation};
@@ -107,8 +107,11 @@ pub fn examine_work(
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = backups(ctx, configured)?;
 
-    if Hold::load(ctx.view, ctx.barrier)?.is_some() {
-        let problem = "The cluster is held: rotations, revocations or backups wait";
+    if let Some(hold) = Hold::load(ctx.view, ctx.barrier)? {
+        let mut problem = "The cluster is held: rotations, revocations or backups wait".to_owned();
+        if hold.scope == Scope::Cluster {
+            problem.push_str(&format!(", because {}", hold.reason));
+        }
         let finding = Finding::new("hold", problem, "If no other cluster does this work, activate this one");
         findings.push(finding.with_command("conclave operator activate"));
     }

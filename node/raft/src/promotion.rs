@@ -24,6 +24,8 @@ use crate::transport::rollback_check::StartupGate;
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two surveys.
 const PAUSE: Duration = Duration::from_millis(250);
+/// The longest pause between two surveys that only ask which promotion began the epoch.
+const INQUIRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// This node's part in promotions.
 pub struct Promotions {
@@ -69,11 +71,16 @@ impl Promotions {
         let Dependencies { fence, leadership, .. } = &self.dependencies;
         startup_gate.opened().await;
 
+        let mut inquiry_pause = Duration::ZERO;
         while !fence.is_fenced() {
-            // A settled node waits for news, unless it has yet to learn which promotion began its epoch.
+            // A settled node waits for news, unless it has yet to learn which promotion began its epoch. It
+            // asks ever less often, because a recovery may have begun the epoch instead.
             let state = self.epochs().state();
             if state.is_settled() && (state.epoch().number == 0 || state.record.promotion.is_some()) {
                 self.epochs().news.notified().await;
+            } else if state.is_settled() {
+                let _no_news = tokio::time::timeout(inquiry_pause, self.epochs().news.notified()).await;
+                inquiry_pause = (inquiry_pause * 2).clamp(PAUSE, INQUIRY_PAUSE_MAX);
             }
 
             // The epoch is read between two steps of the machine, because a survey that began in the middle
@@ -90,6 +97,11 @@ impl Promotions {
     /// Whether this node has departed and has told the members. Its data can be set aside then.
     pub fn has_departed(&self) -> bool {
         self.announced.is_cancelled()
+    }
+
+    /// Returns as soon as [`Promotions::has_departed`].
+    pub async fn departure_announced(&self) {
+        self.announced.cancelled().await;
     }
 
     /// Exchanges standings with all other members, and acts on each answer as it arrives.

@@ -16,7 +16,6 @@ use conclave_proto::peer::{ReadIndexRequest, ReadIndexResponse};
 use conclave_runtime::yielding::yield_now;
 use conclave_storage::types::{LinearizableReadError, RaftError};
 use openraft::{LinearizerOption, ReadPolicy};
-use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -72,8 +71,6 @@ type Reader = oneshot::Sender<Result<Proof, ReadIndexError>>;
 
 struct Inner {
     dependencies: Dependencies,
-    /// The start of the newest proof whose read index this node has applied.
-    confirmed: Mutex<Option<Instant>>,
 }
 
 /// A confirmed read index, and when the quorum was asked to confirm it.
@@ -88,7 +85,7 @@ impl ReadIndexService {
     /// no other thread of this node.
     pub fn start(dependencies: Dependencies) -> Self {
         let (waiting, readers) = mpsc::channel(READERS_MAX);
-        let inner = Arc::new(Inner { dependencies, confirmed: Mutex::new(None) });
+        let inner = Arc::new(Inner { dependencies });
         tokio::spawn(prove_for_all(inner.clone(), readers));
         Self { inner, waiting }
     }
@@ -135,7 +132,7 @@ impl ReadIndexService {
         if let Some(proof) = leased.filter(|proof| self.inner.has_applied(proof)) {
             self.inner.confirm(proof.begun);
         }
-        self.inner.confirmed.lock().map(|begun| begun.elapsed())
+        self.inner.dependencies.roster.incarnations.confirmed_ago()
     }
 
     /// Returns a time of the cluster such that this node has all writes that were acknowledged before it.
@@ -257,8 +254,7 @@ impl Inner {
     }
 
     fn confirm(&self, begun: Instant) {
-        let mut confirmed = self.confirmed.lock();
-        *confirmed = (*confirmed).max(Some(begun));
+        self.dependencies.roster.incarnations.confirm(begun);
     }
 
     async fn prove(&self, line: &mut ReadIndexChannel, begun: Instant) -> Result<ReadIndex, ReadIndexError> {

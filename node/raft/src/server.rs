@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_proto::peer::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER_SERVICE};
+use conclave_proto::peer::comparison_server::{ComparisonServer, SERVICE_NAME as COMPARISON_SERVICE};
 use conclave_proto::peer::raft_server::{RaftServer, SERVICE_NAME as RAFT_SERVICE};
 use futures::FutureExt;
 use http::{Request, Response};
@@ -35,6 +36,7 @@ use tower::Service as _;
 use self::handshakes::{Handshake, Handshakes};
 use self::key_check::KeyCheck;
 use self::service::{Caller, PeerService};
+use crate::comparison::{ComparisonService, DataReporter};
 use crate::roster::incarnation::Origin;
 use crate::roster::{Access, Roster};
 use crate::transport::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
@@ -112,6 +114,7 @@ pub async fn serve(
                 _ if key.is_replaced() => expired_slots,
                 None | Some(Access::Member) => slots,
                 Some(Access::Refused { .. }) => expired_slots,
+                Some(Access::NothingKnown) if services.of_member.is_none() => expired_slots,
                 // A new node cannot tell a member that was off from one that was removed long ago.
                 Some(Access::NothingKnown) => {
                     tracing::info!(%address, "refused a node whose certificate has expired by this node's clock");
@@ -219,7 +222,8 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, key: &KeyCh
         .serve_connection(
             TokioIo::new(stream),
             hyper::service::service_fn(move |request: Request<Incoming>| {
-                match key.admit(request.headers()) {
+                let admitted = if is_comparison(&request) { Ok(()) } else { key.admit(request.headers()) };
+                match admitted {
                     Ok(()) => services.clone().dispatch(request, caller, Some(origin.clone())).left_future(),
                     Err(refusal) => std::future::ready(Ok(refusal.into_http())).right_future(),
                 }
@@ -230,24 +234,44 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, key: &KeyCh
     }
 }
 
+/// The most bytes of a request for a comparison, whose sender may be any node that ever had a certificate.
+const COMPARE_REQUEST_BYTES_MAX: usize = 4 * 1024;
+
+fn service_name<B>(request: &Request<B>) -> Option<&str> {
+    request.uri().path().split('/').nth(1)
+}
+
+fn is_comparison<B>(request: &Request<B>) -> bool {
+    service_name(request) == Some(COMPARISON_SERVICE)
+}
+
 /// The gRPC services of the cluster port. The first segment of a call's path selects the service.
 #[derive(Clone)]
 pub struct Services {
-    raft: RaftServer<PeerService>,
-    cluster: ClusterServer<PeerService>,
+    comparison: ComparisonServer<ComparisonService>,
+    /// `None` at a node that has withdrawn.
+    of_member: Option<(RaftServer<PeerService>, ClusterServer<PeerService>)>,
     roster: Arc<Roster>,
 }
 
 impl Services {
     pub(crate) fn new(service: PeerService) -> Self {
         let roster = Arc::clone(&service.roster);
+        let comparison = Self::of_withdrawn_node(service.handler.clone()).comparison;
         let raft = RaftServer::new(service.clone())
             .max_decoding_message_size(APPEND_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(APPEND_MESSAGE_BYTES_MAX);
         let cluster = ClusterServer::new(service)
             .max_decoding_message_size(CALL_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(CALL_MESSAGE_BYTES_MAX);
-        Self { raft, cluster, roster }
+        Self { comparison, of_member: Some((raft, cluster)), roster }
+    }
+
+    /// Returns the services of a node that takes no part in Raft, and only tells which data it has.
+    pub fn of_withdrawn_node(reporter: Arc<dyn DataReporter>) -> Self {
+        let comparison = ComparisonServer::new(ComparisonService(reporter))
+            .max_decoding_message_size(COMPARE_REQUEST_BYTES_MAX);
+        Self { comparison, of_member: None, roster: Roster::new() }
     }
 
     /// Answers a call as if `node_id` had made it, without authenticating the caller. Use this only for
@@ -268,13 +292,20 @@ impl Services {
         B: hyper::body::Body<Data = bytes::Bytes> + Send + 'static,
         B::Error: Into<crate::transport::channel::BoxError> + Send,
     {
+        if is_comparison(&request) {
+            return self.comparison.call(request).await;
+        }
+        let Some((raft, cluster)) = &mut self.of_member else {
+            return Ok(Status::unavailable("this node waits to be readmitted").into_http());
+        };
+
         request.extensions_mut().insert(caller);
         self.roster.hear_introduction(request.headers());
 
         let admitted = self.roster.admit_incarnation(caller.node_id, request.headers(), origin);
-        let mut response = match admitted.map(|()| request.uri().path().split('/').nth(1)) {
-            Ok(Some(RAFT_SERVICE)) => self.raft.call(request).await?,
-            Ok(Some(CLUSTER_SERVICE)) => self.cluster.call(request).await?,
+        let mut response = match admitted.map(|()| service_name(&request)) {
+            Ok(Some(RAFT_SERVICE)) => raft.call(request).await?,
+            Ok(Some(CLUSTER_SERVICE)) => cluster.call(request).await?,
             Ok(_) => Status::unimplemented("there is no such service").into_http(),
             Err(refusal) => refusal.into_http(),
         };

@@ -1,6 +1,7 @@
 //! The condition of a member's data directory, as its upkeep last found it. Requests read it from here, so
 //! that they never wait for the disk.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,6 +28,8 @@ pub struct DataFiles {
     failures: Mutex<(u32, String)>,
     /// The folders with data that was set aside.
     pub set_aside: Mutex<Vec<String>>,
+    /// The folders that may have writes which the cluster lacks.
+    pub with_lost_writes: Mutex<BTreeSet<String>>,
 }
 
 impl DataFiles {
@@ -37,6 +40,7 @@ impl DataFiles {
             restored: Mutex::default(),
             failures: Mutex::default(),
             set_aside: Mutex::default(),
+            with_lost_writes: Mutex::default(),
         }
     }
 

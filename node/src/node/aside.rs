@@ -5,28 +5,75 @@ use std::path::Path;
 
 use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
+use conclave_storage::{StorageError, Store, durable};
+use serde::{Deserialize, Serialize};
 
-/// Data that the cluster has replaced. Only these folders are deleted without an operator.
-pub const DAMAGED_PREFIX: &str = "damaged-";
-/// Data that contradicts the cluster's. It may have the only copy of some writes.
-pub const DIVERGED_PREFIX: &str = "diverged-";
-/// The data that was in use before a recovery from other or repaired data.
-pub const REPLACED_PREFIX: &str = "replaced-";
-/// Data that a promotion has left behind. It may have the only copy of some writes.
-pub const SUPERSEDED_PREFIX: &str = "superseded-";
-/// Data of a promotion that was given up.
-pub const WITHDRAWN_PREFIX: &str = "withdrawn-";
+use super::StartError;
+
+pub const PREFIX: &str = "superseded-";
+/// Releases up to 0.5.0 named a folder by its cause, and wrote no [`Note`].
+pub(super) const EARLIER_DAMAGED_PREFIX: &str = "damaged-";
+pub(super) const EARLIER_WITHDRAWN_PREFIX: &str = "withdrawn-";
 const PREFIXES: [&str; 5] =
-    [DAMAGED_PREFIX, DIVERGED_PREFIX, REPLACED_PREFIX, SUPERSEDED_PREFIX, WITHDRAWN_PREFIX];
+    [PREFIX, EARLIER_DAMAGED_PREFIX, EARLIER_WITHDRAWN_PREFIX, "diverged-", "replaced-"];
+const NOTE_FILE: &str = "NOTE";
+/// How many folders of damaged data are kept for an operator to examine. Older ones are deleted.
+const DAMAGED_KEPT_MAX: usize = 2;
+
+/// Says how a folder is treated.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Note {
+    /// Damaged data is never opened, because that would discard what an operator could still repair.
+    pub is_damaged: bool,
+    /// Whether the node has set the data aside by itself. Only then does it repeat the folder's revocations,
+    /// or delete damaged data to make room.
+    pub is_automatic: bool,
+}
+
+impl Note {
+    pub fn of(data_dir: &Path, name: &str) -> Self {
+        let content = std::fs::read(data_dir.join(name).join(NOTE_FILE)).unwrap_or_default();
+        let is_damaged = name.starts_with(EARLIER_DAMAGED_PREFIX);
+        serde_json::from_slice(&content).unwrap_or(Self { is_damaged, is_automatic: is_damaged })
+    }
+}
+
+/// Moves the data in use to the folder `name`. Completes a move that a crash has interrupted.
+///
+/// # Errors
+/// The directory is in use, or the disk failed.
+pub fn set_aside(data_dir: &Path, name: &str, note: Note) -> Result<(), StartError> {
+    let folder = data_dir.join(name);
+    Store::set_aside(data_dir, &folder)?;
+    let content = serde_json::to_vec(&note).expect("flags always become JSON");
+    durable::write(&folder.join(NOTE_FILE), &content).map_err(StartError::Rejoining)?;
+
+    let is_expendable = |other: &String| {
+        let note = Note::of(data_dir, other);
+        note.is_damaged && note.is_automatic
+    };
+    let damaged = folders(data_dir).map_err(StartError::Rejoining)?.into_iter().filter(is_expendable);
+    for old in damaged.skip(DAMAGED_KEPT_MAX).filter(|old| old != name) {
+        std::fs::remove_dir_all(data_dir.join(old)).map_err(StartError::Rejoining)?;
+    }
+    Ok(())
+}
+
+/// Deletes a folder, unless it is open.
+pub fn delete(folder: &Path) -> Result<(), StorageError> {
+    Store::erase(folder)?;
+    std::fs::remove_dir_all(folder)
+        .map_err(|source| StorageError::Io { what: "delete a folder".to_owned(), source })
+}
 
 /// Returns a folder name that is not in use yet. It must be new, because data that is moved to an existing
 /// folder is taken for a leftover.
-pub fn new_name(data_dir: &Path, prefix: &str) -> String {
+pub fn new_name(data_dir: &Path) -> String {
     let mut time_ms = wall_clock_ms();
     loop {
         // Letters and digits only, for a name that every tool takes.
         let time: String = time_text(time_ms).chars().take("2026-01-01T00:00:00".len()).collect();
-        let name = format!("{prefix}{}Z", time.replace(['-', ':'], ""));
+        let name = format!("{PREFIX}{}Z", time.replace(['-', ':'], ""));
         if !data_dir.join(&name).exists() {
             return name;
         }
@@ -40,8 +87,8 @@ pub fn folders(data_dir: &Path) -> io::Result<Vec<String>> {
     for entry in std::fs::read_dir(data_dir)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if let Some(time) =
-            PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)).filter(|_| entry.path().is_dir())
+        if let Some(time) = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))
+            && entry.path().is_dir()
         {
             found.push((time.to_owned(), name));
         }

@@ -7,20 +7,18 @@
 
 use std::path::Path;
 
-use conclave_proto::peer::{Departure, Epoch};
-use conclave_storage::{DirectoryLock, Opened, StorageError, Store, durable};
+use conclave_proto::peer::Epoch;
+use conclave_storage::{DirectoryLock, Opened, StorageError, durable};
 use serde::{Deserialize, Serialize};
 
 use super::StartError;
-use super::aside::{self, DAMAGED_PREFIX, DIVERGED_PREFIX, SUPERSEDED_PREFIX, WITHDRAWN_PREFIX};
+use super::aside::{self, EARLIER_DAMAGED_PREFIX, EARLIER_WITHDRAWN_PREFIX, Note};
 use crate::certificates::IdentityStore;
 use crate::raft::roster::epoch;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::{Fence, PeerBook, RaftError};
 
 pub const LOSS_FILE: &str = "rejoin.json";
-/// How many folders of damaged data are kept for an operator to examine. Older ones are deleted.
-const ASIDE_KEPT_MAX: usize = 2;
 /// Random bytes that name one loss.
 const ATTEMPT_ID_BYTES: usize = 16;
 
@@ -38,13 +36,31 @@ pub struct Loss {
     #[serde(default)]
     epoch: (u64, u64, u64),
     #[serde(default)]
-    cause: Cause,
+    cause: StoredCause,
+    /// Releases up to 0.5.0 neither write nor read this. They tell the causes apart by the folder's name.
+    #[serde(default)]
+    exact_cause: Option<Cause>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
     /// The data does not open. Each start finds the damage again, unless an operator has put the files back.
+    FailsToOpen,
+    /// Damage has shown while the node ran.
+    Damaged,
+    OlderCopy,
+    Diverged,
+    /// A promotion has left the node behind, or the node has withdrawn from one.
+    Departed,
+    /// The node becomes another member.
+    Replaced,
+}
+
+/// The causes that earlier releases can read.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StoredCause {
     FailsToOpen,
     OlderCopy,
     Diverged,
@@ -75,19 +91,49 @@ impl Loss {
     pub fn declare(data_dir: &Path, node_id: u64, cause: Cause, reason: String) -> Result<Self, StartError> {
         let attempt_id = hex::encode(rand::random::<[u8; ATTEMPT_ID_BYTES]>());
         let record = epoch::record_at(data_dir).map_err(StartError::Rejoining)?;
-        let prefix = match record.departure {
-            Some(Departure { promotion: Some(_), .. }) => SUPERSEDED_PREFIX,
-            Some(_) => WITHDRAWN_PREFIX,
-            None if cause == Cause::Diverged => DIVERGED_PREFIX,
-            None => DAMAGED_PREFIX,
+        let cause = if record.departure.is_some() { Cause::Departed } else { cause };
+        let stored_cause = match cause {
+            Cause::FailsToOpen => StoredCause::FailsToOpen,
+            Cause::OlderCopy => StoredCause::OlderCopy,
+            Cause::Diverged => StoredCause::Diverged,
+            Cause::Damaged | Cause::Departed | Cause::Replaced => StoredCause::Other,
         };
 
-        let Epoch { began_ms, number, founder } = record.last_committed();
-        let aside = aside::new_name(data_dir, prefix);
-        let loss = Self { attempt_id, node_id, aside, reason, epoch: (began_ms, number, founder), cause };
-        let content = serde_json::to_vec(&loss).map_err(|error| StartError::Rejoining(error.into()))?;
-        durable::write(&data_dir.join(LOSS_FILE), &content).map_err(StartError::Rejoining)?;
+        let mut loss = Self {
+            attempt_id,
+            node_id,
+            aside: aside::new_name(data_dir),
+            reason,
+            epoch: (0, 0, 0),
+            cause: stored_cause,
+            exact_cause: Some(cause),
+        };
+        loss.save_with_epoch(data_dir, record.last_committed())?;
         Ok(loss)
+    }
+
+    /// Saves the loss, with `epoch` as the earliest epoch that the node may rejoin.
+    pub fn save_with_epoch(&mut self, data_dir: &Path, epoch: Epoch) -> Result<(), StartError> {
+        self.epoch = (epoch.began_ms, epoch.number, epoch.founder);
+        let content = serde_json::to_vec(self).map_err(|error| StartError::Rejoining(error.into()))?;
+        durable::write(&data_dir.join(LOSS_FILE), &content).map_err(StartError::Rejoining)
+    }
+
+    pub fn cause(&self) -> Cause {
+        let is_named = |prefix| self.aside.starts_with(prefix);
+        self.exact_cause.unwrap_or(match self.cause {
+            _ if is_named(aside::PREFIX) || is_named(EARLIER_WITHDRAWN_PREFIX) => Cause::Departed,
+            StoredCause::FailsToOpen => Cause::FailsToOpen,
+            StoredCause::OlderCopy => Cause::OlderCopy,
+            StoredCause::Diverged => Cause::Diverged,
+            StoredCause::Other if is_named(EARLIER_DAMAGED_PREFIX) => Cause::Damaged,
+            StoredCause::Other => Cause::Replaced,
+        })
+    }
+
+    /// Whether the data is intact, and another node is known to have newer or other data.
+    pub fn is_outdated(&self) -> bool {
+        matches!(self.cause(), Cause::OlderCopy | Cause::Diverged)
     }
 
     /// Moves the old data out of the way. Completes a move that a crash interrupted.
@@ -95,14 +141,8 @@ impl Loss {
     /// # Errors
     /// The directory is in use, or the disk failed.
     pub fn set_data_aside(&self, data_dir: &Path) -> Result<(), StartError> {
-        Store::set_aside(data_dir, &data_dir.join(&self.aside))?;
-
-        let folders = aside::folders(data_dir).map_err(StartError::Rejoining)?;
-        let damaged = folders.iter().filter(|name| name.starts_with(DAMAGED_PREFIX));
-        for name in damaged.skip(ASIDE_KEPT_MAX).filter(|name| **name != self.aside) {
-            std::fs::remove_dir_all(data_dir.join(name)).map_err(StartError::Rejoining)?;
-        }
-        Ok(())
+        let is_damaged = matches!(self.cause(), Cause::FailsToOpen | Cause::Damaged);
+        aside::set_aside(data_dir, &self.aside, Note { is_damaged, is_automatic: true })
     }
 
     /// Ends the recovery: the node has a new ID, and starts as a node that has never been a member.
@@ -114,14 +154,12 @@ impl Loss {
     /// Whether the data stays in place until the cluster replaces it. Data that a promotion has left behind
     /// is set aside at once, because it is compared with the cluster's state from its own folder.
     fn keeps_data(&self, data_dir: &Path) -> bool {
-        let is_departure =
-            [SUPERSEDED_PREFIX, WITHDRAWN_PREFIX].iter().any(|prefix| self.aside.starts_with(prefix));
-        !is_departure && !data_dir.join(&self.aside).exists()
+        self.cause() != Cause::Departed && !data_dir.join(&self.aside).exists()
     }
 
     /// Whether the loss is over as soon as the data opens.
     pub fn may_be_repaired(&self, data_dir: &Path) -> bool {
-        self.cause == Cause::FailsToOpen && self.keeps_data(data_dir)
+        self.cause() == Cause::FailsToOpen && self.keeps_data(data_dir)
     }
 
     pub fn attempt_id(&self) -> &str {
@@ -143,11 +181,11 @@ impl Loss {
     /// Explains why the node waits, in words that any client may read. The details of damage are only in the
     /// log.
     pub fn explain(&self, obstacle: &str) -> String {
-        let cause = match self.cause {
+        let cause = match self.cause() {
             Cause::OlderCopy => "its data is an older copy",
             Cause::Diverged => "its data has diverged from its cluster's",
-            _ if self.aside.starts_with(DAMAGED_PREFIX) => "it has lost its data",
-            _ => &self.reason,
+            Cause::FailsToOpen | Cause::Damaged | Cause::Replaced => "it has lost its data",
+            Cause::Departed => &self.reason,
         };
         format!("{cause}; {obstacle}")
     }
@@ -236,7 +274,7 @@ pub fn may_rejoin(data_dir: &Path, node_id: u64) -> Result<bool, StartError> {
 
 #[cfg(test)]
 mod tests {
-    use conclave_storage::Options;
+    use conclave_storage::{Options, Store};
 
     use super::*;
 
@@ -249,7 +287,7 @@ mod tests {
         }
         drop(Store::open(dir.path(), &Options::default()).unwrap());
         std::fs::write(dir.path().join("log/mark"), b"old").unwrap();
-        let loss = Loss::declare(dir.path(), 4, Cause::Other, "a hole".to_owned()).unwrap();
+        let loss = Loss::declare(dir.path(), 4, Cause::Damaged, "a hole".to_owned()).unwrap();
         // A crash after the first step: the format is moved, the rest is not.
         let aside = dir.path().join(loss.aside());
         std::fs::create_dir(&aside).unwrap();

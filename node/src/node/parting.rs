@@ -9,7 +9,7 @@ use conclave_storage::{DirectoryLock, StorageError, durable};
 use tokio::time::Instant;
 
 use super::loss::{Cause, Data, may_rejoin};
-use super::{Bootstrap, Loss, NOT_ASKED_YET, Node, StartError, bind_cluster_port, open_store};
+use super::{Bootstrap, Loss, NOT_ASKED_YET, Node, StartError, open_store};
 use crate::cluster::Cluster;
 use crate::raft::Rejection;
 
@@ -32,6 +32,7 @@ impl Node {
         let cause = match rejection {
             Rejection::OlderCopy(_) | Rejection::ReplacedKey => Some(Cause::OlderCopy),
             Rejection::Diverged(_) => Some(Cause::Diverged),
+            Rejection::Corrupt => Some(Cause::Damaged),
             Rejection::Duplicate => None,
         };
         let loss =
@@ -41,13 +42,25 @@ impl Node {
             None => self.note_duplicate(),
         }
 
-        if let Some(former) = self.cluster.swap(None) {
-            self.joined.send_replace(false);
-            former.watchers.close();
-            former.stop().await;
-        }
-        bootstrap.storage = Some(Data::Kept(when_released(|| Ok(DirectoryLock::take(data_dir)?)).await?));
+        self.stop_cluster().await;
+        self.keep_data(bootstrap).await?;
         Ok(loss)
+    }
+
+    /// Stops Raft, if it runs. The root key stays in memory, in case this node recovers the cluster later.
+    pub(super) async fn stop_cluster(&self) {
+        let Some(former) = self.cluster.swap(None) else { return };
+        self.joined.send_replace(false);
+        self.comparisons.keep_root_key(former.seal.unsealed().map(|unsealed| Arc::clone(&unsealed.root_key)));
+        former.watchers.close();
+        former.stop().await;
+    }
+
+    /// Locks the data directory as soon as the store is closed.
+    pub(super) async fn keep_data(&self, bootstrap: &mut Bootstrap) -> Result<(), StartError> {
+        let lock = when_released(|| Ok(DirectoryLock::take(&self.config.data_dir)?)).await?;
+        bootstrap.storage = Some(Data::Kept(lock));
+        Ok(())
     }
 
     /// Marks this node as a copy of a running member. A duplicate never asks to take part again, because it
@@ -69,7 +82,7 @@ impl Node {
         if !may_rejoin(data_dir, peer.node_id)? {
             return Ok(false);
         }
-        Loss::declare(data_dir, peer.node_id, Cause::Other, reason)?;
+        Loss::declare(data_dir, peer.node_id, Cause::Damaged, reason)?;
         Ok(true)
     }
 
@@ -101,7 +114,7 @@ impl Node {
     ) -> Result<Loss, StartError> {
         let data_dir = &self.config.data_dir;
         // Record the loss first, so that the data is never opened for Raft again.
-        let loss = Loss::declare(data_dir, former.node_id, Cause::Other, reason)?;
+        let loss = Loss::declare(data_dir, former.node_id, Cause::Replaced, reason)?;
         former.stop().await;
         drop(former);
 
@@ -124,7 +137,7 @@ impl Node {
             None => Loss::declare(
                 data_dir,
                 self.tls.peer()?.node_id,
-                Cause::Other,
+                Cause::Replaced,
                 "it has joined anew".to_owned(),
             )?,
         };
@@ -134,20 +147,17 @@ impl Node {
 
     async fn begin_empty(&self, bootstrap: &mut Bootstrap, loss: &Loss) -> Result<(), StartError> {
         let data_dir = &self.config.data_dir;
-        *bootstrap = Bootstrap { storage: None, cluster_port: None, joining_key: None };
+        *bootstrap = Bootstrap::default();
         when_released(|| loss.set_data_aside(data_dir)).await?;
         tracing::info!(kept = loss.aside(), reason = loss.reason(), "this node has set its data aside");
 
         bootstrap.storage = Some(Data::Open(open_store(&self.config, self.environment.as_ref())?));
-        if self.environment.is_none() {
-            bootstrap.cluster_port = Some(bind_cluster_port(&self.config)?);
-        }
         Ok(())
     }
 }
 
 /// Repeats `attempt` while requests that are still being answered hold the data directory open.
-async fn when_released<T>(attempt: impl Fn() -> Result<T, StartError>) -> Result<T, StartError> {
+pub(super) async fn when_released<T>(attempt: impl Fn() -> Result<T, StartError>) -> Result<T, StartError> {
     let deadline = Instant::now() + PARTING_TIMEOUT;
     loop {
         match run_blocking(&attempt) {

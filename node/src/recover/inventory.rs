@@ -5,19 +5,26 @@ use std::path::{Path, PathBuf};
 
 use conclave_api::cluster::offline::{DataExtent, DataInventory, DataSet, RecoveryAdvice};
 use conclave_core::doctor::{Finding, described, quoted, shown};
+use conclave_proto::peer::DataSummary;
 use conclave_schema::Encode as _;
 use conclave_storage::recover::OfflineStore;
 use conclave_storage::{DirectoryLock, StorageError};
 use serde_json::Value;
 
 use crate::certificates::{Identity, IdentityStore, PeerIdentity};
-use crate::node::{Loss, aside, ballast};
+use crate::cluster::history;
+use crate::node::aside::{self, Note};
+use crate::node::{Loss, ballast};
+use crate::raft::comparison::{recovery, timeline};
+use crate::raft::roster::epoch;
 
 /// A member's data directory, locked until this is dropped.
 pub struct StoppedNode<'a> {
     pub data_dir: &'a Path,
     pub identity: Identity,
     pub peer: PeerIdentity,
+    /// Why the node does not take part with its data.
+    pub loss: Option<Loss>,
     _lock: DirectoryLock,
 }
 
@@ -29,7 +36,8 @@ impl<'a> StoppedNode<'a> {
         };
         let lock = DirectoryLock::take(data_dir).map_err(|error| error.to_string())?;
         ballast::release_for_start(data_dir).map_err(|error| error.to_string())?;
-        Ok(Self { data_dir, identity, peer, _lock: lock })
+        let loss = Loss::pending(data_dir).map_err(|error| error.to_string())?;
+        Ok(Self { data_dir, identity, peer, loss, _lock: lock })
     }
 
     /// Opens a copy of the data in use, or of a folder that was set aside. Also returns the node's id in that data.
@@ -67,42 +75,78 @@ impl<'a> StoppedNode<'a> {
     }
 
     /// Describes the data in use, and then each folder that was set aside, the newest first.
-    fn data_sets(&self) -> Result<Vec<DataSet>, String> {
-        let examine = |folder: Option<String>| {
-            let (extent, problem) = match self.open(folder.as_deref())? {
-                Ok((store, _)) => (extent_of(&store), store.damage().map(str::to_owned)),
-                Err(reason) => (None, Some(reason)),
-            };
-            Ok(DataSet {
-                node: self.identity.name().to_owned(),
-                data_dir: self.data_dir.display().to_string(),
-                folder,
-                extent,
-                problem,
-            })
+    fn data_sets(&self) -> Result<Vec<Examined>, String> {
+        std::iter::once(None)
+            .chain(self.folders()?.into_iter().map(Some))
+            .map(|folder| self.examine(folder))
+            .collect()
+    }
+
+    fn examine(&self, folder: Option<String>) -> Result<Examined, String> {
+        let (summary, problem) = match self.open(folder.as_deref())? {
+            Ok((store, _)) => {
+                let source =
+                    folder.as_ref().map_or_else(|| self.data_dir.to_owned(), |name| self.data_dir.join(name));
+                let epoch = epoch::record_at(&source).map_err(|error| error.to_string())?;
+                let opened = store.opened();
+                let summary =
+                    history::summarize(&opened.reader, &opened.log.reader(), store.membership(), &epoch);
+                (summary.map_err(|error| error.to_string())?, store.damage().map(str::to_owned))
+            }
+            Err(reason) => (None, Some(reason)),
         };
-        std::iter::once(None).chain(self.folders()?.into_iter().map(Some)).map(examine).collect()
+
+        let standing = match (&folder, &self.loss) {
+            (None, Some(loss)) if loss.is_outdated() => Standing::Outdated,
+            (None, Some(loss)) if !loss.may_be_repaired(self.data_dir) => Standing::NeedsRecovery,
+            (None, _) if problem.is_none() => Standing::Starts,
+            (Some(name), _) if !Note::of(self.data_dir, name).is_damaged => Standing::Abandoned,
+            _ => Standing::NeedsRecovery,
+        };
+        let set = DataSet {
+            node: self.identity.name().to_owned(),
+            data_dir: self.data_dir.display().to_string(),
+            folder,
+            extent: summary.as_ref().map(extent_of),
+            problem,
+        };
+        Ok(Examined { set, summary, standing })
     }
 
     /// Returns the folder to recover from, if the data in use is unusable.
     pub fn fallback(&self) -> Result<Option<String>, String> {
-        Ok(best(&self.data_sets()?).and_then(|set| set.folder.clone()))
+        Ok(best(&self.data_sets()?).and_then(|(examined, _)| examined.set.folder.clone()))
     }
 }
 
-fn extent_of(store: &OfflineStore) -> Option<DataExtent> {
-    let last = store.last()?;
-    Some(DataExtent {
-        last_term: last.leader_id.term,
-        last_index: last.index(),
-        last_write: shown(store.applied_time_ms()),
-    })
+/// One set of a node's data.
+struct Examined {
+    set: DataSet,
+    /// `None` if no recovery can use the data.
+    summary: Option<DataSummary>,
+    standing: Standing,
 }
 
-/// Returns the best of one node's data sets: the data in use, or else the newest usable folder. Terms are not
-/// compared, because data that was set aside may belong to an abandoned history.
-fn best(sets: &[DataSet]) -> Option<&DataSet> {
-    sets.iter().find(|set| set.extent.is_some())
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    /// The node takes part with this data when it is started.
+    Starts,
+    /// The node has learnt of newer or other data. When it is started, it compares its data with that again.
+    Outdated,
+    /// The data is damaged, so only a recovery of the stopped node can use it.
+    NeedsRecovery,
+    /// The data was set aside, and may belong to a history that the cluster has given up.
+    Abandoned,
+}
+
+fn extent_of(summary: &DataSummary) -> DataExtent {
+    let last = summary.last.unwrap_or_default();
+    DataExtent { last_term: last.term, last_index: last.index, last_write: shown(summary.time_ms) }
+}
+
+/// Returns the best of one node's data sets: the data in use, or else the newest usable folder.
+fn best(sets: &[Examined]) -> Option<(&Examined, &DataSummary)> {
+    sets.iter().find_map(|examined| Some((examined, examined.summary.as_ref()?)))
 }
 
 /// The report of `doctor` on the data directories of stopped nodes. Changes none of their data.
@@ -120,32 +164,76 @@ pub fn examine(data_dirs: &[PathBuf]) -> Result<Value, String> {
         }
 
         let sets = node.data_sets()?;
-        let loss = Loss::pending(data_dir).map_err(|error| error.to_string())?;
-        let waits = loss.filter(|loss| !loss.may_be_repaired(data_dir)).map(|loss| loss.reason().to_owned());
-        if let Some(reason) = waits.or_else(|| sets.first()?.problem.clone()) {
-            let remedy = "If you can put the files back as they were, do so. Then start the node: if a majority of the nodes \
-                          works, it heals from them";
-            let finding = Finding::new(
-                "data-unusable",
-                format!("The node cannot serve with its data: {reason}"),
-                remedy,
-            );
-            findings.push(Finding { nodes: vec![node.identity.name().to_owned()], ..finding });
-        }
+        findings.extend(of_unusable_data(&node, &sets));
         nodes.push(sets);
     }
 
-    // Recommend the most advanced data, preferring any that belongs to the present history.
-    let is_of_present_history =
-        |set: &DataSet| set.folder.as_ref().is_none_or(|name| name.starts_with(aside::DAMAGED_PREFIX));
-    let chosen = nodes
-        .iter()
-        .filter_map(|sets| best(sets))
-        .max_by_key(|set| (is_of_present_history(set), &set.extent, set.problem.is_none()));
-    findings.extend(chosen.and_then(of_older_data));
-    let recovery = chosen.map(|set| RecoveryAdvice { node: set.node.clone(), command: command(set) });
+    let candidates: Vec<_> = nodes.iter().filter_map(|sets| best(sets)).collect();
+    findings.extend(of_two_histories(&candidates));
+
+    // Choose the newest data, preferring any that belongs to the present history.
+    let chosen = candidates.iter().max_by_key(|(examined, summary)| {
+        (examined.standing != Standing::Abandoned, recovery::recency(summary), examined.set.problem.is_none())
+    });
+    findings.extend(chosen.and_then(|(examined, _)| of_older_data(&examined.set)));
+
+    // Running nodes choose among themselves, and keep the other data. So a stopped node is recovered only if
+    // it cannot run with its data.
+    let can_start = chosen
+        .is_some_and(|(examined, _)| matches!(examined.standing, Standing::Starts | Standing::Outdated));
+    let mut recovery = None;
+    if let Some((examined, summary)) = chosen.filter(|_| !can_start) {
+        let is_examined = |name: &String| nodes.iter().flatten().any(|other| other.set.node == *name);
+        let voters = summary.voters.last().map(|voters| voters.names.clone()).unwrap_or_default();
+        let unexamined: Vec<_> = voters.into_iter().filter(|name| !is_examined(name)).collect();
+        let command = command(&examined.set, unexamined.is_empty());
+        recovery = Some(RecoveryAdvice { node: examined.set.node.clone(), command, unexamined });
+    }
+
     let findings = findings.into_iter().map(described).collect();
-    Ok(DataInventory { findings, data: nodes.into_iter().flatten().collect(), recovery }.to_json())
+    let data = nodes.into_iter().flatten().map(|examined| examined.set).collect();
+    Ok(DataInventory { findings, data, can_start, recovery }.to_json())
+}
+
+fn of_unusable_data(node: &StoppedNode<'_>, sets: &[Examined]) -> Option<Finding> {
+    let loss = node.loss.as_ref().filter(|loss| !loss.may_be_repaired(node.data_dir));
+    let reason = loss.map(|loss| loss.reason().to_owned()).or_else(|| sets.first()?.set.problem.clone())?;
+    let remedy = "If you can put the files back as they were, do so. Then start the node: if a majority of the nodes \
+                  works, it heals from them";
+    let finding =
+        Finding::new("data-unusable", format!("The node cannot serve with its data: {reason}"), remedy);
+    Some(Finding { nodes: vec![node.identity.name().to_owned()], ..finding })
+}
+
+/// Reports the first two nodes that have each committed writes which the other lacks.
+fn of_two_histories(candidates: &[(&Examined, &DataSummary)]) -> Option<Finding> {
+    let mut pairs = candidates.iter().flat_map(|one| candidates.iter().map(move |other| (one, other)));
+    let ((_, one), (_, other)) = pairs.find(|((_, one), (_, other))| {
+        recovery::lacks_last_write(one, other) && recovery::lacks_last_write(other, one)
+    })?;
+
+    let describe = |history: &DataSummary| {
+        let has_it = candidates.iter().filter(|(_, summary)| !recovery::lacks_last_write(summary, history));
+        let names: Vec<_> = has_it.map(|(examined, _)| examined.set.node.as_str()).collect();
+        format!(
+            "{} wrote until entry {} ({})",
+            names.join(" and "),
+            history.last_write_index,
+            shown(history.time_ms)
+        )
+    };
+    let shared_index = timeline::shared_index(recovery::timeline_of(one), recovery::timeline_of(other));
+    let parting =
+        shared_index.map_or("at an unknown entry".to_owned(), |index| format!("after entry {index}"));
+
+    let problem = format!(
+        "There are two histories, which part {parting}. From there, {}, and {}. Each lacks the other's writes",
+        describe(one),
+        describe(other)
+    );
+    let remedy = "Start all nodes. The history that began later goes on. The other's revocations are repeated, and this \
+                  lists its writes";
+    Some(Finding::new("two-histories", problem, remedy).with_command("conclave operator lost"))
 }
 
 fn of_older_data(set: &DataSet) -> Option<Finding> {
@@ -161,12 +249,13 @@ fn of_older_data(set: &DataSet) -> Option<Finding> {
     Some(Finding { nodes: vec![set.node.clone()], ..finding })
 }
 
-fn command(set: &DataSet) -> String {
+fn command(set: &DataSet, applies: bool) -> String {
     // Run the command as the directory's owner, because the node could not write to files that another user
     // has created.
     let owner = std::fs::metadata(&set.data_dir).ok().map(|folder| folder.uid());
     let owner = owner.filter(|owner| *owner != rustix::process::geteuid().as_raw());
     let sudo = owner.map(|owner| format!("sudo -u '#{owner}' ")).unwrap_or_default();
     let from = set.folder.as_ref().map(|folder| format!(" -from={}", quoted(folder))).unwrap_or_default();
-    format!("{sudo}conclave operator recover -data-dir={}{from} -apply", quoted(&set.data_dir))
+    let apply = if applies { " -apply" } else { "" };
+    format!("{sudo}conclave operator recover -data-dir={}{from}{apply}", quoted(&set.data_dir))
 }

@@ -9,9 +9,9 @@ use bytes::Bytes;
 
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{
-    AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
-    ForwardResponse, PeerAddress, ProposeRequest, ProposeResponse, ReadIndexResponse, RejoinRequest,
-    RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
+    AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, CompareRequest, DataReport,
+    ForwardRequest, ForwardResponse, PeerAddress, ProposeRequest, ProposeResponse, ReadIndexResponse,
+    RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
     ReportActivityResponse, StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest,
     UpdateAddressResponse,
 };
@@ -26,6 +26,7 @@ use super::sys::{node_key, peer_unseal, readmission};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 
+use crate::raft::comparison::DataReporter;
 use crate::raft::{ClusterHandler, ProposeError};
 use crate::seal::{keyring_revision, redact_outdated};
 
@@ -52,7 +53,19 @@ impl PeerService {
 }
 
 #[tonic::async_trait]
+impl DataReporter for PeerService {
+    async fn report(&self, request: CompareRequest) -> Result<DataReport, Status> {
+        let report = self.0.node().answer_comparison(request);
+        report.ok_or_else(|| Status::unavailable("this node has no report at present"))
+    }
+}
+
+#[tonic::async_trait]
 impl ClusterHandler for PeerService {
+    async fn has_forked_from(&self, peer: u64) -> bool {
+        self.0.node().has_forked_from(peer).await
+    }
+
     fn is_sealed(&self) -> bool {
         self.0.node().cluster().is_none_or(|cluster| cluster.seal.is_sealed())
     }

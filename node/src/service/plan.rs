@@ -200,12 +200,14 @@ pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<
 }
 
 pub(super) const PROMOTION_PATH: &str = "sys/cluster/promote";
+pub(super) const RECOVERY_PATH: &str = "sys/cluster/recover";
 
 /// Returns the time at which the caller's token must have been valid, or `None` for now. Without a leader
-/// nobody can renew a token or log in, so the request that promotes a site uses the time at which this node
+/// nobody can renew a token or log in, so the requests that end an outage use the time at which this node
 /// last had a leader.
 fn time_of_rights(cluster: &Cluster, call: &Call) -> Option<u64> {
-    (call.path == PROMOTION_PATH).then(|| cluster.raft().read_index.complete_until_ms())
+    let ends_outage = [PROMOTION_PATH, RECOVERY_PATH].contains(&call.path.as_str());
+    ends_outage.then(|| cluster.raft().read_index.complete_until_ms())
 }
 
 /// Counts the use of a token with limited uses, and makes a non-empty `txn` require that the records which

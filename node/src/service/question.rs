@@ -71,7 +71,7 @@ pub enum Question {
     RefreshKey,
     /// Asks whether an automatic seal can unseal the member.
     UnsealsItself,
-    /// Asks for the data folders that the member has set aside after promotions of another site.
+    /// Asks for the data folders that the member has set aside.
     SupersededFolders,
     DeleteSuperseded {
         folder: String,
@@ -151,7 +151,8 @@ impl Service {
             }
             Question::Admit(request) => sys::seal_admission::decide(&self.node, request).await,
             Question::SupersededFolders => {
-                sys::lost::folders_here(&self.node.config.data_dir).map_err(reason)
+                let cluster = self.cluster().map_err(reason)?;
+                sys::lost::folders_here(&cluster, &self.node.config.data_dir).map_err(reason)
             }
             Question::DeleteSuperseded { folder } => {
                 sys::lost::delete_here(&self.node.config.data_dir, &folder)

@@ -1,4 +1,5 @@
-//! A node of the old site repeats the revocations that a promotion has lost, once it has rejoined.
+//! Examines the data that this node has set aside, once the node has rejoined. It deletes a folder whose writes
+//! the cluster has. Of any other folder, it repeats the revocations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,9 +12,10 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::failure::Failure;
-use crate::node::aside::SUPERSEDED_PREFIX;
+use crate::node::aside::Note;
 use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::Service;
+use crate::service::sys::lost::folder::{self, Folder};
 use crate::service::sys::{lost, promoted};
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -32,7 +34,8 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     loop {
         tick(&cluster, pause).await;
         let mut folders = cluster.files.set_aside.lock().clone();
-        folders.retain(|folder| folder.starts_with(SUPERSEDED_PREFIX) && !done.contains(folder));
+        cluster.files.with_lost_writes.lock().retain(|folder| folders.contains(folder));
+        folders.retain(|folder| !done.contains(folder));
         if folders.is_empty()
             || cluster.seal.is_sealed()
             || cluster.read_index.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err()
@@ -41,10 +44,11 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
         }
 
         for folder in folders {
-            match repeat_all(&service, &cluster, &folder).await {
+            match examine(&service, &cluster, &folder).await {
                 Ok(()) => _ = done.insert(folder),
                 Err(error) => {
-                    tracing::warn!(%error, folder, "not all lost revocations are repeated yet: see 'conclave operator site lost'");
+                    tracing::warn!(%error, folder, "not all lost revocations are repeated yet: see 'conclave operator lost'");
+                    cluster.files.with_lost_writes.lock().insert(folder);
                     pause = PAUSE_MAX.min(pause * 2);
                 }
             }
@@ -52,12 +56,33 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     }
 }
 
+async fn examine(service: &Service, cluster: &Cluster, name: &str) -> Result<(), Failure> {
+    let data_dir = &service.node().config.data_dir;
+    let note = run_blocking(|| Note::of(data_dir, name));
+    if note.is_damaged {
+        return Ok(());
+    }
+
+    // An operator drops the old site's data after a promotion, so that is kept in any case.
+    let (is_of_old_site, is_redundant) = run_blocking(|| {
+        let opened = Folder::open(cluster, data_dir, name)?;
+        Ok::<_, Failure>((opened.is_of_old_site, opened.is_redundant()?))
+    })?;
+    if is_redundant && !is_of_old_site {
+        return run_blocking(|| folder::delete(data_dir, name));
+    }
+    cluster.files.with_lost_writes.lock().insert(name.to_owned());
+
+    // Skip data that an earlier release or an operator has set aside, or a promotion long ago: an operator
+    // may have left its revocations unrepeated on purpose.
+    promoted::settle(cluster).await?;
+    let is_recent = if is_of_old_site { cluster.view(promotion::time_ms)? > 0 } else { note.is_automatic };
+    if is_recent { repeat_all(service, cluster, name).await } else { Ok(()) }
+}
+
 async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Result<(), Failure> {
     let mark = service.node().config.data_dir.join(folder).join(DONE_FILE);
-    // Skip data from a promotion by an earlier release, or from long ago: an operator may have left its
-    // revocations unrepeated on purpose.
-    promoted::settle(cluster).await?;
-    if cluster.view(promotion::time_ms)? == 0 || run_blocking(|| mark.exists()) {
+    if run_blocking(|| mark.exists()) {
         return Ok(());
     }
 
@@ -79,7 +104,7 @@ async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Resul
                 // The error is not logged, because it may name a path.
                 Err(_) => tracing::warn!(
                     folder,
-                    "a lost revocation needs an operator: see 'conclave operator site lost'"
+                    "a lost revocation needs an operator: see 'conclave operator lost'"
                 ),
             }
         }
@@ -87,7 +112,7 @@ async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Resul
         if count == 0 {
             return run_blocking(|| std::fs::File::create(&mark)).map(drop).map_err(Failure::internal);
         }
-        tracing::warn!(count, folder, "repeated revocations that a promotion had lost");
+        tracing::warn!(count, folder, "repeated revocations that the cluster had lost");
     }
     Err(Failure::Pending("more are left".to_owned()))
 }

@@ -34,6 +34,7 @@ mod replica;
 mod seals;
 mod service_registration;
 pub(crate) mod storage;
+mod tenure;
 mod unseal;
 
 use std::sync::Arc;
@@ -106,6 +107,7 @@ fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
     }
     tasks.spawn(behind::run(Arc::clone(&cluster)));
     tasks.spawn(clock::run(Arc::clone(&cluster)));
+    tasks.spawn(tenure::run(Arc::clone(&cluster)));
     tasks.spawn(activity::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(alerts::run(Arc::clone(&node), Arc::clone(&cluster)));
     tasks.spawn(outbox::run(Arc::clone(&cluster), node.config.ui.then(|| node.config.api_addr.clone())));

@@ -117,7 +117,7 @@ async fn compare_states(cluster: &Cluster) {
     // Only a majority that agrees on another hash can prove this node wrong. If all differ, all keep running.
     let roster = cluster.raft().roster();
     if dissent.values().any(|agreeing| is_quorum(&roster.effective(), |voter| agreeing.contains(&voter))) {
-        roster.incarnations.reject(Rejection::Diverged("a majority has another state".to_owned()));
+        roster.incarnations.reject(Rejection::Corrupt);
     }
 }
 

@@ -14,7 +14,9 @@ pub mod history;
 mod lease;
 mod promise;
 mod promotion;
+pub mod recovery;
 mod situation;
+pub mod timeline;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -299,7 +299,7 @@ fn enter(situation: &Situation, promotion: Promotion, is_committed: bool) -> Act
         epoch: promotion.epoch,
         promotion: Some(promotion),
         committed: is_committed,
-        departure: None,
+        ..EpochRecord::default()
     }))
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use conclave_consensus::epoch::EpochState;
 pub use conclave_consensus::epoch::{NUMBER_MAX, first_term, number_of};
-use conclave_proto::peer::{Departure, Epoch, EpochRecord, Promotion};
+use conclave_proto::peer::{Departure, Epoch, EpochRecord, Promotion, Recovery};
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::types::{LogId, Vote};
 use conclave_storage::{EPOCH_FILE, durable};
@@ -57,6 +57,10 @@ impl Epochs {
     /// The promotion that began the current epoch. A node that joined later learns it from the others.
     pub fn promotion(&self) -> Option<Promotion> {
         self.state.borrow().record.promotion.clone()
+    }
+
+    pub fn record(&self) -> EpochRecord {
+        self.state.borrow().record.clone()
     }
 
     /// Why this node must set its data aside.
@@ -215,7 +219,12 @@ pub fn settle_recovery(data_dir: &Path, forced: LogId) -> io::Result<()> {
         return Ok(());
     }
 
-    let record = EpochRecord { epoch: Some(epoch), committed: true, ..EpochRecord::default() };
+    begin_by_recovery(data_dir, epoch, None)
+}
+
+/// Puts a node whose Raft does not run into a new epoch, of which it will be the only voter.
+pub fn begin_by_recovery(data_dir: &Path, epoch: Epoch, recovery: Option<Recovery>) -> io::Result<()> {
+    let record = EpochRecord { epoch: Some(epoch), committed: true, recovery, ..EpochRecord::default() };
     durable::write(&data_dir.join(EPOCH_FILE), &encode(&record))
 }
 

@@ -9,7 +9,7 @@
 //! Until then none of its votes, acknowledgements or addresses count, and nothing that it says is saved. Earlier releases name no
 //! incarnation, and are checked only when they start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -34,6 +34,11 @@ const INCARNATION_KEY: &str = "conclave-incarnation";
 /// copy of the node cannot ask for it.
 const PROOF_KEY: &str = "conclave-incarnation-proof";
 const REJECTION_KEY: &str = "conclave-rejection";
+/// Marks a rejection by a node that a leader has just confirmed.
+const SERVING_KEY: &str = "conclave-rejected-by-serving";
+/// A node counts as serving for this long after a leader has confirmed it. An idle node asks every one to two
+/// seconds.
+const SERVING_FOR: Duration = Duration::from_secs(3);
 const OLDER_COPY: &str = "older-copy";
 const REPLACED_KEY: &str = "replaced-key";
 const DUPLICATE: &str = "duplicate";
@@ -57,6 +62,9 @@ pub enum Rejection {
     Duplicate,
     #[error("this node's data has diverged from its cluster's: {0}")]
     Diverged(String),
+    /// The node's log is the cluster's, but its state is not what that log makes.
+    #[error("this node's state differs from that of a majority")]
+    Corrupt,
     #[error("this node's key was replaced: its data is an older copy, or a copy has taken its place")]
     ReplacedKey,
 }
@@ -156,6 +164,10 @@ pub struct Incarnations {
     pub(crate) metrics: OnceLock<MetricsWatch>,
     admitted: Mutex<BTreeMap<u64, Admitted>>,
     rivals: Mutex<Vec<Rival>>,
+    /// The members whose last incarnation was refused as an older copy.
+    older_copies: Mutex<BTreeSet<u64>>,
+    /// The start of the newest proof by which a leader has confirmed this node's state.
+    confirmed: Mutex<Option<Instant>>,
     unsaved: Notify,
     rejection: watch::Sender<Option<Rejection>>,
 }
@@ -222,7 +234,51 @@ impl Incarnations {
             );
             rivals.truncate(RIVALS_MAX);
         }
-        replaced_key()
+        self.with_own_standing(replaced_key())
+    }
+
+    /// Marks a refusal if this node serves, so that the refused node obeys it in any case.
+    fn with_own_standing(&self, mut refusal: Status) -> Status {
+        if self.confirmed_ago().is_some_and(|age| age < SERVING_FOR) {
+            refusal.metadata_mut().insert(SERVING_KEY, MetadataValue::from_static("1"));
+        }
+        refusal
+    }
+
+    /// Obeys the rejection in a member's answer, unless a leader has confirmed this node and has not confirmed
+    /// that member. Then a majority was restored and has gone on, and it is the member that must give way.
+    pub(crate) fn hear_rejection(&self, answer: &HeaderMap) {
+        let Some(rejection) = Rejection::in_answer(answer) else { return };
+        let is_outvoted = self.confirmed_ago().is_some() && !answer.contains_key(SERVING_KEY);
+        if rejection == Rejection::Duplicate || !is_outvoted {
+            self.reject(rejection);
+        }
+    }
+
+    /// Records that a leader has confirmed this node's state, by a proof that began at `begun`.
+    pub(crate) fn confirm(&self, begun: Instant) {
+        let mut confirmed = self.confirmed.lock();
+        *confirmed = (*confirmed).max(Some(begun));
+    }
+
+    pub(crate) fn confirmed_ago(&self) -> Option<Duration> {
+        self.confirmed.lock().map(|begun| begun.elapsed())
+    }
+
+    /// Returns the members that this node refuses as older copies.
+    pub fn older_copies(&self) -> Vec<u64> {
+        self.older_copies.lock().iter().copied().collect()
+    }
+
+    /// Remembers that `node_id` leads in `term`. If it is restored to an earlier term, it could lead in this
+    /// term again, and its new entries would pass for those that this node has.
+    pub(crate) fn hear_leader(&self, node_id: u64, term: u64) {
+        if let Some(book) = self.book.get()
+            && book.heard(node_id).term < term
+        {
+            book.hear_progress(node_id, 0, term);
+            self.unsaved.notify_one();
+        }
     }
 
     /// Checks the incarnation that a call or an answer of `node_id` names, and refuses duplicates and older
@@ -276,10 +332,12 @@ impl Incarnations {
             .filter(|raft| quorum_age(&raft.borrow_watched()).is_some_and(|age| age < LEASE_MAX));
         let record = leading.map_or(heard.into(), |metrics| with_acknowledged(heard, metrics, node_id));
         if let Some(reason) = new.contradicted_by(heard, &record) {
-            return Err(refusal(OLDER_COPY, &reason));
+            self.older_copies.lock().insert(node_id);
+            return Err(self.with_own_standing(refusal(OLDER_COPY, &reason)));
         }
 
         if new.takes_part {
+            self.older_copies.lock().remove(&node_id);
             book.hear_start(node_id, new.progress.starts, new.start_id);
             self.unsaved.notify_one();
             let connection = origin.map(|origin| origin.connection).unwrap_or_default();
@@ -329,6 +387,7 @@ impl Incarnations {
 
     pub(crate) fn retain(&self, stays: impl Fn(u64) -> bool) {
         self.admitted.lock().retain(|node_id, _| stays(*node_id));
+        self.older_copies.lock().retain(|node_id| stays(*node_id));
     }
 
     /// Ends this node's part in its cluster. Only the first rejection is kept.

@@ -9,6 +9,8 @@ use conclave_proto::peer::{
 use std::net::SocketAddr;
 use tonic::Status;
 
+use crate::comparison::DataReporter;
+
 /// Answers the calls of members. `peer` is the caller's Raft node id, proven by its certificate; the server has
 /// checked that it is a member at this moment.
 ///
@@ -18,10 +20,14 @@ use tonic::Status;
 /// `PermissionDenied` and `ResourceExhausted` mean that nothing was done, so that the caller may try again
 /// elsewhere; any other means that it may have been done (see [`crate::PeerError`]).
 #[tonic::async_trait]
-pub trait ClusterHandler: Send + Sync + 'static {
+pub trait ClusterHandler: DataReporter {
     /// Whether this node is sealed. Answers to pings report that, because a sealed node is a poor choice as a
     /// leader.
     fn is_sealed(&self) -> bool;
+
+    /// Whether this node and `peer` have each committed entries that the other lacks. Returns `false` if that
+    /// cannot be found out.
+    async fn has_forked_from(&self, peer: u64) -> bool;
 
     /// Returns the read index for a follower. [`crate::ReadIndexService::answer_read_index`] is the whole
     /// answer.

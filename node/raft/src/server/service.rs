@@ -125,6 +125,7 @@ impl PeerService {
         // A deposed leader gets no promise, because Raft refuses its messages.
         if leader.term >= self.roster.term() {
             self.silence.hear(leader);
+            self.roster.incarnations.hear_leader(caller, leader.term);
             let promised = self.leadership.with(|machine| {
                 machine.promise.renew(leader_id(leader), lease);
                 machine.promise.after_restart()
@@ -325,6 +326,15 @@ impl RaftRpc for PeerService {
         request: Request<Streaming<SnapshotPart>>,
     ) -> Result<Response<SnapshotResponse>, Status> {
         let caller = self.raft_caller(&request)?;
+
+        // A snapshot replaces the state, and shows no contradiction as entries do. So the histories are
+        // compared first.
+        if self.handler.has_forked_from(caller).await {
+            let rejection = Rejection::Diverged("the leader lacks entries that it has applied".to_owned());
+            self.roster.incarnations.reject(rejection.clone());
+            return Err(Status::failed_precondition(rejection.to_string()));
+        }
+
         let (roster, theirs) = (self.roster.clone(), epoch::of_call(request.metadata()));
         let allowed = move |vote: Option<&log::Vote>| {
             roster.epochs.admit(theirs)?;

@@ -361,7 +361,21 @@ struct TestHandler {
 }
 
 #[tonic::async_trait]
+impl crate::comparison::DataReporter for TestHandler {
+    async fn report(
+        &self,
+        _: conclave_proto::peer::CompareRequest,
+    ) -> Result<conclave_proto::peer::DataReport, Status> {
+        Err(Status::unimplemented("these nodes have no reports"))
+    }
+}
+
+#[tonic::async_trait]
 impl ClusterHandler for TestHandler {
+    async fn has_forked_from(&self, _peer: u64) -> bool {
+        false
+    }
+
     fn is_sealed(&self) -> bool {
         false
     }

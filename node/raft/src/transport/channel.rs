@@ -55,6 +55,9 @@ pub trait Transport: Send + Sync {
 
     /// Whether a connection to the node is refused. Never returns if its machine does not answer.
     fn is_refused(&self, node_id: u64) -> BoxFuture<'static, bool>;
+
+    /// Returns the Raft ID that the node at this address has at present.
+    fn node_at(&self, cluster_addr: &str) -> Option<u64>;
 }
 
 /// Carries the calls for one purpose to one node, and labels each with this node's epoch and incarnation. Cheap to clone.
@@ -109,10 +112,10 @@ impl Service<Request<Body>> for PeerChannel {
             })?;
 
             // A rejection of this node is not believed if it comes from a node that is known to be no member.
-            if let Some(rejection) = Rejection::in_answer(response.headers())
+            if Rejection::in_answer(response.headers()).is_some()
                 && !matches!(roster.access(node_id), Access::Refused { .. })
             {
-                roster.incarnations.reject(rejection);
+                roster.incarnations.hear_rejection(response.headers());
             }
             Ok(response)
         })

@@ -44,7 +44,7 @@ const SNAPSHOT_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// The URI that HTTP/2 demands; the connector decides where to connect, and TLS which node answers.
-const ORIGIN: &str = "http://conclave.invalid";
+pub(crate) const ORIGIN: &str = "http://conclave.invalid";
 /// Bytes that are read from a connection at once. TLS alone asks for 4 KiB, and a log entry is larger.
 const READ_BYTES: usize = 32 * 1024;
 
@@ -218,8 +218,9 @@ async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Re
 
     // A node that has moved, or is said to have, has two addresses. Both are tried at once, because the old
     // address may be silent.
-    let attempts =
-        addresses.iter().map(|address| Box::pin(handshake(&tls.live, &tls.names, node_id, address, link)));
+    let attempts = addresses
+        .iter()
+        .map(|address| Box::pin(handshake(&tls.live, &tls.names, Some(node_id), address, link)));
     let began = tokio::time::Instant::now();
     let (stream, _others) = select_ok(attempts).await?;
 
@@ -237,11 +238,11 @@ async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Re
     Ok(stream)
 }
 
-/// Connects to `cluster_addr`, where exactly `node_id` must answer.
+/// Connects to `cluster_addr`, where exactly `node_id` must answer, or with `None` any node of this cluster.
 pub async fn handshake(
     tls: &LiveTls,
     names: &Names,
-    node_id: u64,
+    node_id: Option<u64>,
     cluster_addr: &str,
     link: Link,
 ) -> io::Result<TlsStream<Socket>> {

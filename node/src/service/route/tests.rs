@@ -165,6 +165,7 @@ const NEED_SUDO: &[&str] = &[
     "sys/cluster/lost-snapshot/{name} Read",
     "sys/cluster/lost/{name} Read Delete",
     "sys/cluster/promote Write",
+    "sys/cluster/recover Write",
     "sys/cluster/strict Read Write",
     "sys/cluster/switch Write",
     "sys/config/auditing/request-headers Read",

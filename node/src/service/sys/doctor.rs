@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::node_key::KeySettings;
+use super::recovery;
 use crate::audit::settings::{Stream, Target};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
@@ -147,7 +148,7 @@ async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
         let Some(member) = members.iter().find(|member| member.node.name == name) else { continue };
         match answer.and_then(|answer| Findings::deserialize(answer).map_err(|error| error.to_string())) {
             Ok(own) => own.findings.into_iter().for_each(|finding| all.add_of(&name, finding)),
-            Err(reason) => all.add_of(&name, unanswered(cluster, member, &reason).await),
+            Err(reason) => all.add_of(&name, unanswered(service.node(), cluster, member, &reason).await),
         }
         // These warnings are not taken from the member's own examination, because that may need its disk.
         for warning in cluster.warnings_of(member.node_id) {
@@ -185,9 +186,15 @@ fn of_voters(voters: usize) -> Option<Finding> {
 
 /// Returns the finding for a member that did not examine itself. The last contact may be seconds old, so the
 /// member is asked for its status again.
-async fn unanswered(cluster: &Cluster, member: &Member, reason: &str) -> Finding {
+async fn unanswered(node: &Node, cluster: &Cluster, member: &Member, reason: &str) -> Finding {
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
-    match cluster.status_of(member.node_id, deadline).await {
+    let (status, waiting) =
+        tokio::join!(cluster.status_of(member.node_id, deadline), recovery::of_waiting_member(node, member));
+    if let Some(finding) = waiting {
+        return finding;
+    }
+
+    match status {
         None if member.node.suffrage == Suffrage::NonVoter => {
             let remedy = "Start it, or repair its link. Remove it only if it is surely lost: a site that has removed \
                           the other's nodes never learns of a promotion";
@@ -231,8 +238,6 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
         findings.extend(of_seals);
         findings.extend(of_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(of_certificates(&node));
-        findings
-            .extend(super::promotion::findings(&node.config.data_dir).map_err(|error| error.to_string())?);
         findings.extend(cluster.queues.heavy.list().iter().map(of_heavy_caller));
         Ok(json!(Findings { findings }))
     };
@@ -306,11 +311,11 @@ pub async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<F
     };
     let data = futures::future::join_all(members.iter().map(describe)).await.join("; ");
 
-    let remedy = "Start the missing nodes, or repair their links: that loses nothing. If they are lost for good, stop the others, \
-                  and run this at the one with the highest term, and then the highest index";
+    let remedy = "Start the missing nodes, or repair their links: that loses nothing. If they are lost for good, go on with the \
+                  newest data of the others. The first command shows what may be lost";
     let finding =
         Finding::new("no-majority", format!("There is {}. Data: {data}", problem.message()), remedy);
-    Some(finding.with_command("conclave operator recover -data-dir=DIR -apply"))
+    Some(finding.with_command("conclave operator recover").with_command("conclave operator recover -apply"))
 }
 
 fn of_heavy_caller(heavy: &HeavyCaller) -> Finding {

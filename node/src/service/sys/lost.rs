@@ -1,6 +1,7 @@
-//! `sys/cluster/lost`: finds, compares, saves and deletes the data that the nodes of a superseded site have set aside.
+//! `sys/cluster/lost`: finds, compares, saves and deletes the data that nodes have set aside, after a promotion or a
+//! restore from snapshots. The *old site* is the history that the cluster has not gone on with.
 
-mod folder;
+pub mod folder;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -78,8 +79,8 @@ pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answe
 }
 
 /// Returns this node's part of the overview.
-pub fn folders_here(data_dir: &Path) -> Result<Value, Failure> {
-    let describe = |folder: String| match Folder::open(data_dir, &folder) {
+pub fn folders_here(cluster: &Cluster, data_dir: &Path) -> Result<Value, Failure> {
+    let describe = |folder: String| match Folder::open(cluster, data_dir, &folder) {
         Ok(opened) => LostFolderSummary { folder, extent: Some(opened.extent()), error: None },
         Err(failure) => LostFolderSummary { folder, extent: None, error: Some(failure.messages().concat()) },
     };
@@ -109,7 +110,7 @@ pub async fn delete(
 
 pub fn delete_here(data_dir: &Path, name: &str) -> Result<(), Failure> {
     run_blocking(|| folder::delete(data_dir, name))?;
-    tracing::warn!(folder = name, "deleted the data from before another site's promotion");
+    tracing::warn!(folder = name, "deleted data that was set aside");
     Ok(())
 }
 
@@ -189,9 +190,10 @@ pub async fn revocations(
     let (folder, barrier) = open(service, cluster, name).await?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let mut found = Vec::new();
-    // If the folder has nothing beyond the cut, or was restored after it, a missing record does not mean a
-    // revocation.
-    if folder.index <= folder.cut_index || folder.marker.revision > folder.cut_index {
+    // If the cut is unknown, or the folder has nothing beyond it or was restored after it, a missing record
+    // does not mean a revocation.
+    if folder.cut_index == 0 || folder.index <= folder.cut_index || folder.marker.revision > folder.cut_index
+    {
         return Ok(found);
     }
 
@@ -292,7 +294,7 @@ fn copy(
 
 /// Opens a folder, and a barrier with the folder's own keys.
 async fn open(service: &Service, cluster: &Cluster, name: &str) -> Result<(Folder, Barrier), Failure> {
-    let folder = run_blocking(|| Folder::open(&service.node().config.data_dir, name))?;
+    let folder = run_blocking(|| Folder::open(cluster, &service.node().config.data_dir, name))?;
     cluster.refresh_keys()?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
 

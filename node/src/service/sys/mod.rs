@@ -34,6 +34,7 @@ pub mod promoted;
 pub mod promotion;
 pub mod readmission;
 pub mod receivers;
+pub mod recovery;
 pub mod registry;
 pub mod root_key;
 pub mod root_recovery;

@@ -1,10 +1,13 @@
-//! Settles a promotion: one transaction prepares the state for the case that the old site has gone on, or still does.
+//! Settles a promotion or a recovery: one transaction prepares the state for the case that another history has
+//! gone on, or still does.
 
+use conclave_core::doctor::shown;
 use conclave_core::seal;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::hold::{Hold, Scope};
 use conclave_kernel::{Context, Error, promotion};
 use conclave_proto::log::Txn;
+use conclave_proto::peer::Recovery;
 
 use super::registry::Registry;
 use crate::cluster::Cluster;
@@ -51,15 +54,19 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
     // The founder's log may end with entries of a ballot that was never settled.
     let history = cluster.epochs().promotion().and_then(|promotion| promotion.history).unwrap_or_default();
     let promoted = history.ends.iter().find(|end| number_of(end.term) <= cuts.epoch()).map(|end| end.index);
-    // A recovery begins an epoch too, if its node had stopped in the middle of a promotion.
-    let recovered = cluster.recoveries.last().map(|recovery| recovery.last_index);
+    // The recovery of a stopped node begins an epoch only if that node was in the middle of a promotion.
+    let recovery = cluster.epochs().record().recovery;
+    let offline = cluster.recoveries.last().map(|recovery| recovery.last_index);
+    let recovered = recovery.map(|recovery| recovery.cut_index).or(offline);
     cuts.add(&mut txn, epoch, promoted.or(recovered).unwrap_or(0));
 
     let earlier = Hold::load(ctx.view, ctx.barrier)?;
     txn.require(plain_key(Kind::Hold), earlier.as_ref().map_or(0, |hold| hold.revision));
     promotion::put(&mut txn, ctx.now_ms);
-    let is_promotion = !earlier.as_ref().is_some_and(Hold::is_copy);
-    Hold { scope: Scope::Cluster, since_ms: ctx.now_ms, reason: reason(earlier), is_promotion, revision: 0 }
+    // Restored nodes may be clones of a cluster that still runs, so they are held like any copy.
+    let is_promotion = recovery.is_none() && !earlier.as_ref().is_some_and(Hold::is_copy);
+    let reason = reason(recovery, earlier);
+    Hold { scope: Scope::Cluster, since_ms: ctx.now_ms, reason, is_promotion, revision: 0 }
         .put(ctx, &mut txn)?;
 
     // Nobody can count what the old site encrypts with the active key term, so this site starts a new term.
@@ -70,11 +77,21 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
 
 /// Returns the reason for the new hold. It includes the reason of an earlier hold, because an activation ends
 /// that one too and the operator must still learn of it.
-fn reason(earlier: Option<Hold>) -> String {
-    const PROMOTED: &str = "a site was promoted, and the old one may still run";
-    match earlier {
-        None => PROMOTED.to_owned(),
-        Some(hold) if hold.reason.starts_with(PROMOTED) => hold.reason,
-        Some(hold) => format!("{PROMOTED}; held before that: {}", hold.reason),
+fn reason(recovery: Option<Recovery>, earlier: Option<Hold>) -> String {
+    const HELD_BEFORE: &str = "; held before that: ";
+    let reason = match recovery {
+        None => "a site was promoted, and the old one may still run".to_owned(),
+        Some(Recovery { time_ms, .. }) => format!(
+            "the cluster has gone back to its data of {}, so later writes and revocations may be lost",
+            shown(time_ms)
+        ),
+    };
+
+    let Some(earlier) = earlier else { return reason };
+    if earlier.reason.starts_with(&reason) {
+        return earlier.reason;
     }
+    // Of a long chain of reasons, only the first one is kept.
+    let first = earlier.reason.rsplit(HELD_BEFORE).next().unwrap_or_default();
+    format!("{reason}{HELD_BEFORE}{first}")
 }

@@ -1,10 +1,8 @@
 //! `POST sys/cluster/promote`: makes this node's zone the cluster, when the voters are gone. The protocol is [`crate::raft::promotion`].
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use conclave_api::cluster::site::{ZonePromotion, ZonePromotionCredential, ZonePromotionRequest};
-use conclave_core::doctor::Finding;
 use conclave_kernel::time::time_text;
 use conclave_proto::peer::Promotion;
 use conclave_schema::field::Fields;
@@ -14,17 +12,16 @@ use super::root_recovery;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::node::aside::WITHDRAWN_PREFIX;
 use crate::raft::Member;
 use crate::raft::promotion::PromotionError;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
 
-/// What the old site may have done after the cut, and what follows from its loss.
-const MAY_BE_LOST: [&str; 6] = [
+/// What the lost nodes may have done after the cut, and what follows from their loss.
+pub(super) const MAY_BE_LOST: [&str; 6] = [
     "writes of secrets, policies and roles: the earlier versions are back",
-    "revocations and offboardings: those tokens, secret IDs and certificates are valid again until the old site returns",
+    "revocations and offboardings: those tokens, secret IDs and certificates are valid again until the lost nodes return",
     "new key versions: what they have encrypted cannot be decrypted here",
     "logins and leases: those tokens are unknown, and nothing drops their users in other systems",
     "rotations: the stored passwords may no longer work",
@@ -104,18 +101,4 @@ fn report(cluster: &Cluster, promotion: &Promotion) -> ZonePromotion {
         complete_until: time_text(promotion.complete_until_ms),
         may_be_lost: MAY_BE_LOST.map(str::to_owned).into(),
     }
-}
-
-/// Returns `doctor`'s findings about the data that this node has set aside when a promotion was given up.
-pub fn findings(data_dir: &Path) -> std::io::Result<Vec<Finding>> {
-    let mut findings = Vec::new();
-    for entry in std::fs::read_dir(data_dir)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        if name.starts_with(WITHDRAWN_PREFIX) {
-            let problem = format!("The node keeps {name}, its data from a promotion that was given up");
-            let remedy = "Delete that folder from its data directory: it takes room, and no purge reaches it";
-            findings.push(Finding::new("withdrawn-data", problem, remedy));
-        }
-    }
-    Ok(findings)
 }

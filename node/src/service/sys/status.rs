@@ -168,7 +168,10 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         replication_dr_mode: "disabled".to_owned(),
         server_time_utc: wall_clock_ms() / 1000,
         version: version(),
-        readiness: Readiness { serving: problems.is_empty() && stale_for.is_none(), ..readiness(&problems) },
+        readiness: Readiness {
+            serving: problems.is_empty() && stale_for.is_none(),
+            ..readiness(service, &problems)
+        },
         stale_for_ms: stale_for.map(|age| age.as_millis() as u64),
         warnings: warnings(service),
         ha_connection_healthy: follower.map(|cluster| !cluster.is_cut_off()),
@@ -205,7 +208,7 @@ pub fn seal_status(service: &Service) -> Answer {
         static_key: None,
         hold: cluster.as_ref().and_then(|cluster| cluster.hold()).map(|hold| hold::api::status(&hold)),
         warnings: warnings(service),
-        readiness: readiness(&health::problems(service.node())),
+        readiness: readiness(service, &health::problems(service.node())),
         cluster: cluster.as_ref().filter(|_| !sealed).map(|cluster| identity(service, cluster)),
     };
 
@@ -238,7 +241,7 @@ pub fn leader(service: &Service) -> Result<Answer, Failure> {
         performance_standby_last_remote_wal: 0,
         raft_committed_index: raft.local_committed.map_or(0, |id| id.index),
         raft_applied_index: cluster.reader.applied_index(),
-        readiness: readiness(&health::problems(service.node())),
+        readiness: readiness(service, &health::problems(service.node())),
         leader_cluster_address: node.as_ref().map(|node| format!("https://{}", node.cluster_addr)),
         leader_address: node.map(|node| node.api_addr),
     };
@@ -250,8 +253,10 @@ pub fn leads(cluster: &Cluster) -> bool {
     cluster.leader() == Some(cluster.node_id) && !cluster.is_cut_off()
 }
 
-fn readiness(problems: &[Problem]) -> Readiness {
-    Readiness { serving: problems.is_empty(), reasons: problems.iter().map(Problem::described).collect() }
+fn readiness(service: &Service, problems: &[Problem]) -> Readiness {
+    let serving = problems.is_empty();
+    let commands = if serving { Vec::new() } else { health::commands(service.node()) };
+    Readiness { serving, reasons: problems.iter().map(Problem::described).collect(), commands }
 }
 
 /// Returns the conditions that need an operator's attention, although the node serves.

@@ -9,6 +9,9 @@ pub struct Readiness {
     /// Why it does not serve, the worst first.
     #[api(omit_empty)]
     pub reasons: Vec<NodeProblem>,
+    /// The commands that end an outage, if the missing nodes cannot be started.
+    #[api(omit_empty)]
+    pub commands: Vec<String>,
 }
 
 #[derive(Response)]

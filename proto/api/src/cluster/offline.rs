@@ -29,13 +29,17 @@ pub struct ExcludedMember {
     pub node_id: u64,
     pub node: String,
     pub cluster_addr: String,
+    /// Names the member's key at that time.
+    pub key_pin: String,
 }
 
 #[derive(Response)]
 pub struct DataInventory {
     pub findings: Vec<DoctorFinding>,
     pub data: Vec<DataSet>,
-    /// `None`: no recovery can use any of the data.
+    /// Whether the nodes should be started, because they then go on with the newest data by themselves.
+    pub can_start: bool,
+    /// `None`: the nodes can start, or no recovery can use any of the data.
     pub recovery: Option<RecoveryAdvice>,
 }
 
@@ -52,7 +56,7 @@ pub struct DataSet {
     pub problem: Option<String>,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord, Response)]
+#[derive(Response)]
 pub struct DataExtent {
     pub last_term: u64,
     pub last_index: u64,
@@ -63,6 +67,8 @@ pub struct DataExtent {
 pub struct RecoveryAdvice {
     pub node: String,
     pub command: String,
+    /// The voters whose data was not examined. If there are any, the command only shows what it would do.
+    pub unexamined: Vec<String>,
 }
 
 #[derive(Response)]

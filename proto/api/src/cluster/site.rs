@@ -59,6 +59,36 @@ pub struct ZonePromotion {
     pub may_be_lost: Vec<String>,
 }
 
+#[derive(Request)]
+#[api(client)]
+pub struct ClusterRecoveryRequest {
+    /// Only report what a recovery would do.
+    pub dry_run: bool,
+}
+
+#[derive(Response)]
+pub struct ClusterRecovery {
+    /// Whether the nodes were told to recover. They do so within seconds.
+    pub ordered: bool,
+    /// The member whose data the cluster goes on with.
+    pub node: String,
+    /// The time of that member's last change.
+    pub data_time: String,
+    pub remaining: Vec<RemainingData>,
+    /// The voters that do not answer, or whose data is damaged.
+    pub left_out: Vec<String>,
+    pub may_be_lost: Vec<String>,
+}
+
+/// The data of a member that answers.
+#[derive(Response)]
+pub struct RemainingData {
+    pub node: String,
+    pub last_term: u64,
+    pub last_index: u64,
+    pub data_time: String,
+}
+
 #[derive(Response)]
 pub struct LostFolders {
     /// The most advanced first.

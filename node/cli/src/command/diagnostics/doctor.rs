@@ -61,19 +61,22 @@ pub async fn run(args: Doctor, client: &Client) -> Result<Report, Failure> {
 /// data can check no token, but its health says what it waits for.
 async fn of_outage(client: &Client) -> Option<Value> {
     let health = client.send(Request::get("sys/health").any_status()).await.ok()?;
-    let reasons = Readiness::from_json(health.data()).ok()?.reasons;
+    let Readiness { reasons, commands, .. } = Readiness::from_json(health.data()).ok()?;
     reasons.iter().find(|reason| reason.code == "rejoining" || reason.code == "no_majority")?;
     let reasons: Vec<_> = reasons.into_iter().map(|reason| reason.message).collect();
 
-    let remedy = "Start and unseal the other nodes. At a second site whose first is lost, use 'conclave operator site promote'. \
-                  Otherwise, if no majority of them can serve, stop them all, and run this at each: it shows \
-                  the node's data, and the command that recovers the cluster from it";
+    let remedy = if commands.is_empty() {
+        "Start and unseal the other nodes. At a second site whose first is lost, use 'conclave operator site promote'"
+    } else {
+        "Start the other nodes, if any are down. If the node still waits then, run this. Repeat 'operator unseal' for \
+         each key share that is needed"
+    };
     let outage = DoctorFinding {
         code: "outage".to_owned(),
         nodes: Vec::new(),
         problem: format!("Nothing else could be examined: {}", reasons.join("; ")),
         remedy: remedy.to_owned(),
-        commands: vec!["conclave doctor -data-dir=DIR".to_owned()],
+        commands,
     };
     Some(DoctorReport { findings: Some(vec![outage]), notes: Vec::new() }.to_json())
 }
@@ -83,18 +86,32 @@ pub fn run_offline(args: &Doctor, examine: ExamineData) -> Result<Report, Failur
     let inventory = DataInventory::from_json(&examined)?;
     let rows: Vec<_> = inventory.data.iter().map(data_row).collect();
     let data = table::columns(["Node", "Data", "Term", "Index", "Last Write", "Damage"], &rows);
-    let recovery = match inventory.recovery {
-        Some(advice) => format!(
-            "Only if no majority of the nodes can serve: stop all nodes, and recover from the data with the highest term, and then\n\
-             the highest index, unless you have a newer backup. Of the data above, that is:\n    {}\n",
-            printable(&advice.command)
-        ),
-        None => {
-            "No recovery can use this data. Examine another node, or restore a backup into a new cluster.\n"
-                .to_owned()
-        }
-    };
+    let recovery = render_recovery(&inventory);
     report(args, examined, &format!("{data}\n{recovery}\n"))
+}
+
+fn render_recovery(inventory: &DataInventory) -> String {
+    if inventory.can_start {
+        return "Start all nodes that are left. They go on with the newest data by themselves. If they cannot, \
+                'conclave doctor' says\nwhat they wait for.\n"
+            .to_owned();
+    }
+    let Some(advice) = &inventory.recovery else {
+        return "No recovery can use this data. Examine another node, or restore a backup into a new cluster.\n".to_owned();
+    };
+
+    let command = printable(&advice.command);
+    if advice.unexamined.is_empty() {
+        return format!(
+            "Only if no majority of the nodes can serve: stop all nodes, and recover from the newest data, unless you have a\n\
+             newer backup. Of the data above, that is:\n    {command}\n"
+        );
+    }
+    format!(
+        "Examine {} too. If any of them can start, start all nodes. If none can, recover only the one whose last write\n\
+         is the latest, unless you have a newer backup. For the data above, this shows what that would do:\n    {command}\n",
+        printable(&advice.unexamined.join(", "))
+    )
 }
 
 fn data_row(set: &DataSet) -> [String; 6] {

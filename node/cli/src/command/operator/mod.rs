@@ -3,6 +3,7 @@
 mod activate;
 pub mod cluster;
 pub mod generate_root;
+mod lost;
 mod pgp_keys;
 mod quorum;
 mod raft;
@@ -99,8 +100,11 @@ pub enum Operator {
     /// Fail over to another zone: as a planned switchover, or for disaster recovery
     #[command(subcommand)]
     Site(SiteCommand),
-    /// Recover from permanent loss of quorum: make a stopped node the only member of its cluster
+    /// Go on with the newest data that is left, when most voters are lost for good (needs sudo)
     Recover(Recovery),
+    /// List the writes that a restore or a failover left behind, save them as a backup, or delete them
+    /// (needs sudo)
+    Lost(lost::Lost),
 }
 
 #[derive(Args)]
@@ -209,7 +213,8 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
         Operator::RecoverRoot(args) => {
             recover_root::run(args, session, local.require_server()?.recover_root).await
         }
-        Operator::Recover(args) => recover::run(args, local.require_server()?.recover).await,
+        Operator::Recover(args) => recover::run(args, session, local).await,
+        Operator::Lost(args) => lost::run(args, session).await,
     }
 }
 

@@ -1,34 +1,118 @@
-//! `conclave operator recover`: recovery from permanent loss of quorum. Works on this machine's disk.
+//! `conclave operator recover`: recovery from permanent loss of quorum. It asks a running node, or with
+//! `-data-dir` works on the disk of a stopped one.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+use conclave_api::cluster::node::Readiness;
 use conclave_api::cluster::offline::QuorumRecovery;
+use conclave_api::cluster::site::{ClusterRecovery, ClusterRecoveryRequest};
+use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
+use tokio::time::{Instant, sleep};
 
-use crate::local::Recover;
+use crate::local::Local;
 use crate::output::{Report, table};
+use crate::session::Session;
+use crate::terminal::{Progress, printable};
+
+/// How long the command waits for the addressed node to serve again.
+const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 pub struct Recovery {
-    /// Data directory of the stopped node that becomes the only member
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// Use the data in this folder of the data directory, which the node has set aside
-    #[arg(long, value_name = "FOLDER")]
-    from: Option<String>,
     /// Apply the recovery. Without this flag the command only reports what it would do
     #[arg(long)]
     apply: bool,
+    /// If no node can run with its data: the data directory of the stopped node that becomes the only member
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Use the data in this folder of the data directory, which the node has set aside
+    #[arg(long, value_name = "FOLDER", requires = "data_dir")]
+    from: Option<String>,
+    /// Use the data directory even if the node has learnt that it is an older copy
+    #[arg(long, requires = "data_dir")]
+    force: bool,
 }
 
-pub async fn run(args: Recovery, recover: Recover) -> Result<Report, Failure> {
-    let Recovery { data_dir, from, apply } = args;
-    let done = tokio::task::spawn_blocking(move || recover(&data_dir, from.as_deref(), apply)).await;
+pub async fn run(args: Recovery, session: &Session, local: &Local) -> Result<Report, Failure> {
+    let Recovery { data_dir, from, apply, force } = args;
+    let Some(data_dir) = data_dir else { return recover_running(&session.client()?, apply).await };
+
+    let recover = local.require_server()?.recover;
+    let done = tokio::task::spawn_blocking(move || recover(&data_dir, from.as_deref(), apply, force)).await;
     let report = done.map_err(|error| Failure::local(format!("the recovery stopped early: {error}")))?;
     let report = report.map_err(Failure::refused)?;
     Ok(Report::new(render(&QuorumRecovery::from_json(&report)?), &report))
+}
+
+async fn recover_running(client: &Client, apply: bool) -> Result<Report, Failure> {
+    let body = ClusterRecoveryRequest { dry_run: !apply }.to_body();
+    let answer = client.send(Request::post("sys/cluster/recover", body).long_running()).await?;
+    let recovery = ClusterRecovery::from_json(answer.data())?;
+
+    let mut shown = render_plan(&recovery);
+    if !apply {
+        shown.push_str("\nNothing was changed. To do this, add -apply.\n");
+        return Ok(Report::answer(&answer, shown));
+    }
+
+    let _progress = Progress::start("Waiting for the cluster");
+    if let Err(reasons) = wait_until_serving(client).await {
+        return Err(Failure::refused(format!(
+            "the recovery is ordered, but this node does not serve yet ({reasons}): see 'conclave doctor'"
+        )));
+    }
+    shown.push_str(
+        "\nSuccess! The cluster serves again. Nodes that return rejoin by themselves, and 'conclave operator lost' lists\n\
+         their writes. 'conclave doctor' says what is left to do.\n",
+    );
+    Ok(Report::answer(&answer, shown))
+}
+
+/// Polls the node's health. The error has the last reasons why it does not serve.
+async fn wait_until_serving(client: &Client) -> Result<(), String> {
+    let deadline = Instant::now() + SERVING_TIMEOUT;
+    let mut reasons = "it does not respond".to_owned();
+    while Instant::now() < deadline {
+        if let Ok(health) = client.send(Request::get("sys/health").any_status()).await
+            && let Ok(readiness) = Readiness::from_json(health.data())
+        {
+            if readiness.reasons.is_empty() {
+                return Ok(());
+            }
+            reasons =
+                Vec::from_iter(readiness.reasons.iter().map(|reason| printable(&reason.message))).join("; ");
+        }
+        sleep(POLL).await;
+    }
+    Err(reasons)
+}
+
+fn render_plan(recovery: &ClusterRecovery) -> String {
+    let rows = recovery.remaining.iter().map(|data| {
+        [
+            printable(&data.node),
+            data.last_term.to_string(),
+            data.last_index.to_string(),
+            printable(&data.data_time),
+        ]
+    });
+    let mut shown = table::columns(["Node", "Term", "Index", "Last Write"], &Vec::from_iter(rows));
+
+    shown.push_str(&format!(
+        "\nThe cluster goes on with the data of {}, from {}, and without that of {}.\nIf they have later changes, these are lost:\n",
+        printable(&recovery.node),
+        printable(&recovery.data_time),
+        printable(&recovery.left_out.join(", "))
+    ));
+    for loss in &recovery.may_be_lost {
+        shown.push_str(&format!("  - {}\n", printable(loss)));
+    }
+    shown
 }
 
 fn render(report: &QuorumRecovery) -> String {
@@ -53,18 +137,19 @@ fn render(report: &QuorumRecovery) -> String {
     shown.push_str(&match report.recovered {
         true => format!(
             "\n{node} is now the only member. Removed members: {names}.\n\
-             Start it; without an automatic seal, unseal it. Then join new, empty nodes. Never start a removed\n\
-             member with its old data: empty its data directory first.\n"
+             Start it; without an automatic seal, unseal it. Recover no other node. Join new nodes, or the removed\n\
+             ones, with tokens from 'conclave join-token'. A removed member then keeps its old data aside, and\n\
+             'conclave operator lost' lists the writes that only it has.\n"
         ),
         false => format!(
             "\nNothing was changed. With --apply, {node} becomes the only member. Removed members: {names}.\n\
              Kept: everything in this node's log, including entries that are not known to be committed.\n\
              Lost: every write that the other members acknowledged and that never reached this node. It cannot\n\
-             be determined which. Run this command on every remaining node, and recover the one with the\n\
-             highest last log term, then the highest last log index.\n\
+             be determined which. If any node still starts with its data, start all that are left instead, and\n\
+             run this command without --data-dir: they then choose the newest data. Otherwise recover only the\n\
+             node whose last write is the latest in 'conclave doctor -data-dir'.\n\
              The members to remove do not respond at these addresses. If only their addresses changed, nothing\n\
-             is lost: start all nodes with --join-addr and the new URL of any one of them. Otherwise never\n\
-             start them again with their old data: they would form a second cluster.\n"
+             is lost: start all nodes with --join-addr and the new URL of any one of them.\n"
         ),
     });
     shown

@@ -10,7 +10,8 @@ use conclave_api::cluster::members::{
     ClusterMembers, DemotePeerRequest, HaStatus, PromotePeerRequest, RaftConfiguration, RemovePeerRequest,
 };
 use conclave_api::cluster::site::{
-    ZonePromotion, ZonePromotionCredential, ZonePromotionRequest, ZoneSwitch, ZoneSwitchRequest,
+    ClusterRecovery, ClusterRecoveryRequest, ZonePromotion, ZonePromotionCredential, ZonePromotionRequest,
+    ZoneSwitch, ZoneSwitchRequest,
 };
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::Reply;
@@ -24,7 +25,7 @@ use crate::cluster::Cluster;
 use crate::discovery::MemberAddress;
 use crate::envelope::Shape;
 use crate::service::sys::{
-    admission, autopilot, clock, handshake, join, membership, placement, promotion, seal_admission,
+    admission, autopilot, clock, handshake, join, membership, placement, promotion, recovery, seal_admission,
 };
 use crate::service::{Call, Service};
 
@@ -105,6 +106,17 @@ pub(super) const ROUTES: &[Route] = &[
     .unchecked_fields(&[ZonePromotionRequest::FIELDS])
     .sudo()
     .returns::<ZonePromotion>(),
+    route(
+        Sys,
+        &[Write],
+        crate::service::plan::RECOVERY_PATH,
+        "Go on with the newest data that is left, when most voters are lost.",
+    )
+    .local(|service, _, call, _| Box::pin(recovery::recover(service.node(), call)))
+    .special(Special::EndsOutage)
+    .unchecked_fields(&[ClusterRecoveryRequest::FIELDS])
+    .sudo()
+    .returns::<ClusterRecovery>(),
     route(
         Sys,
         &[Write],

@@ -1,4 +1,4 @@
-//! The data that this node has set aside when it learnt of another site's promotion. All of this blocks on the disk.
+//! The intact data that this node has set aside, because its cluster has gone on with another history. All of this blocks on the disk.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -12,27 +12,24 @@ use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::superseded::SupersededStore;
 use conclave_storage::types::EntryPayload;
-use conclave_storage::{StateView, StorageError, Store};
+use conclave_storage::{StateView, StorageError};
 
 use crate::backup::slot::{RestoreMarker, Slot};
-use crate::cluster::record;
+use crate::cluster::{Cluster, history, record};
 use crate::failure::Failure;
-use crate::node::aside::SUPERSEDED_PREFIX;
+use crate::node::aside::{self, Note};
+use crate::raft::comparison::timeline;
 use crate::raft::roster::epoch;
 
 /// The maximum number of deleted keys that are read from the log into memory.
 const DELETED_MAX: usize = 500_000;
 const IN_USE_WAIT: Duration = Duration::from_secs(10);
 
-/// Returns the names of the folders, the oldest first.
+/// Returns the names of the folders that can be compared, the oldest first.
 pub fn names(data_dir: &Path) -> Result<Vec<String>, Failure> {
-    let mut names = Vec::new();
-    for entry in std::fs::read_dir(data_dir).map_err(Failure::internal)? {
-        let entry = entry.map_err(Failure::internal)?;
-        let name = entry.file_name().into_string().ok();
-        names.extend(name.filter(|name| name.starts_with(SUPERSEDED_PREFIX) && entry.path().is_dir()));
-    }
-    names.sort_unstable();
+    let mut names = aside::folders(data_dir).map_err(Failure::internal)?;
+    names.retain(|name| !Note::of(data_dir, name).is_damaged);
+    names.reverse();
     Ok(names)
 }
 
@@ -48,8 +45,7 @@ fn path_of(data_dir: &Path, name: &str) -> Result<PathBuf, Failure> {
 
 pub fn delete(data_dir: &Path, name: &str) -> Result<(), Failure> {
     let path = path_of(data_dir, name)?;
-    when_free(|| Store::erase(&path))?;
-    std::fs::remove_dir_all(&path).map_err(Failure::internal)
+    when_free(|| aside::delete(&path))
 }
 
 /// Runs `open`, and waits for a while if the folder is in use. The node itself reads a new folder, to repeat
@@ -89,31 +85,66 @@ pub struct Folder {
     pub term: u64,
     pub index: u64,
     pub time_ms: u64,
-    /// The index of the last entry that the promoted history shares with this folder.
+    /// The index of the last entry that the cluster's history shares with this folder, or 0 if that is not
+    /// known.
     pub cut_index: u64,
     cut_ms: u64,
+    /// Whether the promotion of another site has left the data behind.
+    pub is_of_old_site: bool,
 }
 
 impl Folder {
-    pub fn open(data_dir: &Path, name: &str) -> Result<Self, Failure> {
+    pub fn open(cluster: &Cluster, data_dir: &Path, name: &str) -> Result<Self, Failure> {
         let path = path_of(data_dir, name)?;
-        let departure = epoch::departure_at(&path).map_err(unusable)?;
-        let departure = departure.ok_or_else(|| unusable("the note of its promotion is missing"))?;
-
+        let departure = epoch::departure_at(&path).map_err(unusable)?.unwrap_or_default();
         let store = when_free(|| SupersededStore::open(&path))?;
         let marker = store
             .reader()
             .view(|view| RestoreMarker::load(&SlotView { view, slot: Slot::First }))
             .map_err(unusable)?;
+
+        // A promotion has noted its cut. Otherwise the cut is found anew each time, because the cluster's own
+        // history may have been replaced since.
+        let old = history::timeline_of(store.reader(), &store.log()).map_err(of_storage)?;
+        let present = history::timeline_of(&cluster.reader, &cluster.log).map_err(Failure::internal)?;
+        let shared_index =
+            timeline::shared_index(&old, &present).map(|index| index.min(cluster.reader.applied_index()));
+        let cut_index = match &departure.promotion {
+            Some(_) => departure.shared_index,
+            None => shared_index.unwrap_or(0),
+        };
+        let cut_ms = match &departure.promotion {
+            Some(promotion) => promotion.complete_until_ms,
+            None => time_at(&store, cut_index)?.unwrap_or_else(|| timeline::leader_began_ms(&old, cut_index)),
+        };
+
         Ok(Self {
             marker,
             term: store.last().map_err(of_storage)?.map_or(0, |last| last.committed_leader_id().term),
             index: store.reader().applied_index(),
             time_ms: store.reader().applied_time_ms(),
-            cut_index: departure.shared_index,
-            cut_ms: departure.promotion.map_or(0, |promotion| promotion.complete_until_ms),
+            cut_index,
+            cut_ms,
+            is_of_old_site: departure.promotion.is_some(),
             store: Some(store),
         })
+    }
+
+    /// Whether the cluster is proven to have every write that the folder has.
+    pub fn is_redundant(&self) -> Result<bool, Failure> {
+        if self.index <= self.cut_index {
+            return Ok(true);
+        }
+        if self.cut_index == 0 || self.store().first_index() > self.cut_index + 1 {
+            return Ok(false);
+        }
+
+        let mut has_write = false;
+        let read = self.store().each_entry(self.cut_index + 1, |entry| {
+            has_write |= history::has_write(&entry);
+            Ok(())
+        });
+        read.map(|()| !has_write).map_err(of_storage)
     }
 
     pub fn store(&self) -> &SupersededStore {
@@ -154,6 +185,19 @@ impl Folder {
         let is_whole = self.store().first_index() <= self.cut_index + 1 && cut.deleted.len() < DELETED_MAX;
         Ok((cut, is_whole))
     }
+}
+
+/// Returns the time of the last transactions up to `index`, if they are among the few entries before it.
+fn time_at(store: &SupersededStore, index: u64) -> Result<Option<u64>, Failure> {
+    const SEARCHED_MAX: usize = 16;
+    for index in (0..=index).rev().take(SEARCHED_MAX) {
+        if let Some(entry) = store.log().entry(index).map_err(of_storage)?
+            && let EntryPayload::Normal(batch) = entry.payload
+        {
+            return Ok(Some(batch.time_ms()));
+        }
+    }
+    Ok(None)
 }
 
 /// Closes the store as blocking work, because closing waits for RocksDB's threads. This also covers a request

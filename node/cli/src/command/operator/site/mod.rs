@@ -1,6 +1,5 @@
 //! `conclave operator site`: moves a cluster between its zones.
 
-mod lost;
 mod promote;
 
 use clap::{Args, Subcommand};
@@ -9,6 +8,7 @@ use conclave_client::{Client, Request};
 use conclave_schema::{Encode as _, Response as _};
 use conclave_toolkit::failure::Failure;
 
+use super::lost;
 use crate::local::Local;
 use crate::output::Report;
 use crate::output::value::plain;
@@ -22,8 +22,7 @@ pub enum SiteCommand {
     /// Disaster recovery: fail over to one zone when the voters are gone; their newest writes may
     /// be lost
     Promote(promote::Promote),
-    /// List the old site's data that a failover left behind, save it as a backup, or delete it
-    /// (needs sudo)
+    /// The same as "operator lost"
     Lost(lost::Lost),
 }
 

@@ -1,5 +1,5 @@
-//! `conclave operator site lost`: shows, saves or deletes the data that the old site had and the promoted
-//! site lacks.
+//! `conclave operator lost`: shows, saves or deletes the data that nodes have set aside after a promotion or
+//! a restore, and that the cluster lacks.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ pub struct Lost {
     /// Write the data to a backup, for "snapshot restore -only"; an existing file is replaced
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
-    /// Delete the data of the last promotion for good, at all members unless one is named
+    /// Delete the listed data for good, at all members unless one is named
     #[arg(long, conflicts_with = "save")]
     drop: bool,
     /// Do not ask for confirmation at a terminal
@@ -51,12 +51,12 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
         .collect();
     let Some(&best) = named.first() else { return nothing(&args, &all, &warnings) };
 
-    // The server lists the most advanced data first. Only the data of that epoch is chosen.
-    let (chosen, mut others): (Vec<_>, Vec<_>) = named.into_iter().partition(|one| epoch(one) == epoch(best));
+    // The server lists the most advanced data first. Only the data of that history is chosen.
+    let (chosen, mut others): (Vec<_>, Vec<_>) = named.into_iter().partition(|one| is_covered(one, best));
     let is_unsure = !warnings.is_empty() || !others.is_empty();
-    others.dedup_by(|one, before| epoch(one).is_some() && epoch(one) == epoch(before));
+    others.dedup_by(|one, before| one.summary.extent.is_some() && is_covered(one, before));
     warnings.extend(others.into_iter().map(|one| match &one.summary.error {
-        None => format!("There is also data of an earlier epoch, with other changes: {}", flags(one)),
+        None => format!("There is also data of another history, with other changes: {}", flags(one)),
         Some(error) => format!("Left out {}, which may have more: {}", flags(one), cell(error)),
     }));
 
@@ -92,8 +92,15 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-fn epoch(folder: &LostFolder) -> Option<u64> {
-    folder.summary.extent.as_ref().map(|extent| extent.epoch)
+/// Whether the list of `listed`, which is the more advanced folder, has all changes of `folder` too.
+fn is_covered(folder: &LostFolder, listed: &LostFolder) -> bool {
+    match (&folder.summary.extent, &listed.summary.extent) {
+        (Some(one), Some(listed)) => {
+            let has_no_changes = one.last_index <= one.cut_index;
+            one.epoch == listed.epoch && (has_no_changes || one.cut_index == listed.cut_index)
+        }
+        (one, listed) => one.is_none() && listed.is_none(),
+    }
 }
 
 /// The folder as the server has sent it, for the JSON output.
@@ -113,10 +120,10 @@ fn flags(folder: &LostFolder) -> String {
 
 /// Reports that no data matches, and why. `unknown` has a warning for each member that did not answer.
 fn nothing(args: &Lost, all: &[LostFolder], unknown: &[String]) -> Result<Report, Failure> {
-    const NONE: &str = "No member keeps data from before a promotion";
+    const NONE: &str = "No member keeps data from before a promotion or a restore";
     if !unknown.is_empty() {
         return Err(Failure::refused(format!(
-            "no data was found at the members that answer. The old site's nodes show theirs once they have rejoined, and are unsealed\n{}",
+            "no data was found at the members that answer. The other nodes show theirs once they have rejoined, and are unsealed\n{}",
             unknown.join("\n")
         )));
     }

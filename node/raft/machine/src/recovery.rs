@@ -1,0 +1,294 @@
+//! Decides what a node does when the members' data does not fit together, as after restores from snapshots.
+//!
+//! Nodes only tell each other their [`DataReport`], and each takes the step that follows from what it hears.
+//! A node whose history has lost *withdraws*: it stops voting, keeps its data, and later rejoins. If that
+//! leaves no majority, the node with the newest data *recovers* the cluster: it becomes the only voter of a
+//! new epoch, and the others rejoin it. `node/docs/internals/rejoining.md` explains the rules.
+//!
+//! No verdict destroys data. The writes that only a withdrawn node has are listed after it has rejoined.
+
+#[cfg(test)]
+mod tests;
+
+use conclave_proto::log::LogId;
+use conclave_proto::peer::{DataReport, DataSummary, Epoch, Participation, Timeline};
+
+use crate::epoch::number_of;
+use crate::timeline;
+
+/// What one node has heard from the others in one round.
+#[derive(Debug, Clone, Default)]
+pub struct Survey {
+    /// This node's report. It must be older than the answers, so that they cannot lack an entry merely
+    /// because it was committed meanwhile.
+    pub own: DataReport,
+    pub answers: Vec<Answer>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Answer {
+    pub report: DataReport,
+    /// Whether the node has shown a member's current key. A replaced key may come from a stolen disk, so no
+    /// node withdraws in its favour.
+    pub is_trusted: bool,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Verdict<'a> {
+    /// This node goes on as it is.
+    Continue,
+    /// This node withdraws, and joins the cluster of the node that serves.
+    Rejoin(&'a DataReport),
+    /// This node withdraws, because a node with newer data will recover the cluster.
+    MakeWay(&'a DataReport),
+    /// This node has the newest data, and asks the others to withdraw. The report is that of a node which
+    /// serves older data meanwhile.
+    Propose(Option<&'a DataReport>),
+    /// This node becomes the only voter, in an epoch above this one.
+    Recover { after: Epoch },
+    /// The cluster cannot go on, unless the voters without usable data return or an operator gives them up.
+    NeedsOperator,
+}
+
+impl Survey {
+    pub fn verdict(&self) -> Verdict<'_> {
+        // A promotion has rules of its own, and ends by itself.
+        if self.reports().any(|report| report.participation() == Participation::Promoting) {
+            return Verdict::Continue;
+        }
+
+        if let Some(verdict) = self.towards_serving_node() {
+            return verdict;
+        }
+        let proposers = self.trusted().filter(|other| other.proposes_recovery);
+        if let Some(proposer) = proposers.max_by_key(|other| rank(other))
+            && self.own.data.is_some()
+            && prevails(proposer, &self.own)
+        {
+            return Verdict::MakeWay(proposer);
+        }
+
+        if serves(&self.own) { Verdict::Continue } else { self.without_leader() }
+    }
+
+    /// Returns the node from which a recovery would go on.
+    pub fn newest(&self) -> Option<&DataReport> {
+        self.reports().filter(|report| self.is_candidate(report)).max_by_key(|report| rank(report))
+    }
+
+    /// Returns the names of the voters that do not answer, or have no usable data.
+    pub fn unknown_voters(&self) -> Vec<&str> {
+        let voters = self.newest().into_iter().flat_map(voter_sets).flatten().map(String::as_str);
+        let has_data = |name: &str| self.report_of(name).is_some_and(|report| report.data.is_some());
+        let mut unknown: Vec<_> = voters.filter(|name| !has_data(name)).collect();
+        unknown.sort_unstable();
+        unknown.dedup();
+        unknown
+    }
+
+    /// Whether the nodes that answer have a leader, or can elect one with the newest data.
+    pub fn can_serve(&self) -> bool {
+        self.reports().any(serves) || self.newest().is_some_and(|newest| self.has_usable_quorum(newest))
+    }
+
+    pub fn reports(&self) -> impl Iterator<Item = &DataReport> {
+        std::iter::once(&self.own).chain(self.answers.iter().map(|answer| &answer.report))
+    }
+
+    /// Decides whether this node gives way to another node that serves. Returns `None` if there is no such
+    /// node, or if this node's data is the newer one.
+    fn towards_serving_node(&self) -> Option<Verdict<'_>> {
+        let own = &self.own;
+        let serving = self.trusted().filter(|other| serves(other)).max_by_key(|other| rank(other))?;
+
+        if !self.is_candidate(own) || !is_separate(own, serving) {
+            return has_withdrawn(own).then_some(Verdict::Rejoin(serving));
+        }
+
+        // Even with the newer data, a node must not disturb the other history's leader by its votes. So it
+        // withdraws first, and proposes a recovery afterwards.
+        let is_leaderless = own.participation() == Participation::Leaderless;
+        (is_leaderless || prevails(serving, own)).then_some(Verdict::Rejoin(serving))
+    }
+
+    /// Decides for a node that has no leader and no reason to give way.
+    fn without_leader(&self) -> Verdict<'_> {
+        let own = &self.own;
+        let Some(newest) = self.newest() else { return Verdict::NeedsOperator };
+
+        // A cluster that serves is replaced only by a node that has all of its writes, and more.
+        let serving: Vec<_> =
+            self.reports().filter(|other| self.is_candidate(other) && serves(other)).collect();
+        if !serving.iter().all(|other| is_separate(own, other) && prevails(own, other)) {
+            return Verdict::Continue;
+        }
+
+        // A majority that lacks a committed write would serve older data, so a missing voter is no reason
+        // to wait. In all other cases it is, because that voter may have the newest data.
+        let is_rolled_back = !serving.is_empty() || self.quorum_lacks_last_write();
+        if !is_rolled_back && self.has_usable_quorum(newest) {
+            return Verdict::Continue;
+        }
+        let is_ordered = own.has_recovery_order || self.trusted().any(|other| other.has_recovery_order);
+        let quorum_answers = has_quorum(own, |name| self.report_of(name).is_some());
+        if !(is_ordered || self.unknown_voters().is_empty() || is_rolled_back && quorum_answers) {
+            return Verdict::NeedsOperator;
+        }
+
+        if newest.name != own.name {
+            return Verdict::Continue;
+        }
+        if self.others_can_elect(is_ordered) {
+            return Verdict::Propose(serving.first().copied());
+        }
+        Verdict::Recover { after: self.latest_epoch() }
+    }
+
+    /// Whether a majority of `newest`'s voters answers, and would accept each other's votes.
+    fn has_usable_quorum(&self, newest: &DataReport) -> bool {
+        let is_usable = |voter: &DataReport| {
+            let has_replaced_key =
+                self.answers.iter().any(|answer| answer.report.name == voter.name && !answer.is_trusted);
+            let is_older_copy = self.reports().any(|other| other.older_copies.contains(&voter.node_id));
+            let is_refused = has_replaced_key || is_older_copy || epoch(voter) != epoch(newest);
+            !has_withdrawn(voter) && !is_refused && is_member(newest, voter)
+        };
+        has_quorum(newest, |name| self.report_of(name).is_some_and(is_usable))
+    }
+
+    /// Whether a majority lacks this node's last committed write. Raft rules that out, so the majority was
+    /// restored.
+    fn quorum_lacks_last_write(&self) -> bool {
+        let own = &self.own;
+        let lacks_it = |voter: &DataReport| is_member(own, voter) && has_writes_beyond(own, voter);
+        has_quorum(own, |name| self.report_of(name).is_some_and(lacks_it))
+    }
+
+    /// Whether any other node could still get a majority without this node. Voters that do not answer
+    /// count for it, unless an operator has given them up.
+    fn others_can_elect(&self, are_missing_lost: bool) -> bool {
+        let may_vote = |name: &str| match self.report_of(name) {
+            Some(voter) => voter.name != self.own.name && !has_withdrawn(voter),
+            None => !are_missing_lost,
+        };
+        let others = self.answers.iter().map(|answer| &answer.report);
+        others
+            .filter(|other| self.is_candidate(other) && !has_withdrawn(other))
+            .any(|other| has_quorum(other, may_vote))
+    }
+
+    /// Returns an epoch whose time and number are the highest that any node knows.
+    fn latest_epoch(&self) -> Epoch {
+        let mut latest = Epoch::default();
+        for data in self.reports().filter_map(|report| report.data.as_ref()) {
+            let epoch = data.epoch.unwrap_or_default();
+            latest.began_ms = latest.began_ms.max(epoch.began_ms);
+            latest.number = latest.number.max(epoch.number).max(number_of(data.term));
+        }
+        latest
+    }
+
+    /// Whether the cluster could go on with this node's data. Data from before a promotion is out of the
+    /// question, since an operator has given it up.
+    fn is_candidate(&self, report: &DataReport) -> bool {
+        let trusted = self.answers.iter().filter(|answer| answer.is_trusted).map(|answer| &answer.report);
+        let promotions = trusted
+            .chain([&self.own])
+            .filter_map(|other| other.data.as_ref())
+            .filter(|data| data.is_promoted);
+        let promoted = promotions.filter_map(|data| data.epoch).max().unwrap_or_default();
+        report.data.is_some() && epoch(report) >= promoted
+    }
+
+    /// Returns the other nodes in whose favour this node may withdraw.
+    fn trusted(&self) -> impl Iterator<Item = &DataReport> {
+        let trusted = self.answers.iter().filter(|answer| answer.is_trusted).map(|answer| &answer.report);
+        trusted.filter(|report| self.is_candidate(report))
+    }
+
+    fn report_of(&self, name: &str) -> Option<&DataReport> {
+        self.reports().find(|report| report.name == name)
+    }
+}
+
+/// Whether each node has committed an entry that the other lacks. One history never has two such nodes.
+pub fn have_forked(one: &DataSummary, other: &DataSummary) -> bool {
+    lacks(other, one, one.committed_index) && lacks(one, other, other.committed_index)
+}
+
+/// Whether `ours` lacks the last write of `theirs`.
+pub fn lacks_last_write(ours: &DataSummary, theirs: &DataSummary) -> bool {
+    lacks(ours, theirs, theirs.last_write_index)
+}
+
+/// Orders data by how new it is. The data whose last write was made under the latest leader comes first, so
+/// writes after a restore outrank those that the restore has lost. Unlike the time of the write itself, that
+/// order stays the same while two clusters go on writing.
+pub fn recency(data: &DataSummary) -> (u64, u64, Epoch, Option<LogId>) {
+    let began_ms = timeline::leader_began_ms(timeline_of(data), data.last_write_index);
+    (began_ms, data.last_write_index, data.epoch.unwrap_or_default(), data.last)
+}
+
+/// Orders nodes for a recovery. The name breaks ties, so that all nodes choose the same one.
+fn rank(report: &DataReport) -> impl Ord + use<> {
+    let votes = voter_sets(report).any(|voters| voters.contains(&report.name));
+    (report.data.as_ref().map(recency), votes, report.name.clone())
+}
+
+/// Whether the history of `one` goes on rather than that of `other`.
+fn prevails(one: &DataReport, other: &DataReport) -> bool {
+    let claim =
+        |node: &DataReport, rival: &DataReport| (has_writes_beyond(node, rival), serves(node), rank(node));
+    claim(one, other) > claim(other, one)
+}
+
+/// Whether `own` can never follow the leader that `serving` has.
+fn is_separate(own: &DataReport, serving: &DataReport) -> bool {
+    let (Some(ours), Some(theirs)) = (&own.data, &serving.data) else { return false };
+    // A promotion fences the earlier epoch by itself.
+    let is_other_epoch = ours.epoch != theirs.epoch && !(theirs.is_promoted && ours.epoch < theirs.epoch);
+    // A node that serves needs no such step: the older copy obeys its refusal.
+    let refuses = !serves(own) && own.older_copies.contains(&serving.node_id);
+    is_other_epoch || refuses || have_forked(ours, theirs)
+}
+
+fn has_writes_beyond(one: &DataReport, other: &DataReport) -> bool {
+    matches!((&one.data, &other.data), (Some(one), Some(other)) if lacks_last_write(other, one))
+}
+
+fn lacks(ours: &DataSummary, theirs: &DataSummary, index: u64) -> bool {
+    timeline::lacks(timeline_of(ours), timeline_of(theirs), index)
+}
+
+pub fn timeline_of(data: &DataSummary) -> &Timeline {
+    static EMPTY: Timeline = Timeline { tenures: Vec::new() };
+    data.timeline.as_ref().unwrap_or(&EMPTY)
+}
+
+/// Whether the names for which `counts` is true are a majority of each set of voters that `report` knows.
+fn has_quorum(report: &DataReport, counts: impl Fn(&str) -> bool) -> bool {
+    let is_majority =
+        |voters: &[String]| voters.iter().filter(|name| counts(name)).count() > voters.len() / 2;
+    voter_sets(report).next().is_some() && voter_sets(report).all(is_majority)
+}
+
+fn voter_sets(report: &DataReport) -> impl Iterator<Item = &[String]> {
+    report.data.iter().flat_map(|data| &data.voters).map(|voters| voters.names.as_slice())
+}
+
+/// Whether `report` lists `node` under the Raft ID that the node has.
+pub fn is_member(report: &DataReport, node: &DataReport) -> bool {
+    report.members.iter().any(|member| member.name == node.name && member.node_id == node.node_id)
+}
+
+pub fn epoch(report: &DataReport) -> Epoch {
+    report.data.as_ref().and_then(|data| data.epoch).unwrap_or_default()
+}
+
+pub fn serves(report: &DataReport) -> bool {
+    report.participation() == Participation::Serving
+}
+
+pub fn has_withdrawn(report: &DataReport) -> bool {
+    report.participation() == Participation::Withdrawn
+}

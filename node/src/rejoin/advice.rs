@@ -1,0 +1,70 @@
+//! Tells an operator what to do at a node that cannot serve. Every node that gives commands gives the same
+//! ones, so that running them at each node leaves one cluster.
+
+use conclave_core::doctor::quoted;
+
+use crate::node::comparison::Advice;
+use crate::raft::comparison::recovery::{Survey, Verdict, has_withdrawn, serves};
+
+pub fn of(survey: &Survey, verdict: &Verdict<'_>) -> Option<Advice> {
+    match verdict {
+        Verdict::NeedsOperator => Some(of_lost_majority(survey)),
+        Verdict::Rejoin(_) => of_sealed_cluster(survey),
+        Verdict::Continue | Verdict::MakeWay(_) | Verdict::Propose(_) | Verdict::Recover { .. } => None,
+    }
+}
+
+fn of_lost_majority(survey: &Survey) -> Advice {
+    let Some(newest) = survey.newest() else {
+        return Advice {
+            waits_for: "for a node with usable data. Start the other nodes. If none has any, stop them all, and run this".to_owned(),
+            commands: vec!["conclave doctor -data-dir=DIR".to_owned()],
+        };
+    };
+
+    let unknown = survey.unknown_voters().join(", ");
+    let waits_for = format!(
+        "for the data of {unknown}. If you start them with it, nothing is lost. If it is lost for good, go on with that of {}",
+        newest.name
+    );
+
+    // Only a node whose Raft runs can check the operator's token.
+    let running = survey.reports().filter(|report| report.data.is_some() && !has_withdrawn(report));
+    if let Some(running) = running.max_by_key(|report| (!report.is_sealed, &report.name)) {
+        let address = quoted(&running.api_addr);
+        let mut commands = Vec::new();
+        if running.is_sealed {
+            commands.push(format!("conclave operator unseal -address={address}"));
+        }
+        commands.push(format!("conclave operator recover -address={address}"));
+        commands.push(format!("conclave operator recover -address={address} -apply"));
+        return Advice { waits_for, commands };
+    }
+
+    if newest.name != survey.own.name {
+        return Advice {
+            waits_for: format!("{waits_for}: run 'conclave doctor' there"),
+            commands: Vec::new(),
+        };
+    }
+    Advice {
+        waits_for: format!(
+            "{waits_for}, although newer data has existed: stop this node, run this, and start it again"
+        ),
+        commands: vec!["conclave operator recover -data-dir=DIR -force -apply".to_owned()],
+    }
+}
+
+/// Advises to unseal the cluster that this node wants to join, since only an unsealed leader readmits it.
+fn of_sealed_cluster(survey: &Survey) -> Option<Advice> {
+    let mut serving = survey.reports().filter(|report| serves(report));
+    let first = serving.next()?;
+    if !first.is_sealed || serving.any(|other| !other.is_sealed) {
+        return None;
+    }
+
+    Some(Advice {
+        waits_for: format!("for {} to be unsealed", first.name),
+        commands: vec![format!("conclave operator unseal -address={}", quoted(&first.api_addr))],
+    })
+}

@@ -1,0 +1,81 @@
+//! `POST sys/cluster/recover`: lets the cluster go on without the voters that are lost, from the newest data of the
+//! others. The request only gives the order. The nodes carry it out by themselves ([`crate::rejoin`]).
+
+use conclave_api::cluster::site::{ClusterRecovery, ClusterRecoveryRequest, RemainingData};
+use conclave_core::doctor::{Finding, quoted, shown};
+use conclave_proto::peer::DataReport;
+use conclave_schema::field::Fields;
+
+use super::promotion::MAY_BE_LOST;
+use crate::envelope::Shape;
+use crate::failure::Failure;
+use crate::node::Node;
+use crate::node::comparison::ANSWER_TIMEOUT;
+use crate::raft::Member;
+use crate::raft::comparison::recovery::has_withdrawn;
+use crate::service::answer::Answer;
+use crate::service::call::Call;
+
+pub async fn recover(node: &Node, call: &Call) -> Result<Answer, Failure> {
+    // Refuse unknown fields, so that a misspelt `dry_run` does not recover.
+    let body = call.json()?;
+    if body.keys().any(|field| !Fields(&[ClusterRecoveryRequest::FIELDS]).has(field)) {
+        return Err(Failure::invalid("this request takes only the field dry_run"));
+    }
+    let ClusterRecoveryRequest { dry_run } = ClusterRecoveryRequest::parse(body)?;
+
+    let survey = node.survey(ANSWER_TIMEOUT).await;
+    let survey = survey
+        .ok_or_else(|| Failure::Overloaded("this node is restarting: try again in a moment".to_owned()))?;
+    if survey.can_serve() {
+        return Err(Failure::invalid(
+            "the cluster has a leader, or enough voters to elect one, so nothing was changed: see 'conclave members'",
+        ));
+    }
+    let newest = survey.newest().and_then(|report| Some((&report.name, report.data.as_ref()?)));
+    let (name, data) = newest.ok_or_else(|| Failure::invalid("no node that answers has usable data"))?;
+
+    if !dry_run {
+        tracing::warn!(from = name, "an operator has ordered a recovery");
+        node.comparisons.order_recovery();
+    }
+    let recovery = ClusterRecovery {
+        ordered: !dry_run,
+        node: name.clone(),
+        data_time: shown(data.time_ms),
+        remaining: survey.reports().filter_map(remaining_data).collect(),
+        left_out: survey.unknown_voters().into_iter().map(str::to_owned).collect(),
+        may_be_lost: MAY_BE_LOST.map(str::to_owned).into(),
+    };
+    Ok(Answer::data(&recovery, Shape::Envelope))
+}
+
+fn remaining_data(report: &DataReport) -> Option<RemainingData> {
+    let data = report.data.as_ref()?;
+    let last = data.last.unwrap_or_default();
+    Some(RemainingData {
+        node: report.name.clone(),
+        last_term: last.term,
+        last_index: last.index,
+        data_time: shown(data.time_ms),
+    })
+}
+
+/// Returns `doctor`'s finding for a member that runs and waits to be readmitted.
+pub async fn of_waiting_member(node: &Node, member: &Member) -> Option<Finding> {
+    let report = node.compare(&member.node.cluster_addr, ANSWER_TIMEOUT).await?.report;
+    if report.name != member.node.name || !has_withdrawn(&report) || report.waits_for.is_empty() {
+        return None;
+    }
+
+    let problem = format!("The node runs, and waits to be readmitted: {}", report.waits_for);
+    if !report.awaits_shares {
+        return Some(Finding::new(
+            "node-rejoining",
+            problem,
+            "If this lasts, run 'conclave doctor' at that node",
+        ));
+    }
+    let finding = Finding::new("node-rejoining", problem, "Run this once for each key share that is needed");
+    Some(finding.with_command(format!("conclave operator unseal -address={}", quoted(&report.api_addr))))
+}
