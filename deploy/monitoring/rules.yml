@@ -126,19 +126,23 @@ groups:
           description: "The node is up and unsealed, but cannot answer requests. sys/health returns the reason."
 
       - alert: ConclaveDiskNearlyFull
-        expr: conclave_disk_free_bytes / conclave_disk_size_bytes < 0.1
+        expr: >-
+          conclave_disk_free_bytes / conclave_disk_size_bytes < 0.1
+          or label_replace(conclave_disk_free_inodes / conclave_disk_size_inodes < 0.1, "unit", "inodes", "", "")
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk is free"
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk is free{{ if $labels.unit }} (inodes){{ end }}"
           description: "The cluster refuses writes before its disks are full. conclave doctor names what grows."
 
       - alert: ConclaveDiskFillsUp
-        expr: predict_linear(conclave_disk_free_bytes[1d], 7 * 86400) < 0
+        expr: >-
+          predict_linear(conclave_disk_free_bytes[1d], 7 * 86400) < 0
+          or label_replace(predict_linear(conclave_disk_free_inodes[1d], 7 * 86400) < 0, "unit", "inodes", "", "")
         for: 6h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: at this rate the disk is full within a week"
+          summary: "{{ $labels.instance }}: at this rate the disk is full within a week{{ if $labels.unit }} (inodes){{ end }}"
           description: "conclave doctor names what grows."
 
       - alert: ConclaveWritesRefused
@@ -163,11 +167,13 @@ groups:
           description: "conclave doctor names its address."
 
       - alert: ConclaveAuditDiskNearlyFull
-        expr: conclave_audit_disk_free_bytes / conclave_audit_disk_size_bytes < 0.1
+        expr: >-
+          conclave_audit_disk_free_bytes / conclave_audit_disk_size_bytes < 0.1
+          or label_replace(conclave_audit_disk_free_inodes / conclave_audit_disk_size_inodes < 0.1, "unit", "inodes", "", "")
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk of audit device {{ $labels.device }} is free"
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk of audit device {{ $labels.device }} is free{{ if $labels.unit }} (inodes){{ end }}"
           description: "A node that cannot write its audit log refuses all requests."
 
       - alert: ConclaveNoAuditDevice

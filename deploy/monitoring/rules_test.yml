@@ -513,6 +513,39 @@ tests:
               summary: "conclave: a client floods a node (connections)"
               description: "conclave doctor names its address."
 
+  - name: disks with free bytes that run out of inodes
+    interval: 5m
+    input_series:
+      - {series: 'conclave_disk_free_bytes{job="conclave", instance="n1"}', values: 90x100}
+      - {series: 'conclave_disk_size_bytes{job="conclave", instance="n1"}', values: 100x100}
+      - {series: 'conclave_disk_free_inodes{job="conclave", instance="n1"}', values: 5x100}
+      - {series: 'conclave_disk_size_inodes{job="conclave", instance="n1"}', values: 100x100}
+      - {series: 'conclave_disk_free_inodes{job="conclave", instance="n2"}', values: 10000-10x100}
+      - {series: 'conclave_audit_disk_free_inodes{job="conclave", instance="n1", device="file"}', values: 5x100}
+      - {series: 'conclave_audit_disk_size_inodes{job="conclave", instance="n1", device="file"}', values: 100x100}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: ConclaveDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, instance: n1, unit: inodes}
+            exp_annotations:
+              summary: "n1: 5% of the disk is free (inodes)"
+              description: "The cluster refuses writes before its disks are full. conclave doctor names what grows."
+      - eval_time: 20m
+        alertname: ConclaveAuditDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, instance: n1, device: file, unit: inodes}
+            exp_annotations:
+              summary: "n1: 5% of the disk of audit device file is free (inodes)"
+              description: "A node that cannot write its audit log refuses all requests."
+      - eval_time: 7h
+        alertname: ConclaveDiskFillsUp
+        exp_alerts:
+          - exp_labels: {severity: warning, job: conclave, instance: n2, unit: inodes}
+            exp_annotations:
+              summary: "n2: at this rate the disk is full within a week (inodes)"
+              description: "conclave doctor names what grows."
+
   - name: a disk that fills slowly
     interval: 5m
     input_series:

@@ -1,4 +1,4 @@
-//! How much room a disk of the node has, and for how long that will last.
+//! How many bytes and inodes a disk of the node has left, and for how long that will last.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -8,15 +8,71 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub const MIB: u64 = 1024 * 1024;
+/// What an operator can do about a lack of inodes. The node's own files are few, so deleting secrets does not help.
+pub const FREE_INODES: &str = "Delete other programs' files from the disk, or enlarge it: 'df -i' shows its inodes, and \
+                               'du --inodes -x' what takes them";
 /// The trend is taken from a sample every half hour, over a day.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(30 * 60);
 const SAMPLES_MAX: usize = 49;
 
-/// The free space and the size of a disk, in bytes.
+/// What a disk can run out of. The file system reports either shortage as "No space left on device".
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unit {
+    Bytes,
+    /// Each file and each folder takes one inode.
+    Inodes,
+}
+
+impl Unit {
+    /// Says that a disk has run out of this unit, as the predicate of a sentence about the disk.
+    pub fn describe_lack(self) -> &'static str {
+        match self {
+            Self::Bytes => "is full",
+            Self::Inodes => "has run out of inodes",
+        }
+    }
+}
+
+/// How many bytes or inodes of a disk are free for this node, and how many the disk has.
 #[derive(Debug, Clone, Copy)]
-pub struct Space {
+pub struct Supply {
+    pub unit: Unit,
     pub free: u64,
     pub size: u64,
+}
+
+impl Supply {
+    /// Returns how much a flush of log and state may take, or less on a tiny disk. The reserves are multiples
+    /// of this.
+    pub fn per_flush(self) -> u64 {
+        let most = match self.unit {
+            Unit::Bytes => 16 * MIB,
+            Unit::Inodes => 64,
+        };
+        (self.size / 16).min(most)
+    }
+
+    /// Returns how much must stay free for flushes. New data is refused before it would take any of that.
+    pub fn kept_free(self) -> u64 {
+        3 * self.per_flush()
+    }
+
+    /// Whether only the reserve is left.
+    pub fn is_full(self) -> bool {
+        self.free < 2 * self.per_flush()
+    }
+
+    pub fn allows_flush(self) -> bool {
+        self.free >= self.per_flush() / 2
+    }
+}
+
+/// One measurement of a disk.
+#[derive(Debug, Clone, Copy)]
+pub struct Space {
+    pub bytes: Supply,
+    /// `None` if the file system does not limit the number of files, or does not report its limit.
+    pub inodes: Option<Supply>,
 }
 
 impl Space {
@@ -26,30 +82,38 @@ impl Space {
         // Leave out the reserved blocks, because even root cannot use all of them.
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         let size = disk.f_blocks.saturating_mul(disk.f_frsize);
-        Ok((size > 0).then_some(Self { free, size }))
+        let bytes = Supply { unit: Unit::Bytes, free, size };
+        Ok((size > 0).then_some(Self { bytes, inodes: reported_inodes(disk.f_favail, disk.f_files) }))
     }
 
-    /// Returns how many bytes a flush of log and state writes, or less on a tiny disk. The reserves are
-    /// multiples of this.
-    pub fn flush_bytes(self) -> u64 {
-        (self.size / 16).min(16 * MIB)
+    /// Returns the bytes, and then the inodes. XFS and ZFS make inodes from free bytes, so if both are short,
+    /// the bytes are the cause.
+    pub fn supplies(self) -> impl Iterator<Item = Supply> {
+        std::iter::once(self.bytes).chain(self.inodes)
     }
 
-    /// Whether only the reserve is left.
-    pub fn is_full(self) -> bool {
-        self.free < 2 * self.flush_bytes()
+    /// Returns what the disk has run out of, if anything.
+    pub fn exhausted(self) -> Option<Unit> {
+        self.supplies().find(|supply| supply.is_full()).map(|supply| supply.unit)
     }
 
     pub fn allows_flush(self) -> bool {
-        self.free >= self.flush_bytes() / 2
+        self.supplies().all(Supply::allows_flush)
     }
 }
 
-/// The last measurement of a disk, and its trend. Requests never measure, because a disk may hang.
+/// Returns the inodes that a file system reports, unless its numbers mean "no limit". Btrfs reports a total of
+/// zero, and some network file systems report more free inodes than they have.
+fn reported_inodes(free: u64, size: u64) -> Option<Supply> {
+    (size > 0 && free <= size).then_some(Supply { unit: Unit::Inodes, free, size })
+}
+
+/// The last measurement of a disk, and its trends. Requests never measure, because a disk may hang.
 #[derive(Default)]
 pub struct Disk {
     space: Mutex<Option<Space>>,
-    samples: Mutex<VecDeque<(Instant, i64)>>,
+    byte_trend: Trend,
+    inode_trend: Trend,
 }
 
 impl Disk {
@@ -60,20 +124,35 @@ impl Disk {
         Ok(space)
     }
 
-    /// Returns the bytes that are free for this node and the disk's size, or `None` without a measurement.
-    pub fn bytes(&self) -> Option<(u64, u64)> {
-        self.space().map(|space| (space.free, space.size))
-    }
-
     pub fn space(&self) -> Option<Space> {
         *self.space.lock()
     }
 
-    /// Notes how many bytes are left until requests are refused.
-    pub fn note_headroom(&self, bytes: i64) {
+    /// Returns the supplies of the last measurement, or nothing without one.
+    pub fn supplies(&self) -> impl Iterator<Item = Supply> + use<> {
+        self.space().into_iter().flat_map(Space::supplies)
+    }
+
+    pub fn trend(&self, unit: Unit) -> &Trend {
+        match unit {
+            Unit::Bytes => &self.byte_trend,
+            Unit::Inodes => &self.inode_trend,
+        }
+    }
+}
+
+/// How the headroom of one supply has changed over the last day.
+#[derive(Default)]
+pub struct Trend {
+    samples: Mutex<VecDeque<(Instant, i64)>>,
+}
+
+impl Trend {
+    /// Notes how much is left until requests are refused.
+    pub fn note_headroom(&self, headroom: i64) {
         let mut samples = self.samples.lock();
         if samples.front().is_none_or(|(taken, _)| taken.elapsed() >= SAMPLE_INTERVAL) {
-            samples.push_front((Instant::now(), bytes));
+            samples.push_front((Instant::now(), headroom));
             samples.truncate(SAMPLES_MAX);
         }
     }
@@ -100,11 +179,25 @@ mod tests {
     #[test]
     fn a_disk_is_known_only_once_it_was_measured() {
         let disk = Disk::default();
-        assert!(disk.bytes().is_none());
+        assert!(disk.space().is_none());
         disk.measure(&std::env::temp_dir()).unwrap();
-        let (free, size) = disk.bytes().unwrap();
+        let Supply { free, size, .. } = disk.space().unwrap().bytes;
         assert!(free <= size && size > 0);
         assert!(disk.measure(Path::new("/nonexistent")).is_err());
+    }
+
+    #[test]
+    fn only_a_file_system_that_counts_inodes_can_run_out_of_them() {
+        let space = |free_bytes, free, size| Space {
+            bytes: Supply { unit: Unit::Bytes, free: free_bytes, size: 2_000 * MIB },
+            inodes: reported_inodes(free, size),
+        };
+        for roomy in [space(900 * MIB, 0, 0), space(900 * MIB, u64::MAX, 7), space(900 * MIB, 128, 9_000)] {
+            assert!(roomy.exhausted().is_none() && roomy.allows_flush(), "{roomy:?}");
+        }
+        assert_eq!(space(900 * MIB, 127, 9_000).exhausted(), Some(Unit::Inodes));
+        assert!(!space(900 * MIB, 0, 9_000).allows_flush());
+        assert_eq!(space(0, 0, 9_000).exhausted(), Some(Unit::Bytes));
     }
 
     #[tokio::test(start_paused = true)]
@@ -112,12 +205,12 @@ mod tests {
         for (headrooms, intervals) in
             [(&[120, 110, 100][..], Some(10)), (&[900, 100, 100], None), (&[120, 110], None)]
         {
-            let disk = Disk::default();
+            let trend = Trend::default();
             for headroom in headrooms {
-                disk.note_headroom(*headroom);
+                trend.note_headroom(*headroom);
                 tokio::time::advance(SAMPLE_INTERVAL).await;
             }
-            assert_eq!(disk.time_until_full(), intervals.map(|count| SAMPLE_INTERVAL * count));
+            assert_eq!(trend.time_until_full(), intervals.map(|count| SAMPLE_INTERVAL * count));
         }
     }
 }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use conclave_kernel::{Error, Operation};
 
+use crate::cluster::space::Shortage;
+
 /// How soon a client may try again when the cluster has no leader.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The text that clients look for in a refusal of status 403.
 const DENIED: &str = "permission denied";
 const NOT_ALLOWED: &str = "the token's policies do not allow this";
-const NO_SPACE: &str = "Nothing was changed. Enlarge the disks, or delete data and purge it from the trash: 'conclave doctor' \
-                        names what grows";
 const UNRECORDED: &str = "no required audit device of this node accepts records, so nothing was done: see the node's log, or use \
                           another node. If its disk is full, free some space. If a collector is gone for good, \
                           restart one node with --audit-file=audit.log, and run \
@@ -103,7 +103,7 @@ pub enum Failure {
     /// No audit device took the response's record, so the response is withheld.
     AnswerUnrecorded,
     /// The write was refused for lack of disk space. The text says which writes are being refused.
-    NoSpace(&'static str),
+    NoSpace(Shortage),
     /// The node cannot take the request now, mostly because too much is waiting.
     Overloaded(String),
     /// The leader has refused a forwarded request.
@@ -276,7 +276,9 @@ impl Failure {
                               'X-Conclave-Idempotency-Key'"
                     .to_owned()
             }
-            Self::NoSpace(shortage) => format!("{shortage}. {NO_SPACE}"),
+            Self::NoSpace(shortage) => {
+                format!("{}. Nothing was changed. {}", shortage.describe(), shortage.remedy())
+            }
             Self::Unrecorded => UNRECORDED.to_owned(),
             Self::AnswerUnrecorded => "no required audit device of this node accepted the record of the \
                                        response, which is withheld: the change may have been made. See the \

@@ -11,6 +11,8 @@ use tokio::sync::watch;
 
 /// The C library's text for EIO, which RocksDB repeats.
 const UNREADABLE: &str = "Input/output error";
+/// The C library's text for ENOSPC, which misleads if a disk has free bytes and no inodes.
+const NO_SPACE: &str = "No space left on device";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
@@ -32,7 +34,11 @@ impl Default for Faults {
 impl Faults {
     /// Reports an error after which a component cannot continue. openraft passes on storage errors only as
     /// text.
-    pub fn report(&self, message: String) {
+    pub fn report(&self, mut message: String) {
+        if message.contains(NO_SPACE) {
+            message.push_str(". Free bytes or inodes on that disk: 'df -h' and 'df -i' show which it lacks");
+        }
+
         let is_damage = is_damage_message(&message);
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();

@@ -12,6 +12,7 @@ use conclave_kernel::{Mount, MountTable};
 use metrics::gauge;
 
 use crate::cluster::Cluster;
+use crate::disk::Unit;
 use crate::fair::Resource;
 use crate::health::{self, Problem};
 use crate::metrics::{HEAVY_CALLER, LEASES, QUEUED, QUOTA_LEASES, QUOTA_LEASES_MAX};
@@ -35,9 +36,13 @@ pub fn observe(node: &Node) {
         gauge!("conclave_not_serving", "reason" => code).set(flag(has(&[code])));
     }
 
-    if let Some((free, size)) = node.disk.bytes() {
-        gauge!("conclave_disk_free_bytes").set(free as f64);
-        gauge!("conclave_disk_size_bytes").set(size as f64);
+    for supply in node.disk.supplies() {
+        let (free, size) = match supply.unit {
+            Unit::Bytes => ("conclave_disk_free_bytes", "conclave_disk_size_bytes"),
+            Unit::Inodes => ("conclave_disk_free_inodes", "conclave_disk_size_inodes"),
+        };
+        gauge!(free).set(supply.free as f64);
+        gauge!(size).set(supply.size as f64);
     }
     for (certificate, until) in node.certificate_expiries() {
         let until = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
@@ -80,10 +85,16 @@ fn observe_audit_devices(node: &Node, cluster: &Cluster) {
         gauge!("conclave_audit_devices").set(devices.as_ref().map_or(0, |devices| devices.count()) as f64);
     }
 
-    let (Some(devices), Some((free, size))) = (devices, node.audit_disk.bytes()) else { return };
+    let Some(devices) = devices else { return };
     for (name, ..) in devices.iter().filter(|(_, type_name, _)| *type_name == "file") {
-        gauge!("conclave_audit_disk_free_bytes", "device" => name.to_owned()).set(free as f64);
-        gauge!("conclave_audit_disk_size_bytes", "device" => name.to_owned()).set(size as f64);
+        for supply in node.audit_disk.supplies() {
+            let (free, size) = match supply.unit {
+                Unit::Bytes => ("conclave_audit_disk_free_bytes", "conclave_audit_disk_size_bytes"),
+                Unit::Inodes => ("conclave_audit_disk_free_inodes", "conclave_audit_disk_size_inodes"),
+            };
+            gauge!(free, "device" => name.to_owned()).set(supply.free as f64);
+            gauge!(size, "device" => name.to_owned()).set(supply.size as f64);
+        }
     }
 }
 

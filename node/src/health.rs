@@ -9,6 +9,7 @@ use conclave_proto::peer::Reason;
 
 use crate::backup::slot;
 use crate::cluster::Cluster;
+use crate::disk::Unit;
 use crate::formation::progress::Progress;
 use crate::node::Node;
 use crate::node::comparison::Advice;
@@ -44,7 +45,7 @@ pub enum Problem {
     },
     Restoring,
     AuditBlocked,
-    DiskFull,
+    DiskFull(Unit),
     /// The requests of the `initialize` blocks are not done. The message says what holds them up.
     Initializing(Option<String>),
     /// What the node waits for. This only ever accompanies another problem.
@@ -68,7 +69,7 @@ impl Problem {
             Self::NoLeader { .. } => "no_leader",
             Self::Restoring => "restoring",
             Self::AuditBlocked => "audit_blocked",
-            Self::DiskFull => DISK_FULL,
+            Self::DiskFull(_) => DISK_FULL,
             Self::Initializing(_) => "initializing",
             Self::Waiting(_) => "waiting",
         }
@@ -106,7 +107,8 @@ impl Problem {
             Self::AuditBlocked => {
                 "audit blocked: no required audit device of this node accepts records".to_owned()
             }
-            Self::DiskFull => "disk full: this node has no room for more data".to_owned(),
+            Self::DiskFull(Unit::Bytes) => "disk full: this node has no room for more data".to_owned(),
+            Self::DiskFull(Unit::Inodes) => "disk full: this node has no inodes for more files".to_owned(),
             Self::Initializing(None) => "the requests of the initialize blocks are being made".to_owned(),
             Self::Initializing(Some(trouble)) => format!("the cluster is not initialized yet: {trouble}"),
             Self::Waiting(reason) => format!("waiting: {reason}"),
@@ -184,8 +186,8 @@ fn own_problems(node: &Node) -> Vec<Problem> {
     if node.audit().is_blocked() {
         problems.push(Problem::AuditBlocked);
     }
-    if cluster.space.is_full_alone() {
-        problems.push(Problem::DiskFull);
+    if let Some(unit) = cluster.space.exhausted_alone() {
+        problems.push(Problem::DiskFull(unit));
     }
     if let Ok(Some(progress)) = Progress::load(&cluster) {
         problems.push(Problem::Initializing(progress.value.trouble.clone()));
@@ -260,7 +262,7 @@ mod tests {
             Problem::NoLeader { disk_hangs: false },
             Problem::Restoring,
             Problem::AuditBlocked,
-            Problem::DiskFull,
+            Problem::DiskFull(Unit::Bytes),
             Problem::Initializing(None),
         ];
         assert_eq!(all.map(|problem| problem.code()), Problem::CODES);

@@ -6,8 +6,9 @@ use conclave_kernel::time::time_text;
 
 use crate::cluster::Cluster;
 use crate::cluster::clock::ACCEPT_COMMAND;
+use crate::cluster::space::Shortage;
 use crate::cluster::writers::Volume;
-use crate::disk::MIB;
+use crate::disk::{MIB, Unit};
 use crate::node::Node;
 
 /// This many recent logins from one address at one mount are a flood. The count halves every ten minutes, so
@@ -76,6 +77,14 @@ fn finding(problem: String, remedy: &str) -> Finding {
 
 fn of_shortage(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let Some(shortage) = cluster.shortage() else { return Vec::new() };
+    if shortage == Shortage::Full(Unit::Inodes) {
+        let remedy = format!(
+            "{}. Writes resume by themselves. Never delete *.log in a data directory",
+            shortage.remedy()
+        );
+        return vec![finding(format!("Space is short: {}", shortage.describe()), &remedy)];
+    }
+
     let problem = format!("Space is short: {}. {}", shortage.describe(), what_grows(cluster));
     let remedy = "Enlarge the disks, or delete what is not needed and purge it from the trash. Writes resume by themselves. Never \
                   delete *.log in a data directory";
@@ -155,7 +164,7 @@ fn of_files(_: &Node, cluster: &Cluster) -> Vec<Finding> {
             "Keep cleanup jobs and log rotation away from the data directory: its *.log files hold data",
         )
     });
-    let failure = cluster.files.failure().map(|error| {
+    let failure = cluster.files.loss().map(|error| {
         let problem = format!(
             "A file of the data directory cannot be restored, so the node may not start again: {error}"
         );

@@ -263,10 +263,14 @@ impl Db {
     }
 
     /// Writes all memtables to disk and waits for it.
+    ///
+    /// # Errors
+    /// After [`StorageError::NoNewFiles`] the instance is unchanged, and goes on accepting writes.
     pub fn flush(&self, families: &[&'static str]) -> Result<(), StorageError> {
         let families: Vec<_> = families.iter().map(|name| self.family(name)).collect();
         match self {
             Self::Rocks(db) => {
+                rocks::check_new_files(db.path())?;
                 let families: Vec<&ColumnFamily> = families.iter().map(Family::rocks).collect();
                 Ok(db.flush_cfs_opt(&families, &rocksdb::FlushOptions::default())?)
             }
@@ -276,7 +280,10 @@ impl Db {
 
     pub fn checkpoint(&self, folder: &Path) -> Result<(), StorageError> {
         match self {
-            Self::Rocks(db) => Ok(Checkpoint::new(db)?.create_checkpoint_with_log_size(folder, NEVER_FLUSH)?),
+            Self::Rocks(db) => {
+                rocks::check_new_files(db.path())?;
+                Ok(Checkpoint::new(db)?.create_checkpoint_with_log_size(folder, NEVER_FLUSH)?)
+            }
             Self::Custom(instance) => {
                 instance.checkpoint(folder).map_err(StorageError::io("make a checkpoint in", folder))
             }

@@ -45,6 +45,9 @@ pub enum StorageError {
     /// An earlier write has failed. Nothing is written any more until the process is restarted.
     #[error("storage stopped after an error: {0}")]
     Stopped(String),
+    /// An operation was not begun, because it would have to create files. It can be tried again later.
+    #[error("no files can be created in {}: {source}", .folder.display())]
+    NoNewFiles { folder: PathBuf, source: io::Error },
     #[error("cannot {what}: {source}")]
     Io { what: String, source: io::Error },
     #[error("RocksDB: {0}")]
@@ -87,13 +90,30 @@ impl StorageError {
 impl From<StorageError> for io::Error {
     fn from(error: StorageError) -> Self {
         let kind = match &error {
-            StorageError::Io { source, .. } => source.kind(),
+            StorageError::Io { source, .. } | StorageError::NoNewFiles { source, .. } => source.kind(),
             StorageError::Damaged(_) | StorageError::Convert(_) | StorageError::Snapshot(_) => {
                 io::ErrorKind::InvalidData
             }
             _ => io::ErrorKind::Other,
         };
         Self::new(kind, error)
+    }
+}
+
+/// Why a round of [`crate::Upkeep`] has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum UpkeepError {
+    /// A file is known to be deleted or emptied, and its data could not be saved again.
+    #[error(transparent)]
+    Lost(io::Error),
+    /// Files could not be examined or flushed. That is no sign of a loss.
+    #[error(transparent)]
+    Hindered(#[from] io::Error),
+}
+
+impl From<StorageError> for UpkeepError {
+    fn from(error: StorageError) -> Self {
+        Self::Hindered(error.into())
     }
 }
 

@@ -10,6 +10,7 @@
 //! | RocksDB's manifest, and small files | a copy in memory |
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use rocksdb::DB;
 
 use crate::durable;
+use crate::error::{StorageError, UpkeepError};
 use crate::torn::write_ahead_logs;
 
 /// Files that are only ever replaced as a whole, with their last content.
@@ -27,7 +29,7 @@ pub struct SmallFiles(BTreeMap<PathBuf, Vec<u8>>);
 impl SmallFiles {
     /// Restores the file at `path` if it is missing or empty, and otherwise remembers its content. Returns
     /// the content, which is empty if the file has never been seen.
-    pub fn guard(&mut self, path: &Path, restored: &mut Vec<PathBuf>) -> io::Result<&[u8]> {
+    pub fn guard(&mut self, path: &Path, restored: &mut Vec<PathBuf>) -> Result<&[u8], UpkeepError> {
         let known = self.0.entry(path.to_owned()).or_default();
         match durable::read(path)?.filter(|content| !content.is_empty()) {
             Some(content) => *known = content,
@@ -52,18 +54,23 @@ pub struct InstanceFiles {
     wal: Option<(PathBuf, u64, u64)>,
     /// When the inode of `CURRENT` last changed.
     touched: Option<(i64, i64)>,
+    /// Whether the write-ahead log may have lost data, and no flush has saved that data yet.
+    pub needs_flush: bool,
 }
 
 impl InstanceFiles {
     /// Restores the instance's lost files, except for the write-ahead log, and adds their paths to
     /// `restored`.
-    pub fn guard(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> io::Result<()> {
+    pub fn guard(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> Result<(), UpkeepError> {
         if self.folder != db.path() {
             *self = Self { folder: db.path().to_owned(), ..Self::default() };
         }
 
         // The file `CURRENT` names the manifest that is in use.
         let current = self.small.guard(&self.folder.join("CURRENT"), restored)?;
+        if current.is_empty() {
+            return Err(lost(&self.folder.join("CURRENT"), "it was deleted or emptied"));
+        }
         let path = self.folder.join(String::from_utf8_lossy(current).trim());
         let number = |path: &Path| path.to_str()?.rsplit('-').next()?.parse::<u64>().ok();
         let manifest = match &mut self.manifest {
@@ -84,18 +91,19 @@ impl InstanceFiles {
 
     /// Keeps each live table file open, and restores a deleted one from its open descriptor. Fails if a table
     /// was truncated, or was deleted before it could be opened here.
-    fn guard_tables(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> io::Result<()> {
+    fn guard_tables(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> Result<(), UpkeepError> {
         let live = live_tables(db)?;
         self.tables.retain(|path, _| live.contains_key(path));
 
         for (path, bytes) in live {
-            let error = match File::open(&path) {
-                Ok(file) if file.metadata()?.len() < bytes => io::Error::other("it was emptied or cut short"),
+            let is_deleted = match File::open(&path) {
+                Ok(file) if file.metadata()?.len() < bytes => false,
                 Ok(file) => {
                     self.tables.insert(path, file);
                     continue;
                 }
-                Err(error) => error,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => true,
+                Err(error) => return Err(StorageError::io("open", &path)(error).into()),
             };
 
             // A compaction may have finished and removed the table meanwhile.
@@ -103,10 +111,10 @@ impl InstanceFiles {
                 continue;
             }
 
-            let Some(file) = self.tables.get_mut(&path).filter(|_| error.kind() == io::ErrorKind::NotFound)
-            else {
-                return Err(io::Error::other(format!("{}: {error}", path.display())));
-            };
+            if !is_deleted {
+                return Err(lost(&path, "it was emptied or cut short"));
+            }
+            let Some(file) = self.tables.get_mut(&path) else { return Err(lost(&path, "it was deleted")) };
             file.rewind()?;
             restore(&path, file)?;
             restored.push(path);
@@ -170,12 +178,15 @@ struct Manifest {
 }
 
 impl Manifest {
-    fn open(path: PathBuf) -> io::Result<Self> {
-        let open = File::options().read(true).write(true).open(&path)?;
-        Ok(Self { path, open, content: Vec::new() })
+    fn open(path: PathBuf) -> Result<Self, UpkeepError> {
+        match File::options().read(true).write(true).open(&path) {
+            Ok(open) => Ok(Self { path, open, content: Vec::new() }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(lost(&path, "it was deleted")),
+            Err(error) => Err(StorageError::io("open", &path)(error).into()),
+        }
     }
 
-    fn guard(&mut self, restored: &mut Vec<PathBuf>) -> io::Result<()> {
+    fn guard(&mut self, restored: &mut Vec<PathBuf>) -> Result<(), UpkeepError> {
         // Compare the open file with the copy: rewrite it if it lost content, and remember what RocksDB has
         // appended.
         let open = self.open.metadata()?;
@@ -184,8 +195,8 @@ impl Manifest {
             self.open.rewind()?;
             self.open.read_to_end(&mut found)?;
             if !found.starts_with(&self.content) {
-                self.open.write_all_at(&self.content, 0)?;
-                self.open.sync_data()?;
+                let rewritten = self.open.write_all_at(&self.content, 0).and_then(|()| self.open.sync_data());
+                rewritten.map_err(|error| lost(&self.path, error))?;
                 restored.push(self.path.clone());
             }
             self.content.extend_from_slice(found.get(self.content.len()..).unwrap_or_default());
@@ -198,14 +209,24 @@ impl Manifest {
             }
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => restored.push(self.path.clone()),
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         }
         restore(&self.path, &mut self.content.as_slice())
     }
 }
 
+/// Returns the error for a lost file that cannot be put back.
+pub fn lost(path: &Path, reason: impl Display) -> UpkeepError {
+    UpkeepError::Lost(io::Error::other(format!("{}: {reason}", path.display())))
+}
+
+/// Puts back a lost file.
+fn restore(path: &Path, content: &mut impl io::Read) -> Result<(), UpkeepError> {
+    write_with_folder(path, content).map_err(|error| lost(path, error))
+}
+
 /// Writes a file durably, also if its folder is gone.
-fn restore(path: &Path, content: &mut impl io::Read) -> io::Result<()> {
+fn write_with_folder(path: &Path, content: &mut impl io::Read) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     let draft = path.with_file_name("restoring");
     let mut file = File::create(&draft)?;

@@ -59,6 +59,9 @@ const MANIFEST_BYTES_MAX: usize = 4 * MIB;
 const NO_SUCH_FILE: &str = "No such file or directory";
 /// Files are synced incrementally after this number of bytes, so that a flush does not delay the log's fsync.
 const BYTES_PER_SYNC: u64 = MIB as u64;
+/// How many files a flush may create: a write-ahead log, a table for each family, a manifest with its pointer,
+/// and the first tables of the compaction that follows.
+const FILES_PER_FLUSH: usize = 8;
 
 /// The memory that the instances of one store share.
 #[derive(Clone)]
@@ -113,6 +116,28 @@ pub fn open_state(path: &Path, memory: &Memory, create: bool) -> Result<DB, Stor
     let expiry = family_options(memory, false);
     let meta = meta_options(memory);
     open(&options, path, vec![(RECORDS, records), (EXPIRY, expiry), (META, meta)])
+}
+
+/// Checks that the files of a flush can be created in the instance's folder, by creating as many.
+///
+/// RocksDB must not find that out itself. Once it has failed to create a write-ahead log, it refuses every
+/// write until it is opened again. The same holds for a table, unless the error is ENOSPC. Measuring the disk
+/// is not enough, because that shows neither quotas, nor permissions, nor a lack of file descriptors.
+pub fn check_new_files(folder: &Path) -> Result<(), StorageError> {
+    let refused = |source| StorageError::NoNewFiles { folder: folder.to_owned(), source };
+
+    // A deleted file keeps its inode and its descriptor until it is closed.
+    let mut open = Vec::new();
+    let path = folder.join("probe");
+    while open.len() < FILES_PER_FLUSH {
+        open.push(File::create(&path).map_err(refused)?);
+        match std::fs::remove_file(&path) {
+            // Another thread may be checking the same folder.
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(refused(error)),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Discards the writes in the state's write-ahead logs that come after a gap. RocksDB would apply them

@@ -92,6 +92,11 @@ impl SnapshotData {
         &self.0.meta
     }
 
+    /// Whether this only stands in for a snapshot that could not be made. It must not be sent.
+    pub fn is_placeholder(&self) -> bool {
+        self.meta().last_log_id.is_none()
+    }
+
     /// Identifies the state: two snapshots with the same ID contain the same records.
     pub fn id(&self) -> &str {
         &self.0.id
@@ -306,14 +311,14 @@ impl SnapshotStore {
         files::create_directory(&self.folder)?;
         let directory = self.draft();
         fill(&state, directory.path())?;
-        Ok(Draft::Unflushed { state, meta, directory })
+        Ok(Draft::Unflushed { state, snapshot: SnapshotData::of_checkpoint(meta, directory) })
     }
 
     /// Turns a draft into a snapshot that may be reported to Raft.
     pub fn finish(&self, draft: Draft) -> Result<SnapshotData, StorageError> {
-        let (state, meta, directory) = match draft {
+        let (state, snapshot) = match draft {
             Draft::Done(snapshot) => return Ok(snapshot),
-            Draft::Unflushed { state, meta, directory } => (state, meta, directory),
+            Draft::Unflushed { state, snapshot } => (state, snapshot),
         };
 
         // Raft may purge the log up to this snapshot, so the state must be on disk first.
@@ -323,8 +328,14 @@ impl SnapshotStore {
         }
         hit(Point::SnapshotFlushed);
 
-        self.forget_before(meta.last_log_id.as_ref());
-        Ok(SnapshotData::of_checkpoint(meta, directory))
+        self.forget_before(snapshot.meta().last_log_id.as_ref());
+        Ok(snapshot)
+    }
+
+    /// Returns a snapshot that covers no entry and has no files. It stands in for a checkpoint that cannot be
+    /// made now, because Raft stops if it gets no snapshot at all.
+    pub fn placeholder(&self) -> SnapshotData {
+        SnapshotData::of_checkpoint(SnapshotMeta::default(), self.draft())
     }
 
     /// Releases the stored snapshot if it is older than `last`, because the log may be purged beyond it.
@@ -402,14 +413,14 @@ impl SnapshotStore {
     }
 }
 
-/// An incomplete snapshot. Dropping it removes its files.
+/// An incomplete snapshot. Dropping its last clone removes its files.
+#[derive(Clone)]
 pub enum Draft {
     /// The current snapshot already holds this state.
     Done(SnapshotData),
     Unflushed {
         state: Arc<StateDb>,
-        meta: SnapshotMeta,
-        directory: Directory,
+        snapshot: SnapshotData,
     },
 }
 

@@ -36,6 +36,8 @@ use crate::types::{
 
 /// How often the node checks whether the checkpoint for another node is still needed.
 const UNUSED_CHECKED_EVERY: Duration = Duration::from_secs(60);
+/// The pause before a snapshot is tried again, while no files can be created.
+const NEW_FILES_PAUSE: Duration = Duration::from_secs(1);
 
 /// A running Raft node on this crate's storage.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -239,7 +241,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
 
         let draft = self.snapshots.without_files(self.shared.state());
-        Some(SnapshotBuilder { snapshots: self.snapshots.clone(), draft: Some(draft) })
+        Some(SnapshotBuilder { snapshots: self.snapshots.clone(), draft: Some(draft), may_wait: true })
     }
 
     /// Creates the checkpoint in this call, while nothing is applied, so that it matches Raft's
@@ -247,7 +249,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let (snapshots, state) = (self.snapshots.clone(), self.shared.state());
         let draft = blocking(move || snapshots.checkpoint(state)).await;
-        SnapshotBuilder { snapshots: self.snapshots.clone(), draft: Some(draft) }
+        SnapshotBuilder { snapshots: self.snapshots.clone(), draft: Some(draft), may_wait: false }
     }
 
     async fn install_snapshot(
@@ -299,10 +301,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Ok(None);
         }
 
-        let made = self.get_snapshot_builder().await.build_snapshot().await?;
-        self.snapshots.make_current(&made.snapshot);
+        let (snapshots, state) = (self.snapshots.clone(), self.shared.state());
+        let made = match blocking(move || snapshots.finish(snapshots.checkpoint(state)?)).await {
+            Err(error @ StorageError::NoNewFiles { .. }) => {
+                tracing::warn!(%error, "a snapshot is postponed");
+                return Ok(Some(self.snapshots.placeholder().into_snapshot()));
+            }
+            outcome => outcome?,
+        };
+
+        self.snapshots.make_current(&made);
         tokio::spawn(forget_unused(Arc::downgrade(&self.snapshots)));
-        Ok(Some(made))
+        Ok(Some(made.into_snapshot()))
     }
 }
 
@@ -322,6 +332,8 @@ async fn forget_unused(snapshots: Weak<SnapshotStore>) {
 pub struct SnapshotBuilder {
     snapshots: Arc<SnapshotStore>,
     draft: Option<Result<Draft, StorageError>>,
+    /// Whether to wait while no files can be created. Only the purge of the log is then delayed.
+    may_wait: bool,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
@@ -330,8 +342,15 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let draft =
             self.draft.take().ok_or_else(|| io::Error::other("a snapshot builder builds only once"))??;
-        let snapshots = self.snapshots.clone();
-        Ok(blocking(move || snapshots.finish(draft)).await?.into_snapshot())
+        loop {
+            let (snapshots, draft) = (self.snapshots.clone(), draft.clone());
+            match blocking(move || snapshots.finish(draft)).await {
+                Err(StorageError::NoNewFiles { .. }) if self.may_wait => {
+                    tokio::time::sleep(NEW_FILES_PAUSE).await;
+                }
+                outcome => return Ok(outcome?.into_snapshot()),
+            }
+        }
     }
 }
 

@@ -2,11 +2,11 @@
 //! and flushes the log when it is idle and at shutdown, so that its write-ahead log seldom holds the only
 //! copy of a write. All functions here block on the disk.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::db::Db;
-use crate::file_guard::{InstanceFiles, SmallFiles};
+use crate::error::{StorageError, UpkeepError};
+use crate::file_guard::{InstanceFiles, SmallFiles, lost};
 use crate::reader::StateReader;
 use crate::store::EPOCH_FILE;
 use crate::{files, format, high_water, install, rocks, torn};
@@ -58,7 +58,7 @@ impl Upkeep {
     ///
     /// `has_room` says whether the disk has room for a flush. A flush that finds the disk full stops the
     /// store, so without room a flush is made only to save data.
-    pub fn round(&mut self, has_room: bool) -> io::Result<Vec<PathBuf>> {
+    pub fn round(&mut self, has_room: bool) -> Result<Vec<PathBuf>, UpkeepError> {
         let log = &*self.reader.shared().log;
         let Db::Rocks(rocks) = log else { return Ok(Vec::new()) };
 
@@ -88,7 +88,7 @@ impl Upkeep {
 
     /// As [`Upkeep::round`], at shutdown after the last write. Afterwards compactions have ended and, if the
     /// disk has room for a flush, no data is left in a write-ahead log.
-    pub fn close(mut self, has_room: bool) -> io::Result<Vec<PathBuf>> {
+    pub fn close(mut self, has_room: bool) -> Result<Vec<PathBuf>, UpkeepError> {
         let mut restored = self.guard()?;
 
         let state = self.reader.shared().state();
@@ -106,18 +106,21 @@ impl Upkeep {
     }
 
     /// Restores the lost files of both instances, and the small files. After an error it still saves what it
-    /// can, and then returns the first error.
-    fn guard(&mut self) -> io::Result<Vec<PathBuf>> {
+    /// can, and then returns the first loss, or else the first other error.
+    fn guard(&mut self) -> Result<Vec<PathBuf>, UpkeepError> {
         let mut restored = Vec::new();
         let shared = self.reader.shared();
-        let mut outcome = guard_instance(&mut self.log, &shared.log, &rocks::LOG_FAMILIES, &mut restored);
         let state = shared.state();
-        outcome =
-            outcome.and(guard_instance(&mut self.state, state.db(), &rocks::STATE_FAMILIES, &mut restored));
+        let mut outcomes = vec![
+            guard_instance(&mut self.log, &shared.log, &rocks::LOG_FAMILIES, &mut restored),
+            guard_instance(&mut self.state, state.db(), &rocks::STATE_FAMILIES, &mut restored),
+        ];
         for path in &self.small_paths {
-            outcome = outcome.and(self.small.guard(path, &mut restored).map(drop));
+            outcomes.push(self.small.guard(path, &mut restored).map(drop));
         }
-        outcome.map(|()| restored)
+
+        let errors = outcomes.into_iter().filter_map(Result::err);
+        errors.min_by_key(|error| !matches!(error, UpkeepError::Lost(_))).map_or(Ok(restored), Err)
     }
 }
 
@@ -127,20 +130,36 @@ fn guard_instance(
     db: &Db,
     families: &[&'static str],
     restored: &mut Vec<PathBuf>,
-) -> io::Result<()> {
+) -> Result<(), UpkeepError> {
     let Db::Rocks(rocks) = db else { return Ok(()) };
     let outcome = files.guard(rocks, restored);
-    let is_lost = files.has_lost_wal()?;
-    if !files.was_touched() && !is_lost {
+    let is_lost = match files.has_lost_wal() {
+        Ok(is_lost) => is_lost,
+        Err(error) => return outcome.and(Err(error.into())),
+    };
+    files.needs_flush |= files.was_touched() || is_lost;
+    if !files.needs_flush {
         return outcome;
     }
 
-    // The memtables still hold the writes of the write-ahead log, and a flush saves them into tables.
+    let wals = rocks.path().join("*.log");
+    match save_memtables(db, families) {
+        Ok(()) => files.needs_flush = false,
+        Err(error) if is_lost => return Err(lost(&wals, error)),
+        Err(error) => return outcome.and(Err(error.into())),
+    }
+    if is_lost {
+        restored.push(wals);
+    }
+    files.guard(rocks, restored)
+}
+
+/// Saves the writes of the write-ahead log, which the memtables still hold, into tables. Also starts a new
+/// write-ahead log.
+fn save_memtables(db: &Db, families: &[&'static str]) -> Result<(), StorageError> {
     let mut changes = db.changes();
     changes.put_log_data(&torn::mark(0));
     changes.put(db.family(rocks::META), FLUSH_KEY, []);
     db.write(changes)?;
-    db.flush(families)?;
-    restored.extend(is_lost.then(|| rocks.path().join("*.log")));
-    files.guard(rocks, restored)
+    db.flush(families)
 }

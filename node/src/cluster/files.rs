@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conclave_storage::error::UpkeepError;
 use conclave_storage::{StateReader, Upkeep};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -19,13 +20,38 @@ const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 /// may remove a file in the middle of a round.
 const FAILURES_REPORTED: u32 = 3;
 
+/// How many rounds have failed in a row, and the last error.
+#[derive(Default)]
+struct Failures {
+    rounds: u32,
+    error: String,
+}
+
+impl Failures {
+    /// Counts a round with its error, or starts anew if it had none. Returns whether the failures have just
+    /// begun to be reported.
+    fn note(&mut self, error: Option<&io::Error>) -> bool {
+        *self = match error {
+            Some(error) => Self { rounds: self.rounds.saturating_add(1), error: error.to_string() },
+            None => Self::default(),
+        };
+        self.rounds == FAILURES_REPORTED
+    }
+
+    fn reported(&self) -> Option<String> {
+        (self.rounds >= FAILURES_REPORTED).then(|| self.error.clone())
+    }
+}
+
 pub struct DataFiles {
     data_dir: PathBuf,
     /// `None` once the node has stopped.
     upkeep: Mutex<Option<Upkeep>>,
     restored: Mutex<Option<(Instant, PathBuf)>>,
-    /// Rounds that have failed in a row, and the last error.
-    failures: Mutex<(u32, String)>,
+    /// Rounds that could not restore a lost file.
+    losses: Mutex<Failures>,
+    /// Rounds that failed for any other reason.
+    hindrances: Mutex<Failures>,
     /// The folders with data that was set aside.
     pub set_aside: Mutex<Vec<String>>,
     /// The folders that may have writes which the cluster lacks.
@@ -38,7 +64,8 @@ impl DataFiles {
             data_dir: data_dir.to_owned(),
             upkeep: Mutex::new(Some(Upkeep::new(reader, data_dir, &[FENCE_FILE, PEER_BOOK_FILE]))),
             restored: Mutex::default(),
-            failures: Mutex::default(),
+            losses: Mutex::default(),
+            hindrances: Mutex::default(),
             set_aside: Mutex::default(),
             with_lost_writes: Mutex::default(),
         }
@@ -66,14 +93,22 @@ impl DataFiles {
         Space::of(&self.data_dir).ok().flatten().is_none_or(Space::allows_flush)
     }
 
-    pub fn report(&self, outcome: io::Result<Vec<PathBuf>>) {
-        let mut failures = self.failures.lock();
-        *failures =
-            outcome.as_ref().err().map(|error| (failures.0 + 1, error.to_string())).unwrap_or_default();
-        if failures.0 == FAILURES_REPORTED {
+    pub fn report(&self, outcome: Result<Vec<PathBuf>, UpkeepError>) {
+        let (loss, hindrance) = match &outcome {
+            Ok(_) => (None, None),
+            Err(UpkeepError::Lost(error)) => (Some(error), None),
+            Err(UpkeepError::Hindered(error)) => (None, Some(error)),
+        };
+        if self.losses.lock().note(loss) {
             tracing::error!(
-                error = failures.1,
+                error = self.loss(),
                 "a file of the data directory is lost: save a backup before this node stops"
+            );
+        }
+        if self.hindrances.lock().note(hindrance) {
+            tracing::warn!(
+                error = self.hindrance(),
+                "the data directory cannot be checked or flushed for now"
             );
         }
 
@@ -89,8 +124,12 @@ impl DataFiles {
     }
 
     /// Returns why a file cannot be restored, once several rounds in a row have failed.
-    pub fn failure(&self) -> Option<String> {
-        let failures = self.failures.lock();
-        (failures.0 >= FAILURES_REPORTED).then(|| failures.1.clone())
+    pub fn loss(&self) -> Option<String> {
+        self.losses.lock().reported()
+    }
+
+    /// Returns why the files cannot be checked or flushed, once several rounds in a row have failed.
+    pub fn hindrance(&self) -> Option<String> {
+        self.hindrances.lock().reported()
     }
 }

@@ -12,7 +12,11 @@ use conclave_proto::peer::DiskSpace;
 use parking_lot::Mutex;
 
 use super::Cluster;
+use crate::disk::{FREE_INODES, Unit};
 
+/// The headroom that a node reports if it has free bytes, but too few inodes. Releases that do not measure
+/// inodes take it for a full disk.
+pub const NO_INODES: i64 = i64::MIN;
 /// How many bytes of headroom one written byte may take: in the log, in the state, and in the compaction of
 /// each.
 const AMPLIFICATION: i64 = 4;
@@ -27,7 +31,7 @@ pub enum Shortage {
     /// Heavy writers and large values are refused.
     Low,
     /// New data is refused.
-    Full,
+    Full(Unit),
 }
 
 impl Shortage {
@@ -36,7 +40,17 @@ impl Shortage {
             Self::Low => {
                 "the cluster's disks are nearly full, so it refuses large writes and its heaviest writers"
             }
-            Self::Full => "the cluster's disks are full, so it refuses new data",
+            Self::Full(Unit::Bytes) => "the cluster's disks are full, so it refuses new data",
+            Self::Full(Unit::Inodes) => "the cluster's disks are out of inodes, so it refuses new data",
+        }
+    }
+
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Low | Self::Full(Unit::Bytes) => {
+                "Enlarge the disks, or delete data and purge it from the trash: 'conclave doctor' names what grows"
+            }
+            Self::Full(Unit::Inodes) => FREE_INODES,
         }
     }
 }
@@ -48,7 +62,10 @@ pub struct SpaceLimits {
     /// The appended bytes at which each shortage begins.
     low_at: AtomicU64,
     full_at: AtomicU64,
-    full_rounds: AtomicU64,
+    /// Whether `full_at` is reached for lack of inodes.
+    lacks_inodes: AtomicBool,
+    /// What this node's disk has run out of, and how many measurements in a row have found it full.
+    exhausted: Mutex<Option<(Unit, u64)>>,
     majority_has_room: AtomicBool,
 }
 
@@ -59,7 +76,8 @@ impl Default for SpaceLimits {
             positions: Mutex::default(),
             low_at: u64::MAX.into(),
             full_at: u64::MAX.into(),
-            full_rounds: AtomicU64::default(),
+            lacks_inodes: AtomicBool::default(),
+            exhausted: Mutex::default(),
             majority_has_room: AtomicBool::default(),
         }
     }
@@ -70,11 +88,11 @@ impl SpaceLimits {
         *self.own.lock()
     }
 
-    /// Whether this node's disk is full while the others go on writing, so that this node will stop. If all
-    /// disks are full, all nodes go on serving.
-    pub fn is_full_alone(&self) -> bool {
-        self.full_rounds.load(Ordering::Relaxed) >= FULL_ROUNDS
-            && self.majority_has_room.load(Ordering::Relaxed)
+    /// Returns what this node's disk has run out of while the others go on writing, so that this node will
+    /// stop. If all disks are full, all nodes go on serving.
+    pub fn exhausted_alone(&self) -> Option<Unit> {
+        let (unit, rounds) = (*self.exhausted.lock())?;
+        (rounds >= FULL_ROUNDS && self.majority_has_room.load(Ordering::Relaxed)).then_some(unit)
     }
 }
 
@@ -82,13 +100,15 @@ impl Cluster {
     pub fn shortage(&self) -> Option<Shortage> {
         let appended = self.reader.log_size().appended_bytes();
         if appended >= self.space.full_at.load(Ordering::Relaxed) {
-            return Some(Shortage::Full);
+            let unit =
+                if self.space.lacks_inodes.load(Ordering::Relaxed) { Unit::Inodes } else { Unit::Bytes };
+            return Some(Shortage::Full(unit));
         }
         (appended >= self.space.low_at.load(Ordering::Relaxed)).then_some(Shortage::Low)
     }
 
     /// Recomputes the limits from this node's measurement and the last reports of the other voters.
-    pub fn note_space(&self, own: DiskSpace, is_full: bool) {
+    pub fn note_space(&self, own: DiskSpace, exhausted: Option<Unit>) {
         let limits = &self.space;
         *limits.own.lock() = Some(own);
         let mut positions = limits.positions.lock();
@@ -117,13 +137,16 @@ impl Cluster {
             all.sort_unstable_by(|one, other| other.cmp(one));
             all.get(voters.len() / 2).or(all.last()).copied().unwrap_or(u64::MAX)
         };
+        let by_inodes = limit(|disk| if disk.headroom_bytes == NO_INODES { NO_INODES } else { i64::MAX });
+        limits.lacks_inodes.store(by_inodes == 0, Ordering::Relaxed);
         limits
             .low_at
             .store(limit(|disk| disk.headroom_bytes.saturating_sub(disk.margin_bytes)), Ordering::Relaxed);
         limits.full_at.store(limit(|disk| disk.headroom_bytes), Ordering::Relaxed);
 
         limits.majority_has_room.store(self.shortage().is_none(), Ordering::Relaxed);
-        let full_rounds = if is_full { limits.full_rounds.load(Ordering::Relaxed) + 1 } else { 0 };
-        limits.full_rounds.store(full_rounds, Ordering::Relaxed);
+        let mut known = limits.exhausted.lock();
+        let rounds = known.map_or(0, |(_, rounds)| rounds);
+        *known = exhausted.map(|unit| (unit, rounds + 1));
     }
 }

@@ -78,6 +78,11 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_disk_free_bytes", "Free space for this node on the disk of its data directory."),
     ("conclave_disk_size_bytes", "Size of the disk of the data directory."),
     (
+        "conclave_disk_free_inodes",
+        "Free inodes on the disk of the data directory. Absent if its file system has no limit.",
+    ),
+    ("conclave_disk_size_inodes", "All inodes of the disk of the data directory."),
+    (
         "conclave_certificate_expiry_timestamp_seconds",
         "Expiry time of a certificate, in Unix time: the API's, the node's for the cluster port, the \
          cluster's authority.",
@@ -139,6 +144,8 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_audit_devices", "Audit devices of this node."),
     ("conclave_audit_disk_free_bytes", "Free space on the disk of an audit file, by device."),
     ("conclave_audit_disk_size_bytes", "Size of the disk of an audit file, by device."),
+    ("conclave_audit_disk_free_inodes", "Free inodes on the disk of an audit file, by device."),
+    ("conclave_audit_disk_size_inodes", "All inodes of the disk of an audit file, by device."),
     ("conclave_audit_queue_length", "Requests whose audit records wait for a device."),
     ("conclave_watchers", "Clients that are told of changed secrets by this node."),
     ("conclave_sealed", "1 while this node is sealed."),

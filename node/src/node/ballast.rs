@@ -1,68 +1,147 @@
-//! The ballast: an empty file that holds disk space for the day when something else has taken all the rest.
+//! The ballast: placeholders that hold bytes and inodes for the day when something else has taken all the rest.
+//! One file holds the bytes, and a folder of empty files holds the inodes.
 //!
 //! The ballast is released piece by piece, because whatever fills the disk may take each piece too. The last
 //! third is released only to let the node start.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use conclave_storage::Store;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::StartError;
-use crate::disk::{MIB, Space};
+use crate::disk::{MIB, Space, Supply, Unit};
 
-const FILE: &str = "ballast";
 const BYTES_MAX: u64 = 256 * MIB;
-/// No ballast is created while more space than this is free, so that copies of most data directories do not
-/// carry it.
+/// No ballast is created while more than this is free, so that copies of most data directories do not carry
+/// it. By default, 8 GiB of ext4 have about that many inodes.
 const NEEDED_BELOW_BYTES: u64 = 8 * 1024 * MIB;
+const NEEDED_BELOW_INODES: u64 = 500_000;
+/// How many files a start creates, for both RocksDB instances and a checkpoint.
+const INODES_TO_OPEN: u64 = 32;
 
-fn length(data_dir: &Path) -> u64 {
-    std::fs::metadata(data_dir.join(FILE)).map_or(0, |file| file.len())
+/// The ballast of one supply.
+struct Ballast {
+    path: PathBuf,
+    supply: Supply,
 }
 
-fn open(data_dir: &Path) -> io::Result<File> {
-    File::options().create(true).truncate(false).write(true).open(data_dir.join(FILE))
-}
-
-fn shrink(data_dir: &Path, length: u64) -> io::Result<()> {
-    tracing::warn!("the disk of the data directory is full: the node gives up a part of its reserve");
-    open(data_dir)?.set_len(length)
-}
-
-/// Shrinks the ballast if the disk is full, and restores it if that leaves `needed` bytes free. Blocks on the disk.
-pub fn adjust(data_dir: &Path, space: Space, needed: u64) -> io::Result<()> {
-    let whole = (space.size / 16).clamp(3 * space.flush_bytes(), BYTES_MAX);
-    let held = length(data_dir);
-    if !space.allows_flush() && held > whole / 3 {
-        return shrink(data_dir, held.saturating_sub(space.flush_bytes()).max(whole / 3));
+impl Ballast {
+    fn new(data_dir: &Path, supply: Supply) -> Self {
+        let name = match supply.unit {
+            Unit::Bytes => "ballast",
+            Unit::Inodes => "ballast-inodes",
+        };
+        Self { path: data_dir.join(name), supply }
     }
 
-    if held >= whole || !(needed + whole - held..NEEDED_BELOW_BYTES).contains(&space.free) {
-        return Ok(());
+    /// Returns how much the ballast holds when none of it is released.
+    fn whole(&self) -> u64 {
+        match self.supply.unit {
+            Unit::Bytes => (self.supply.size / 16).clamp(self.supply.kept_free(), BYTES_MAX),
+            // The last third must be enough for the offline commands, which copy the store's small files.
+            Unit::Inodes => 2 * self.supply.kept_free(),
+        }
     }
-    Ok(fallocate(open(data_dir)?, FallocateFlags::empty(), 0, whole)?)
+
+    fn is_needed(&self) -> bool {
+        match self.supply.unit {
+            Unit::Bytes => self.supply.free < NEEDED_BELOW_BYTES,
+            Unit::Inodes => self.supply.free < NEEDED_BELOW_INODES,
+        }
+    }
+
+    fn held(&self) -> u64 {
+        match self.supply.unit {
+            Unit::Bytes => fs::metadata(&self.path).map_or(0, |file| file.len()),
+            Unit::Inodes => fs::read_dir(&self.path).map_or(0, |files| files.count() as u64),
+        }
+    }
+
+    fn open(&self) -> io::Result<File> {
+        File::options().create(true).truncate(false).write(true).open(&self.path)
+    }
+
+    fn fill(&self) -> io::Result<()> {
+        match self.supply.unit {
+            Unit::Bytes => fallocate(self.open()?, FallocateFlags::empty(), 0, self.whole())?,
+            Unit::Inodes => {
+                fs::create_dir_all(&self.path)?;
+                for number in 0..self.whole() {
+                    File::create(self.path.join(number.to_string()))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn shrink_to(&self, kept: u64) -> io::Result<()> {
+        let state = self.supply.unit.describe_lack();
+        tracing::warn!("the disk of the data directory {state}: the node gives up a part of its reserve");
+        match self.supply.unit {
+            Unit::Bytes => self.open()?.set_len(kept),
+            Unit::Inodes => {
+                let files: Vec<_> = fs::read_dir(&self.path)?.collect::<io::Result<_>>()?;
+                files.iter().skip(kept as usize).try_for_each(|file| fs::remove_file(file.path()))
+            }
+        }
+    }
 }
 
-/// Releases as much of the ballast as opening the store needs. Without that room, RocksDB would silently wait
-/// for it.
-pub fn release_for_start(data_dir: &Path) -> Result<(), StartError> {
-    // A directory that does not exist yet has no ballast, and opening it reports other errors.
-    let Ok(Some(space)) = Space::of(data_dir) else { return Ok(()) };
-    let needed = Store::bytes_to_open(data_dir) + MIB;
-    let held = length(data_dir);
-
-    // Each RocksDB instance also preallocates its next write-ahead log.
-    let released = (needed + 2 * space.flush_bytes()).saturating_sub(space.free).min(held);
-    if released > 0 {
-        shrink(data_dir, held - released).map_err(StartError::Ballast)?;
+/// Shrinks the ballast if `supply` is used up, and restores it if that leaves `needed` free. Blocks on the disk.
+pub fn adjust(data_dir: &Path, supply: Supply, needed: u64) -> io::Result<()> {
+    let ballast = Ballast::new(data_dir, supply);
+    let whole = ballast.whole();
+    let held = ballast.held();
+    if !supply.allows_flush() && held > whole / 3 {
+        return ballast.shrink_to(held.saturating_sub(supply.per_flush()).max(whole / 3));
     }
 
-    if space.free + released < needed {
-        let missing_mib = (needed + 2 * space.flush_bytes()).div_ceil(MIB);
-        return Err(StartError::DiskFull { data_dir: data_dir.to_owned(), missing_mib });
+    if held < whole && ballast.is_needed() && supply.free >= needed + whole - held {
+        ballast.fill()?;
     }
     Ok(())
+}
+
+/// Releases as much of the ballast as opening the store needs. Without that room, RocksDB would fail, or
+/// silently wait for it.
+pub fn release_for_start(data_dir: &Path) -> Result<(), StartError> {
+    for unit in [Unit::Bytes, Unit::Inodes] {
+        // Each unit gets a new measurement, because released bytes are also inodes on some file systems. A
+        // directory that does not exist yet has no ballast, and opening it reports other errors.
+        let Ok(Some(space)) = Space::of(data_dir) else { return Ok(()) };
+        if let Some(supply) = space.supplies().find(|supply| supply.unit == unit) {
+            release(data_dir, supply)?;
+        }
+    }
+    Ok(())
+}
+
+fn release(data_dir: &Path, supply: Supply) -> Result<(), StartError> {
+    let needed = match supply.unit {
+        Unit::Bytes => Store::bytes_to_open(data_dir) + MIB,
+        Unit::Inodes => INODES_TO_OPEN,
+    };
+    // Each RocksDB instance also preallocates its next write-ahead log, and soon flushes.
+    let wanted = needed + 2 * supply.per_flush();
+
+    let ballast = Ballast::new(data_dir, supply);
+    let held = ballast.held();
+    let released = wanted.saturating_sub(supply.free).min(held);
+    if released > 0 {
+        ballast
+            .shrink_to(held - released)
+            .map_err(|error| StartError::Ballast { path: ballast.path, error })?;
+    }
+
+    if supply.free + released >= needed {
+        return Ok(());
+    }
+    let data_dir = data_dir.to_owned();
+    Err(match supply.unit {
+        Unit::Bytes => StartError::DiskFull { data_dir, missing_mib: wanted.div_ceil(MIB) },
+        Unit::Inodes => StartError::NoInodes { data_dir, missing: wanted },
+    })
 }

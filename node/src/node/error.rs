@@ -52,9 +52,13 @@ pub enum StartError {
     )]
     DiskFull { data_dir: std::path::PathBuf, missing_mib: u64 },
     #[error(
-        "the disk is full, and the file ballast in the data directory cannot be shortened: {0}. Delete it"
+        "the disk of {} has run out of inodes, and the node's reserve is used up: delete {missing} other files on that \
+         disk, or enlarge it. Delete nothing in its folders log and state",
+        .data_dir.display()
     )]
-    Ballast(io::Error),
+    NoInodes { data_dir: std::path::PathBuf, missing: u64 },
+    #[error("the disk is full, and the reserve {} cannot be released: {error}. Delete it", .path.display())]
+    Ballast { path: std::path::PathBuf, error: io::Error },
     #[error("the loss of this node's data could not be handled: {0}")]
     Rejoining(io::Error),
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! Measures the free disk space, even before the node belongs to a cluster, and keeps its reserve.
+//! Measures the free bytes and inodes, even before the node belongs to a cluster, and keeps its reserve.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use conclave_proto::peer::DiskSpace;
 use conclave_storage::reclaim;
 
 use crate::cluster::pace::tick;
-use crate::disk::MIB;
+use crate::cluster::space::NO_INODES;
+use crate::disk::{MIB, Supply, Unit};
 use crate::node::{Node, ballast};
 
 /// Pause between checks.
@@ -47,7 +48,7 @@ pub async fn run(node: Arc<Node>, volume: Volume) {
         if std::mem::replace(&mut logged_shortage, shortage) != shortage {
             match shortage {
                 Some(shortage) => {
-                    tracing::error!("{}: 'conclave doctor' names what grows", shortage.describe())
+                    tracing::error!("{}. {}", shortage.describe(), shortage.remedy())
                 }
                 None => tracing::info!("the cluster has room for all writes again"),
             }
@@ -58,25 +59,47 @@ pub async fn run(node: Arc<Node>, volume: Volume) {
 }
 
 fn check_audit_disk(node: &Node) -> io::Result<()> {
-    if let Some(space) = node.audit_disk.measure(&node.audit().folder().in_use())? {
-        node.audit_disk.note_headroom(space.free.cast_signed());
+    node.audit_disk.measure(&node.audit().folder().in_use())?;
+    for supply in node.audit_disk.supplies() {
+        node.audit_disk.trend(supply.unit).note_headroom(headroom(supply, 0));
     }
     Ok(())
 }
 
 fn check_data_disk(node: &Node) -> io::Result<()> {
-    let Some(space) = node.disk.measure(&node.config.data_dir)? else { return Ok(()) };
-    let mut needed = 3 * space.flush_bytes();
+    let data_dir = &node.config.data_dir;
+    let Some(space) = node.disk.measure(data_dir)? else { return Ok(()) };
+
+    let mut needed_bytes = space.bytes.kept_free();
     if let Some(cluster) = node.cluster() {
-        needed += reclaim::reserved_bytes(&cluster.reader)?;
-        let own = DiskSpace {
-            headroom_bytes: i64::try_from(space.free).unwrap_or(i64::MAX).saturating_sub_unsigned(needed),
-            margin_bytes: (space.size / 16).clamp(2 * space.flush_bytes(), MARGIN_BYTES_MAX).cast_signed(),
+        needed_bytes += reclaim::reserved_bytes(&cluster.reader)?;
+        let margin = (space.bytes.size / 16).clamp(2 * space.bytes.per_flush(), MARGIN_BYTES_MAX);
+        let mut own = DiskSpace {
+            headroom_bytes: headroom(space.bytes, needed_bytes),
+            margin_bytes: margin.cast_signed(),
             applied_index: cluster.reader.applied_index(),
         };
-        node.disk.note_headroom(own.headroom_bytes - own.margin_bytes);
-        cluster.note_space(own, space.is_full());
+        node.disk.trend(Unit::Bytes).note_headroom(own.headroom_bytes - own.margin_bytes);
+
+        // Free bytes are of no use without inodes. If both are short, the bytes are reported as the cause.
+        if let Some(inodes) = space.inodes {
+            let left = headroom(inodes, inodes.kept_free());
+            node.disk.trend(Unit::Inodes).note_headroom(left);
+            if left < 0 && own.headroom_bytes > 0 {
+                own.headroom_bytes = NO_INODES;
+            }
+        }
+        cluster.note_space(own, space.exhausted());
     }
 
-    ballast::adjust(&node.config.data_dir, space, needed)
+    // A ballast that cannot be restored must not keep the other one from being released.
+    let of_bytes = ballast::adjust(data_dir, space.bytes, needed_bytes);
+    let of_inodes =
+        space.inodes.map_or(Ok(()), |inodes| ballast::adjust(data_dir, inodes, inodes.kept_free()));
+    of_bytes.and(of_inodes)
+}
+
+/// Returns how much of `supply` is free beyond `needed`. The result is negative if less is free.
+fn headroom(supply: Supply, needed: u64) -> i64 {
+    i64::try_from(supply.free).unwrap_or(i64::MAX).saturating_sub_unsigned(needed)
 }

@@ -4,11 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_storage::error::UpkeepError;
 use conclave_storage::reclaim::Reclaimer;
 use tokio::task::spawn_blocking;
 
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
+use crate::disk::Supply;
 use crate::node::{Node, aside};
 
 const GUARD_PAUSE: Duration = Duration::from_secs(1);
@@ -41,6 +43,7 @@ pub fn restore_identity(node: &Node, cluster: &Cluster) {
     }
 
     let restored = node.identity.adopt(&node.tls.identity()).map_err(std::io::Error::other);
+    let restored = restored.map_err(UpkeepError::Lost);
     cluster.files.report(restored.map(|()| vec![node.config.data_dir.join("tls")]));
 }
 
@@ -48,7 +51,11 @@ pub async fn reclaim_space(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut reclaimer = Reclaimer::default();
     loop {
         tick(&cluster, RECLAIM_PAUSE).await;
-        let free = node.disk.space().map_or(u64::MAX, |space| space.free);
+        let free = match node.disk.space() {
+            Some(space) if space.inodes.is_some_and(Supply::is_full) => 0,
+            Some(space) => space.bytes.free,
+            None => u64::MAX,
+        };
         let is_short = cluster.space.own().is_some_and(|own| own.headroom_bytes < own.margin_bytes);
         let reader = cluster.reader.clone();
         let round = move || (reclaimer.round(&reader, free, is_short), reclaimer);

@@ -1,5 +1,6 @@
 //! A node on a full disk logs the cause and ends, and nothing else fails: the cluster goes on, and
 //! so does the node once there is space (I12). When all disks fill, the cluster refuses growth, and serves all else.
+//! A disk is also full if it has no inodes.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -19,6 +20,7 @@ const DISK_MIB: u32 = 160;
 /// Bytes of one value: a few dozen fill what was taken ahead.
 const VALUE_BYTES: usize = 512 * 1024;
 const VALUES_MAX: usize = 400;
+const DISK_INODES: u32 = 4_000;
 
 /// A file system of its own, in memory; it goes with this.
 struct SmallDisk {
@@ -29,7 +31,7 @@ impl SmallDisk {
     /// `None` where mounting is not permitted.
     fn mount() -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
-        let size = format!("size={DISK_MIB}m");
+        let size = format!("size={DISK_MIB}m,nr_inodes={DISK_INODES}");
         let mounted =
             Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(folder.path()).output();
         match mounted {
@@ -51,6 +53,17 @@ impl SmallDisk {
         for bytes in [1 << 20, 1 << 12, 1] {
             while file.write_all(&vec![0; bytes]).is_ok() {}
         }
+    }
+
+    /// Leaves no inode free.
+    fn take_inodes(&self) {
+        let folder = self.folder.path().join("many");
+        let _no_inode_left = std::fs::create_dir(&folder);
+        while File::create(folder.join(rand::random::<u64>().to_string())).is_ok() {}
+    }
+
+    fn free_inodes(&self) {
+        std::fs::remove_dir_all(self.folder.path().join("many")).unwrap();
     }
 
     fn free_bytes(&self) -> u64 {
@@ -217,6 +230,13 @@ async fn a_leader_whose_disk_is_full_ends_and_another_one_takes_over() {
     recovers(true).await;
 }
 
+/// How many files the whole ballast of inodes has.
+const INODES_HELD: usize = 384;
+
+fn inodes_held(disk: &SmallDisk) -> usize {
+    std::fs::read_dir(disk.folder.path().join("data/ballast-inodes")).map_or(0, Iterator::count)
+}
+
 /// A cluster whose nodes each have a small disk.
 async fn on_small_disks(nodes: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
     let disks: Vec<_> = (0..nodes).map(|_| SmallDisk::mount()).collect::<Option<_>>()?;
@@ -232,7 +252,10 @@ async fn on_small_disks(nodes: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
         cluster.nodes[node].data_dir.clone_from(&data_dir);
         cluster.restart(node);
         unseal(&cluster, node).await;
-        eventually("the node has its ballast", async || data_dir.join("ballast").exists()).await;
+        eventually("the node has its ballast", async || {
+            data_dir.join("ballast").exists() && inodes_held(disk) == INODES_HELD
+        })
+        .await;
     }
     cluster.call(0, "POST", "sys/auth/approle", json!({ "type": "approle" })).await.expect(204);
     let role = json!({ "role_id": "app", "bind_secret_id": false, "token_bound_cidrs": "127.0.0.0/8" });
@@ -334,4 +357,145 @@ async fn nodes_serve_and_start_when_something_else_has_filled_all_their_disks() 
         disks.iter().for_each(SmallDisk::empty);
         eventually("writes resume", async || cluster.put(0, "after", "1").await.status == 200).await;
     }
+}
+
+/// Takes every inode, also those that the nodes release, until the nodes release no more.
+async fn take_all_inodes(disks: &[SmallDisk]) {
+    eventually("only the reserve for a start is left", async || {
+        let is_released = disks.iter().all(|disk| inodes_held(disk) == INODES_HELD / 3);
+        disks.iter().for_each(SmallDisk::take_inodes);
+        is_released
+    })
+    .await;
+}
+
+async fn nodes_outlast_a_lack_of_inodes(nodes: usize) {
+    let Some((mut cluster, disks)) = on_small_disks(nodes).await else { return };
+    take_all_inodes(&disks).await;
+    eventually("new data is refused", async || {
+        let answer = cluster.put(0, &format!("new/{}", rand::random::<u32>()), "1").await;
+        answer.status == 507 && answer.errors().contains("out of inodes") && answer.errors().contains("df -i")
+    })
+    .await;
+    assert_essentials_work(&cluster).await;
+
+    // The log is flushed when it has been idle for ten seconds.
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    assert_essentials_work(&cluster).await;
+    let doctor = Shell::at(&cluster, 0, &cluster.root_token);
+    for code in ["disk", "no-space"] {
+        let finding = doctor.finding(code).await.to_string();
+        assert!(finding.contains("inodes") && finding.contains("df -i"), "{finding}");
+    }
+    assert!(!doctor.run("conclave doctor -format=json", 2).contains("files-deleted"));
+    let metrics = cluster.call(0, "GET", "sys/metrics?format=prometheus", Value::Null).await.text;
+    assert!(metrics.contains(&format!("conclave_disk_size_inodes {DISK_INODES}")), "{metrics}");
+
+    // The offline doctor leaves the released inodes to the start.
+    for (node, disk) in disks.iter().enumerate() {
+        cluster.kill(node).await;
+        disk.take_inodes();
+    }
+    let examine = format!("conclave doctor -data-dir={}", cluster.nodes[0].data_dir.display());
+    let report = Shell::at(&cluster, 0, "").run(&format!("{examine} || true"), 0);
+    assert!(report.contains("operator recover") && !report.contains("No space"), "{report}");
+    (0..nodes).for_each(|node| cluster.restart(node));
+    for node in 0..nodes {
+        unseal(&cluster, node).await;
+    }
+    assert_essentials_work(&cluster).await;
+
+    disks.iter().for_each(SmallDisk::free_inodes);
+    eventually("writes resume", async || cluster.put(0, "after", "1").await.status == 200).await;
+    eventually("the reserve is back", async || disks.iter().all(|disk| inodes_held(disk) == INODES_HELD))
+        .await;
+}
+
+#[tokio::test]
+async fn the_only_node_serves_and_starts_without_inodes() {
+    nodes_outlast_a_lack_of_inodes(1).await;
+}
+
+#[tokio::test]
+async fn three_nodes_serve_and_start_without_inodes() {
+    nodes_outlast_a_lack_of_inodes(3).await;
+}
+
+#[tokio::test]
+async fn a_node_that_alone_has_no_inodes_names_them_while_the_others_write() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    let mut cluster = cluster_with(&disk.folder.path().join("data")).await;
+    eventually("it says that it has no inodes", async || {
+        disk.take_inodes();
+        let answer = cluster.try_call(2, "GET", "sys/health?standbyok=true", Value::Null, &[]).await;
+        answer.is_ok_and(|answer| answer.status == 474 && answer.json().to_string().contains("no inodes"))
+    })
+    .await;
+    cluster.put(0, "meanwhile", "1").await.expect(200);
+
+    // Without a reserve it cannot start, and says why.
+    cluster.kill(2).await;
+    let _absent = std::fs::remove_dir_all(cluster.nodes[2].data_dir.join("ballast-inodes"));
+    disk.take_inodes();
+    cluster.restart(2);
+    cluster.wait_for_end(2).await;
+    assert!(cluster.log_of(2).contains("has run out of inodes, and the node's reserve is used up"));
+
+    disk.free_inodes();
+    cluster.restart(2);
+    cluster.wait_for_health(2, &[200, 429]).await;
+    assert_eq!(cluster.get(2, "meanwhile").await.as_deref(), Some("1"));
+}
+
+#[tokio::test]
+async fn nodes_without_inodes_postpone_their_snapshots_and_make_them_later() {
+    const SHORT_LOG: &[(&str, &str)] =
+        &[("CONCLAVE_SNAPSHOT_AFTER_ENTRIES", "20"), ("CONCLAVE_ENTRIES_KEPT", "5")];
+    let Some((mut cluster, disks)) = on_small_disks(3).await else { return };
+    for node in 0..3 {
+        cluster.stop(node).await;
+        cluster.restart_in(node, SHORT_LOG);
+        unseal(&cluster, node).await;
+    }
+    let create_tokens = async |cluster: &Cluster| {
+        for _ in 0..50 {
+            cluster.call(0, "POST", "auth/token/create", json!({})).await.expect(200);
+        }
+    };
+
+    // The nodes would purge their logs several times.
+    take_all_inodes(&disks).await;
+    create_tokens(&cluster).await;
+    assert_essentials_work(&cluster).await;
+    disks.iter().for_each(SmallDisk::free_inodes);
+    eventually("writes resume", async || cluster.put(0, "after", "1").await.status == 200).await;
+
+    // A new node needs a snapshot, which the leader cannot make.
+    eventually("the reserve is back", async || disks.iter().all(|disk| inodes_held(disk) == INODES_HELD))
+        .await;
+    create_tokens(&cluster).await;
+    let leader = cluster.leader().await;
+    eventually("the leader has no checkpoint", async || {
+        std::fs::read_dir(cluster.nodes[leader].data_dir.join("snapshots")).unwrap().count() == 0
+    })
+    .await;
+    take_all_inodes(&disks).await;
+    let answer = cluster.call(0, "POST", "sys/cluster/join-token", Value::Null).await.expect(200).json();
+    let new = cluster.add_node("n4");
+    let member = cluster.nodes[0].api_addr.clone();
+    cluster.restart_with(
+        new,
+        &["--join-addr", &member, "--join-token", answer["data"]["token"].as_str().unwrap()],
+    );
+    eventually("the snapshot is postponed", async || {
+        disks.iter().for_each(SmallDisk::take_inodes);
+        cluster.log_of(leader).contains("a snapshot is postponed")
+    })
+    .await;
+    create_tokens(&cluster).await;
+
+    disks.iter().for_each(SmallDisk::free_inodes);
+    unseal(&cluster, new).await;
+    assert_eq!(cluster.get(new, "after").await.as_deref(), Some("1"));
+    assert_essentials_work(&cluster).await;
 }

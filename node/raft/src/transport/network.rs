@@ -188,6 +188,11 @@ impl PeerClient {
         snapshot: SnapshotData,
         option: &RPCOption,
     ) -> Result<peer::SnapshotResponse, RpcError> {
+        if snapshot.is_placeholder() {
+            self.pause_snapshots().await;
+            return Err(Unreachable::from_string("this node cannot make a snapshot now").into());
+        }
+
         let ask = async {
             match self.urgent().snapshot_progress(peer::SnapshotProgressRequest {}).await {
                 // An earlier release keeps no part of an interrupted snapshot.
@@ -212,10 +217,15 @@ impl PeerClient {
         // second.
         if status.code() == transfer::NOT_STORED {
             tracing::warn!(node_id = member, error = status.message(), "a member does not take a snapshot");
-            self.snapshot_pause = (2 * self.snapshot_pause).clamp(SNAPSHOT_PAUSE_MIN, SNAPSHOT_PAUSE_MAX);
-            tokio::time::sleep(self.snapshot_pause).await;
+            self.pause_snapshots().await;
         }
         Err(self.error(&status))
+    }
+
+    /// Waits before the next attempt to send a snapshot, twice as long as the last time.
+    async fn pause_snapshots(&mut self) {
+        self.snapshot_pause = (2 * self.snapshot_pause).clamp(SNAPSHOT_PAUSE_MIN, SNAPSHOT_PAUSE_MAX);
+        tokio::time::sleep(self.snapshot_pause).await;
     }
 
     /// Refuses an answer whose vote belongs to a later epoch. A peer may leave the epoch while it answers,

@@ -59,10 +59,10 @@ pub fn admit(cluster: &Cluster, route: &Route, call: &Call, txn: &Txn) -> Result
     let issues_credential = endpoint.is_some_and(|endpoint| endpoint.shares_no_record);
     let stores_data = route.is_engine() && call.changes() && !issues_credential;
     if bytes > LARGE_BYTES
-        || (shortage == Shortage::Full && stores_data)
+        || (matches!(shortage, Shortage::Full(_)) && stores_data)
         || cluster.writers.bytes_of(&writer_of(cluster, call)) > heavy_bytes
     {
-        return Err(Failure::NoSpace(shortage.describe()));
+        return Err(Failure::NoSpace(shortage));
     }
     Ok(())
 }

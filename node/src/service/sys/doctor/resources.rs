@@ -7,7 +7,7 @@ use conclave_core::doctor::Finding;
 
 use crate::cluster::Cluster;
 use crate::connections::{OPEN_FILES_ADVISED, open_files_max};
-use crate::disk::{Disk, MIB, Space};
+use crate::disk::{Disk, FREE_INODES, MIB, Supply, Unit};
 use crate::node::Node;
 use crate::warnings::what_grows;
 
@@ -29,8 +29,9 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     let findings = [
         unmeasured("data_dir", &node.disk, &node.config.data_dir),
         audit_folder.and_then(|folder| unmeasured("audit_dir", &node.audit_disk, &folder)),
-        of_disk("data_dir", node.disk.bytes(), node.disk.time_until_full(), data),
-        of_disk("audit_dir", node.audit_disk.bytes(), node.audit_disk.time_until_full(), audit),
+        of_disk("data_dir", &node.disk, data),
+        of_disk("audit_dir", &node.audit_disk, audit),
+        cluster.files.hindrance().map(|error| of_hindrance(&error)),
         of_open_files(node),
     ];
     findings.into_iter().flatten().collect()
@@ -47,32 +48,44 @@ fn unmeasured(setting: &str, disk: &Disk, folder: &Path) -> Option<Finding> {
     Some(Finding::new("incomplete", problem, "Check that folder and its disk on the node's machine"))
 }
 
-fn of_disk(
+/// Reports the first supply of a disk that is short. `content` describes what takes the disk's bytes.
+fn of_disk(setting: &str, disk: &Disk, content: impl Fn() -> String) -> Option<Finding> {
+    let time_left = |supply: Supply| disk.trend(supply.unit).time_until_full();
+    disk.supplies().find_map(|supply| of_supply(setting, supply, time_left(supply), &content))
+}
+
+fn of_supply(
     setting: &str,
-    bytes: Option<(u64, u64)>,
+    supply: Supply,
     time_left: Option<Duration>,
     content: impl Fn() -> String,
 ) -> Option<Finding> {
-    let (free, size) = bytes?;
+    let Supply { unit, free, size } = supply;
     let time_left = time_left.filter(|left| *left < TIME_UNTIL_FULL_MIN);
-    if free >= size / 100 * FREE_PERCENT_MIN && !(Space { free, size }).is_full() && time_left.is_none() {
+    if free >= size / 100 * FREE_PERCENT_MIN && !supply.is_full() && time_left.is_none() {
         return None;
     }
 
     let trend =
         time_left.map(|left| format!(", and at this rate is full in {} hours", left.as_secs() / 3_600));
-    let problem = format!(
-        "The disk of {setting} has {} of {} MiB free{}. {}",
-        free / MIB,
-        size / MIB,
-        trend.unwrap_or_default(),
-        content()
-    );
-    Some(Finding::new(
-        "disk",
-        problem,
-        "Free some space, or enlarge the disk: requests are refused when it is full",
-    ))
+    let trend = trend.unwrap_or_default();
+    let (left, remedy) = match unit {
+        Unit::Bytes => (
+            format!("{} of {} MiB free{trend}. {}", free / MIB, size / MIB, content()),
+            "Free some space, or enlarge the disk: requests are refused when it is full",
+        ),
+        Unit::Inodes => {
+            (format!("{free} of {size} inodes free{trend}. Each new file needs one"), FREE_INODES)
+        }
+    };
+    Some(Finding::new("disk", format!("The disk of {setting} has {left}"), remedy))
+}
+
+fn of_hindrance(error: &str) -> Finding {
+    let problem = format!("The node cannot check or flush its files in data_dir: {error}");
+    let remedy = "Check that folder's permissions, and the bytes, inodes and quotas of its disk. The node tries again \
+                  by itself";
+    Finding::new("disk", problem, remedy)
 }
 
 fn bytes_in(folder: &Path) -> u64 {
@@ -103,10 +116,10 @@ mod tests {
     #[test]
     fn a_disk_is_a_finding_with_less_than_a_tenth_or_a_week_left() {
         let problem = |free_mib: u64, time_left| {
-            let bytes = Some((free_mib * MIB, 1_000 * MIB));
-            of_disk("data_dir", bytes, time_left, || "It grows".to_owned()).map(|finding| finding.problem)
+            let bytes = Supply { unit: Unit::Bytes, free: free_mib * MIB, size: 1_000 * MIB };
+            of_supply("data_dir", bytes, time_left, || "It grows".to_owned()).map(|finding| finding.problem)
         };
-        assert!(of_disk("data_dir", None, None, String::new).is_none());
+        assert!(of_disk("data_dir", &Disk::default(), String::new).is_none());
         assert_eq!(problem(100, Some(TIME_UNTIL_FULL_MIN)), None);
         assert_eq!(problem(99, None).unwrap(), "The disk of data_dir has 99 of 1000 MiB free. It grows");
         assert!(problem(500, Some(TIME_UNTIL_FULL_MIN / 7)).unwrap().contains("is full in 24 hours"));
