@@ -1,8 +1,9 @@
-//! Every way a request can fail, and the one place where a failure becomes a status and an error message.
+//! Every way a request can fail, and the one place where a failure becomes a status, a code and an error message.
 
 use std::time::Duration;
 
 use conclave_kernel::{Error, Operation};
+use conclave_proto::error_code::ErrorCode;
 
 use crate::cluster::space::Shortage;
 
@@ -163,6 +164,34 @@ impl Failure {
             Self::NoSpace(_) => 507,
             Self::Fenced => STATUS_REMOVED,
             Self::Forwarded { status, .. } => *status,
+        }
+    }
+
+    pub fn code(&self) -> ErrorCode {
+        let by_message = || ErrorCode::infer(self.status(), &self.messages());
+        match self {
+            Self::NoToken => ErrorCode::NoToken,
+            Self::TokenNotValid => ErrorCode::InvalidToken,
+            Self::NotAllowed { .. } | Self::NoMountToSee { .. }
+                if by_message() == ErrorCode::AccessRequired =>
+            {
+                ErrorCode::AccessRequired
+            }
+            Self::NotAllowed { .. } => ErrorCode::NotAllowed,
+            Self::NoMountToSee { .. } => ErrorCode::Denied,
+            Self::Rule(Error::BadToken) => ErrorCode::UnknownToken,
+            Self::NoRoute { .. } => ErrorCode::NoRoute,
+            Self::Sealed | Self::AwaitingState => ErrorCode::Sealed,
+            Self::NoLeader { .. } | Self::NoQuorum { .. } => ErrorCode::NoLeader,
+            // A rule runs only for a valid token. Its message may repeat a name that the caller has chosen, and
+            // must not make a client give up its token.
+            Self::Rule(Error::Refused(_)) => match by_message() {
+                ErrorCode::InvalidToken | ErrorCode::NoToken => ErrorCode::Denied,
+                code => code,
+            },
+            Self::Rule(Error::Invalid(_) | Error::Unresolved(_) | Error::Upstream(_))
+            | Self::Forwarded { .. } => by_message(),
+            _ => ErrorCode::infer(self.status(), &[]),
         }
     }
 

@@ -7,6 +7,7 @@
 //! - [`counted`]: records whose number the state stores;
 //! - [`csi`]: the calls of Kubernetes' Secrets Store CSI driver;
 //! - [`duration`]: durations as Go writes them;
+//! - [`error_code`]: the stable codes of errors;
 //! - [`glob`]: patterns with `*`;
 //! - [`path`]: the validation of names and paths;
 //! - [`pem`]: keys and certificates as text;
@@ -22,6 +23,7 @@ pub mod aws_signature;
 pub mod counted;
 pub mod duration;
 mod epoch;
+pub mod error_code;
 pub mod glob;
 pub mod path;
 pub mod pem;

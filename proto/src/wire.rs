@@ -15,6 +15,8 @@ pub const HEADER_REQUEST: &str = "x-vault-request";
 pub const HEADER_INDEX: &str = "x-conclave-index";
 /// The node that responded.
 pub const HEADER_NODE: &str = "x-conclave-node";
+/// The [code](crate::error_code) of an error.
+pub const HEADER_ERROR: &str = "x-conclave-error";
 /// With `stale`, a node that is cut off answers from its own state. With `linearizable`, it never does.
 pub const HEADER_CONSISTENCY: &str = "x-conclave-consistency";
 /// The maximum age of a stale response that the client accepts, as a duration (`30s`).
@@ -55,6 +57,8 @@ pub const WARNING_TRASH_OFF: &str = "The trash is off, so only a backup can brin
     deletions: conclave trash retention 7d";
 /// Begins the warning of a copy that more people can read than its source in production.
 pub const WARNING_WIDER_AUDIENCE: &str = "This gives production values to a wider audience: ";
+/// Begins the warning of a comparison of folders that is incomplete. The number of secrets follows.
+pub const WARNING_NOT_COMPARED: &str = "Secrets that you may not read on both sides are left out: ";
 /// Carries a warning that must not be lost when the response has no body.
 pub const HEADER_WARNING: &str = "x-conclave-warning";
 /// Marks a change that brings in another server's state, and so must not undo any withdrawal of a grant. The
@@ -62,8 +66,8 @@ pub const HEADER_WARNING: &str = "x-conclave-warning";
 pub const HEADER_IMPORT: &str = "x-conclave-import";
 /// Begins the warnings that belong into an import's report.
 pub const WARNING_IMPORT: &str = "Import: ";
-/// Part of the error message about a call to another system that was sent and not answered. Conclave's client
-/// does not retry a request that fails with it.
+/// Part of the error message about a call to another system that was sent and not answered. Such an error
+/// has the code `upstream_unknown`.
 pub const MAY_HAVE_TAKEN_EFFECT: &str = "It may have taken effect there";
 /// Names a kind of warning. A change that would cause such a warning is refused instead.
 pub const HEADER_REFUSE: &str = "x-conclave-refuse";

@@ -20,6 +20,7 @@ use crate::service::{Answer, AnswerBody};
 const HEADERS_EXPECTED: usize = 10;
 const REQUEST_ID: HeaderName = HeaderName::from_static(wire::HEADER_REQUEST_ID);
 const NODE: HeaderName = HeaderName::from_static(wire::HEADER_NODE);
+const ERROR: HeaderName = HeaderName::from_static(wire::HEADER_ERROR);
 const INDEX: HeaderName = HeaderName::from_static(wire::HEADER_INDEX);
 const STALE_FOR: HeaderName = HeaderName::from_static(wire::HEADER_STALE_FOR);
 const RATE_LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
@@ -52,6 +53,9 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
 
     insert(headers, REQUEST_ID, request_id);
     insert(headers, NODE, node_name);
+    if let Some(code) = answer.error_code {
+        headers.insert(ERROR, HeaderValue::from_static(code.name()));
+    }
     if let Some(index) = answer.index {
         headers.insert(INDEX, HeaderValue::from(index));
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_kernel::Reply;
+use conclave_proto::error_code::ErrorCode;
 use conclave_proto::wire::{HEADER_ACCESS_TTL, WARNING_NOTHING_CHANGED, WARNING_STALE};
 use conclave_schema::Encode;
 use serde::Serialize;
@@ -19,6 +20,8 @@ use crate::metrics;
 /// An answer, before it becomes HTTP or travels back through the node that forwarded the request.
 pub struct Answer {
     pub status: u16,
+    /// The reason of an error. The statuses of `sys/health` are results, and have no code.
+    pub error_code: Option<ErrorCode>,
     pub body: Body,
     pub content_type: Cow<'static, str>,
     /// The log index of the state that the answer was made from, or at which the request's effect can be
@@ -64,6 +67,7 @@ impl Answer {
     pub fn new(status: u16, body: impl Into<Bytes>) -> Self {
         Self {
             status,
+            error_code: None,
             body: Body::Whole(body.into()),
             content_type: Cow::Borrowed(JSON),
             index: None,
@@ -74,6 +78,18 @@ impl Answer {
             granted: None,
             headers: Vec::new(),
         }
+    }
+
+    /// Sets the code that the status and the body stand for, if this is an error that has no code yet.
+    pub fn with_inferred_code(mut self) -> Self {
+        if self.status >= 400 && self.error_code.is_none() {
+            let messages = match &self.body {
+                Body::Whole(body) => envelope::errors(self.status, body).unwrap_or_default(),
+                _ => Vec::new(),
+            };
+            self.error_code = Some(ErrorCode::infer(self.status, &messages));
+        }
+        self
     }
 
     pub fn no_content() -> Self {
@@ -95,7 +111,8 @@ impl Answer {
         let granted = reply.granted.as_ref().map(|text| Bytes::copy_from_slice(text));
         let mut headers = std::mem::take(&mut reply.headers);
         headers.extend(reply.access_ttl_ms.map(|ttl_ms| (HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string())));
-        let answer = Self { stale_for, granted, headers, ..Self::new(reply.status, Bytes::new()) };
+        let answer = Self { stale_for, granted, headers, ..Self::new(reply.status, Bytes::new()) }
+            .with_inferred_code();
 
         if let Some(raw) = reply.raw.take() {
             return Self {
@@ -131,7 +148,12 @@ impl Answer {
         }
         let retry_after = failure.retry_after();
         let body = Body::Failure(failure.clone());
-        Self { retry_after, body, ..Self::new(failure.status(), Bytes::new()) }
+        Self {
+            error_code: Some(failure.code()),
+            retry_after,
+            body,
+            ..Self::new(failure.status(), Bytes::new())
+        }
     }
 
     /// Returns whether this answers a login that still waits for its user. Such an answer has the same status

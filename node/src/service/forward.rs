@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_kernel::Operation;
+use conclave_proto::error_code::ErrorCode;
 use conclave_proto::peer::{ForwardRequest, ForwardResponse, Header};
 use conclave_proto::wire;
 use hyper::header::{HeaderName, HeaderValue};
@@ -285,7 +286,9 @@ fn answer_to_wire(answer: Answer, request_id: &str) -> ForwardResponse {
 
     let content_type = (answer.content_type != JSON).then(|| Bytes::from(answer.content_type.into_owned()));
     let retry_after = answer.retry_after.map(|pause| Bytes::from(pause.as_secs().to_string()));
+    let error_code = answer.error_code.map(|code| Bytes::from_static(code.name().as_bytes()));
     let headers = [
+        (wire::HEADER_ERROR, error_code),
         (HEADER_RETRY_AFTER, retry_after),
         (HEADER_GRANTED, answer.granted),
         (HEADER_CONTENT_TYPE, content_type),
@@ -315,6 +318,9 @@ fn from_wire(response: ForwardResponse) -> Answer {
                 let seconds = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());
                 answer.retry_after = seconds.map(Duration::from_secs);
             }
+            wire::HEADER_ERROR => {
+                answer.error_code = std::str::from_utf8(&value).ok().and_then(ErrorCode::parse)
+            }
             HEADER_GRANTED => answer.granted = Some(value),
             HEADER_CONTENT_TYPE => answer.content_type = String::from_utf8_lossy(&value).into_owned().into(),
             other => {
@@ -323,7 +329,9 @@ fn from_wire(response: ForwardResponse) -> Answer {
             }
         }
     }
-    answer
+
+    // A leader of an earlier release sends no code.
+    answer.with_inferred_code()
 }
 
 #[cfg(test)]
@@ -401,6 +409,19 @@ mod tests {
         let back = from_wire(answer_to_wire(given, "r-1"));
         assert_eq!((back.status, back.index, back.retry_after), (200, Some(7), Some(Duration::from_secs(3))));
         assert_eq!(back.granted.as_deref(), Some(&b"{\"display_name\":\"up-bob\"}"[..]));
+    }
+
+    #[test]
+    fn an_error_has_its_code_whether_or_not_the_leader_sends_it() {
+        let hidden = Failure::NoMountToSee { path: "invalid token".to_owned(), advice: None };
+        assert_eq!(
+            from_wire(answer_to_wire(Answer::failure(&hidden), "r-1")).error_code,
+            Some(ErrorCode::Denied)
+        );
+
+        let mut earlier = answer_to_wire(Answer::failure(&Failure::TokenNotValid), "r-1");
+        earlier.headers.clear();
+        assert_eq!(from_wire(earlier).error_code, Some(ErrorCode::InvalidToken));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use conclave_api::kv::{ChangedFields, ComparedSecret, SecretDiff, SecretDiffRequ
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Reply};
+use conclave_proto::wire::WARNING_NOT_COMPARED;
 use serde_json::{Map, Value};
 
 use crate::reference_syntax;
@@ -184,8 +185,7 @@ fn folders(
         }
     }
 
-    Ok((unreadable > 0)
-        .then(|| format!("Secrets that you may not read on both sides are left out: {unreadable}")))
+    Ok((unreadable > 0).then(|| format!("{WARNING_NOT_COMPARED}{unreadable}")))
 }
 
 /// Adds a row if the two sides differ. With `shows_all`, equal sides get a row too.
