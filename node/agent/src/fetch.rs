@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use conclave_api::database::LastRotation;
 use conclave_api::kv::VersionedSecret;
 use conclave_api::pki::SignedCertificate;
-use conclave_client::{Client, Request, is_encrypted};
+use conclave_client::{Client, ErrorCode, Request, is_encrypted};
 use conclave_toolkit::json::lenient;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
@@ -202,13 +202,8 @@ fn request(query: &Query, secret_path: &SecretPath) -> Request {
 async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Result<Json, Fault> {
     let SecretPath { path, key } = secret_path;
     let answer = match client.send(request(query, secret_path)).await {
-        // An empty folder is a 404 without errors. A missing mount is a 404 with an error message.
-        Err(error)
-            if matches!(query, Query::List { .. })
-                && error
-                    .refusal()
-                    .is_some_and(|refusal| refusal.status() == 404 && refusal.errors().is_empty()) =>
-        {
+        // An empty folder is not found, while a missing mount has no route.
+        Err(error) if matches!(query, Query::List { .. }) && error.code() == Some(ErrorCode::NotFound) => {
             return Ok(json!({ "data": { "keys": [] } }));
         }
         answer => answer.map_err(|error| Fault::at(path, error))?,
@@ -228,8 +223,12 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
         && is_encrypted(data)
     {
         let decrypted = client.decrypt_data(key, data).await;
-        let fault =
-            |error| Fault { paths: vec![path.clone()], ..Fault::at("the transit key of this secret", error) };
+        // A missing key must not look like a secret that is gone.
+        let fault = |error| Fault {
+            paths: vec![path.clone()],
+            refusal: None,
+            ..Fault::at("the transit key of this secret", error)
+        };
         *data = decrypted.map_err(fault)?;
     }
     Ok(response)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use conclave_api::rotation::ConsumerReport;
-use conclave_client::{Client, Request};
+use conclave_client::{Client, Outcome, Request};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -51,7 +51,9 @@ impl UsageReports {
             let body = ConsumerReport { consumer: self.consumer.clone(), version: Some(version) }.to_body();
             let client = match client.send(Request::post(&path, body)).await {
                 Ok(_) => Some(client.clone()),
-                Err(error) if error.is_outage() || error.may_have_been_done() => continue,
+                Err(error) if matches!(error.outcome(), Outcome::NotCarriedOut | Outcome::Unknown) => {
+                    continue;
+                }
                 Err(_) => None,
             };
             self.sent.lock().insert(path, LastReport { version, at: Instant::now(), client });

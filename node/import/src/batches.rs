@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use conclave_client::{Error, Request};
+use conclave_client::{Error, ErrorKind, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -156,7 +156,9 @@ impl Batches {
         body["items"] = entries.as_slice().into();
         let here = match importer.writer.send(Request::post(&self.route, as_dry_run(body))).await {
             Ok(answer) => answer.data()["results"].clone(),
-            Err(error) if matches!(error.status(), Some(400..500)) => Value::Null,
+            Err(error) if error.kind().is_some_and(ErrorKind::is_refusal) || error.is_too_large() => {
+                Value::Null
+            }
             Err(error) => return Err(error.into()),
         };
 
@@ -274,13 +276,12 @@ pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Va
         body["items"] = part.into();
         match writer.send(Request::post(&route, body)).await {
             Ok(answer) => results.extend(answer.data()["results"].as_array().into_iter().flatten().cloned()),
-            Err(error) => match error.refusal().filter(|refusal| matches!(refusal.status(), 400 | 413)) {
-                Some(refusal) if part.len() == 1 => {
-                    results.push(json!({ "status": "refused", "error": reason(refusal) }))
-                }
-                Some(_) => parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]),
-                None => return Err(error),
-            },
+            Err(error) if !error.is_invalid() && !error.is_too_large() => return Err(error),
+            Err(error) if part.len() == 1 => {
+                let cause = error.refusal().map_or_else(|| error.to_string(), reason);
+                results.push(json!({ "status": "refused", "error": cause }));
+            }
+            Err(_) => parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]),
         }
     }
     Ok(results)

@@ -1,7 +1,10 @@
 //! Distinguishes the failure of one item from a failure of the whole import.
 
-use conclave_client::{Error, Refusal};
+use conclave_client::{Error, ErrorCode, ErrorKind, Outcome, Refusal};
 use conclave_toolkit::failure::Failure;
+
+/// The cause of an item that a throwaway node cannot try.
+pub const UNTRIED: &str = "it needs another system, which a rehearsal does not call: try it in a real import";
 
 /// Why something cannot be read or written.
 #[derive(Debug)]
@@ -15,12 +18,14 @@ pub enum ImportError {
 
 impl From<Error> for ImportError {
     fn from(error: Error) -> Self {
-        match error.refusal() {
-            Some(refusal) if (400..500).contains(&refusal.status()) => Self::Item(reason(refusal)),
-            Some(refusal) if is_untried(&reason(refusal)) => Self::Item(reason(refusal)),
-            None if matches!(error, Error::Configuration(_) | Error::Path(_)) => {
-                Self::Item(error.to_string())
+        match (error.outcome(), error.refusal()) {
+            (Outcome::Refused(ErrorCode::Rehearsal), _) => Self::Item(UNTRIED.to_owned()),
+            (Outcome::Refused(_), Some(refusal)) => Self::Item(reason(refusal)),
+            // The import has waited already, so the limit is one that this item cannot pass, such as a quota of leases.
+            (_, Some(refusal)) if refusal.code().kind() == ErrorKind::RateLimited => {
+                Self::Item(reason(refusal))
             }
+            (Outcome::Local, _) => Self::Item(error.to_string()),
             _ => Self::Fatal(error.into()),
         }
     }
@@ -39,12 +44,6 @@ impl From<ImportError> for Failure {
             ImportError::Fatal(failure) => failure,
         }
     }
-}
-
-/// Whether the error says that a throwaway node has refused to call another system. Such an error may have
-/// the status of an outage.
-pub fn is_untried(cause: &str) -> bool {
-    cause.contains("a rehearsal calls no other system") || cause.contains("a rehearsal does not call")
 }
 
 /// Joins the error messages of a refusal into one line.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorKind, Request};
 use conclave_toolkit::failure::Failure;
 use conclave_vault_storage::Store;
 use jiff::Timestamp;
@@ -162,10 +162,10 @@ pub async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
 pub async fn check_token(from: &Client) -> Result<(), Failure> {
     // Every valid token may read this, whatever its policies are.
     match from.send(Request::get("sys/internal/ui/mounts")).await {
-        Err(error) if error.status() == Some(403) => {
+        Err(error) if error.is_denied() => {
             Err(Failure::usage("the other server does not accept the token: it is wrong, or has expired"))
         }
-        Err(error) if matches!(error.status(), None | Some(503)) => Err(error.into()),
+        Err(error) if matches!(error.kind(), None | Some(ErrorKind::Unavailable)) => Err(error.into()),
         _ => Ok(()),
     }
 }

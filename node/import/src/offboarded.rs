@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorKind, Request};
 use conclave_toolkit::failure::Failure;
 use serde::Deserialize;
 
@@ -21,7 +21,7 @@ impl Offboarded {
         match send(client, Request::get("identity/import/offboarded")).await {
             Ok(answer) => Ok(Self::deserialize(answer.data()).unwrap_or_default()),
             // Without the list, the cluster's refusals still name these people.
-            Err(error) if matches!(error.status(), Some(400..500)) => Ok(Self::default()),
+            Err(error) if error.kind().is_some_and(ErrorKind::is_refusal) => Ok(Self::default()),
             Err(error) => Err(error.into()),
         }
     }

@@ -1,6 +1,6 @@
 //! Reports the source's data that its API does not return, with advice on how to migrate each kind.
 
-use conclave_client::Request;
+use conclave_client::{ErrorCode, Request};
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
@@ -171,8 +171,11 @@ async fn probe(importer: &mut Importer, path: &str, kind: &NotImported) -> Resul
 
     let found = match from.send((kind.request)(path.to_owned())).await {
         Ok(answer) => (kind.found)(answer.data()),
-        // Servers use any of these statuses to say that they lack the feature.
-        Err(error) if matches!(error.status(), Some(400 | 404 | 405 | 501)) => Vec::new(),
+        // Servers use any of these errors to say that they lack the feature.
+        Err(error) if error.is_invalid() || error.is_missing() => Vec::new(),
+        Err(error) if matches!(error.code(), Some(ErrorCode::Unsupported | ErrorCode::NotImplemented)) => {
+            Vec::new()
+        }
         Err(error) => {
             let Some(status) = error.status() else { return Err(error.into()) };
             importer.skip(format!(

@@ -4,11 +4,11 @@ use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
-use crate::error::ImportError;
 use crate::importer::journal::Change;
-use crate::importer::{DIFFERS, Importer, Outcome, read};
+use crate::importer::{DIFFERS, Importer, Outcome};
 use crate::json::has_members;
 use crate::removal::Removal;
+use crate::server::read_if_present;
 
 pub struct Routed<'a> {
     pub kind: &'static str,
@@ -61,11 +61,8 @@ impl<'a> Routed<'a> {
 }
 
 pub async fn read_target(importer: &mut Importer, path: &str) -> Result<Option<Value>, Failure> {
-    match read(&importer.clients().1, Request::get(path)).await {
-        // A missing CRL is reported with the status 400, as in Vault.
-        Err(ImportError::Item(cause)) if cause.contains("no such CRL") => Ok(None),
-        found => importer.or_skip(path, found),
-    }
+    let found = read_if_present(&importer.clients().1, Request::get(path)).await;
+    importer.or_skip(path, found)
 }
 
 /// Whether this or an earlier import from storage has brought the item.

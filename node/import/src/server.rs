@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use conclave_client::{Answer, Client, Error, Request};
+use conclave_client::{Answer, Client, Error, ErrorCode, ErrorKind, Request};
 use conclave_proto::wire::{HEADER_IMPORT, WARNING_IMPORT};
 use serde_json::Value;
 
@@ -65,7 +65,7 @@ impl Writer {
 pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
     for pause_ms in PAUSES_MS {
         match client.send(request.clone()).await {
-            Err(error) if error.status() == Some(429) => {
+            Err(error) if error.is_rate_limited() => {
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await
             }
             answered => return answered,
@@ -76,18 +76,31 @@ pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
 
 /// Returns the data of a response, or `None` if it is not found.
 pub async fn read(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
-    read_with(server, request, false).await
+    read_with(server, request, Reading::Plain).await
 }
 
-/// Like [`read`], but the status 500 fails only the item, because Vault refuses some reads with it.
+/// Like [`read`], but an internal error fails only the item, because Vault refuses some reads with one.
 pub async fn read_item(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
-    read_with(server, request, true).await
+    read_with(server, request, Reading::BlamingItem).await
+}
+
+/// Like [`read`], for routes that may refuse to read an item that does not exist, as those of CRLs do.
+pub async fn read_if_present(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
+    read_with(server, request, Reading::IfPresent).await
+}
+
+/// Selects the errors that a read tolerates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    Plain,
+    BlamingItem,
+    IfPresent,
 }
 
 async fn read_with(
     server: &Server,
     request: Request,
-    blames_item: bool,
+    reading: Reading,
 ) -> Result<Option<Value>, ImportError> {
     let client = match server {
         Server::Live(client) => client,
@@ -95,10 +108,15 @@ async fn read_with(
     };
     match send(client, request).await {
         Ok(answer) => Ok(Some(answer.data().clone())),
-        Err(error) if error.status() == Some(404) => Ok(None),
-        Err(error) => Err(match error.refusal().filter(|refusal| blames_item && refusal.status() == 500) {
-            Some(refusal) => ImportError::Item(reason(refusal)),
-            None => error.into(),
-        }),
+        Err(error) if error.is_missing() => Ok(None),
+        Err(error) if reading == Reading::IfPresent && error.code() == Some(ErrorCode::UnknownItem) => {
+            Ok(None)
+        }
+        Err(Error::Refused(refusal))
+            if reading == Reading::BlamingItem && refusal.code().kind() == ErrorKind::Internal =>
+        {
+            Err(ImportError::Item(reason(&refusal)))
+        }
+        Err(error) => Err(error.into()),
     }
 }

@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use conclave_client::Request;
+use conclave_client::{ErrorKind, Request};
 use conclave_toolkit::failure::Failure;
 use futures::stream::{self, StreamExt as _};
 use serde_json::json;
@@ -20,15 +20,6 @@ use crate::removal::Removal;
 use crate::stored::kv;
 
 const CONCURRENCY: usize = 32;
-/// Parts of the error messages with which routes refuse to remove something that does not exist.
-const ABSENT: [&str; 6] = [
-    "invalid accessor",
-    "lease not found",
-    "failed to find accessor",
-    "does not exist",
-    "no such CRL",
-    "invalid entity ID",
-];
 
 /// Decides about an item that was not offered. Returns the note to carry out, which it may have changed, or
 /// `None` to leave the item alone.
@@ -191,12 +182,12 @@ impl Importer {
         };
 
         let Err(error) = self.writer.send(request).await else { return Ok(Swept::Removed) };
-        match error.refusal().map(|refusal| (refusal.status(), reason(refusal))) {
-            Some((status, cause)) if status == 404 || ABSENT.iter().any(|words| cause.contains(words)) => {
-                Ok(Swept::Forgotten)
-            }
+        match error.refusal() {
+            Some(refusal) if refusal.code().is_absent() => Ok(Swept::Forgotten),
             // Such a failure, as of a database that does not respond, must not hold up the other revocations.
-            Some((500 | 502, cause)) => Err(ImportError::Item(cause)),
+            Some(refusal) if matches!(refusal.code().kind(), ErrorKind::Internal | ErrorKind::Upstream) => {
+                Err(ImportError::Item(reason(refusal)))
+            }
             _ => Err(error.into()),
         }
     }

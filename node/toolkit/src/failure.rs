@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use conclave_client::{Error, Refusal, UNTRUSTED};
+use conclave_client::{Error, ErrorCode, Outcome, Refusal, UNTRUSTED};
 
 /// The exit code for a usage error or a local error. The exit codes are Vault's, and scripts rely on them.
 pub const CODE_LOCAL: u8 = 1;
@@ -18,27 +18,19 @@ pub struct Failure {
     code: u8,
     /// The text that the format `json` prints instead of the message.
     json: Option<&'static str>,
-    cause: Cause,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
-    /// A node has refused the request.
-    Refusal,
-    /// No node could answer, so a retry may succeed.
-    Outage,
-    Other,
+    /// What the request has come to, if this is the failure of a request.
+    outcome: Option<Outcome>,
 }
 
 impl Failure {
     /// Returns the failure for an invalid command line.
     pub fn usage(message: impl Into<String>) -> Self {
-        Self { message: message.into(), code: CODE_LOCAL, json: None, cause: Cause::Other }
+        Self { message: message.into(), code: CODE_LOCAL, json: None, outcome: None }
     }
 
     /// Returns the failure for a local error, such as one of a file, a terminal or a process.
     pub fn local(message: impl Into<String>) -> Self {
-        Self { message: message.into(), code: CODE_LOCAL, json: None, cause: Cause::Other }
+        Self { message: message.into(), code: CODE_LOCAL, json: None, outcome: None }
     }
 
     /// Changes the exit code to `CODE_LOCAL`, for commands in which [`CODE_REFUSED`] has another meaning.
@@ -55,17 +47,29 @@ impl Failure {
 
     /// Returns the failure for a request that the server refused.
     pub fn refused(message: impl Into<String>) -> Self {
-        Self { message: message.into(), code: CODE_REFUSED, json: None, cause: Cause::Other }
+        Self { message: message.into(), code: CODE_REFUSED, json: None, outcome: None }
     }
 
-    /// Whether no node could answer, so that nothing was refused.
+    #[must_use]
+    pub fn with_outcome(self, outcome: Option<Outcome>) -> Self {
+        Self { outcome, ..self }
+    }
+
+    pub fn outcome(&self) -> Option<Outcome> {
+        self.outcome
+    }
+
+    /// Whether the server could not answer, so that nothing was refused.
     pub fn is_outage(&self) -> bool {
-        self.cause == Cause::Outage
+        matches!(self.outcome, Some(Outcome::NotCarriedOut | Outcome::Unknown))
     }
 
-    /// Whether a node has refused the request.
-    pub fn is_refusal(&self) -> bool {
-        self.cause == Cause::Refusal
+    /// Returns the API's reason, if it has refused the request.
+    pub fn refusal(&self) -> Option<ErrorCode> {
+        match self.outcome? {
+            Outcome::Refused(code) => Some(code),
+            Outcome::NotCarriedOut | Outcome::Unknown | Outcome::Local => None,
+        }
     }
 
     pub fn code(&self) -> u8 {
@@ -79,11 +83,8 @@ impl Failure {
 
     /// Converts the server's error, and adds `hint` if permission was denied to a valid token.
     pub fn with_permission_hint(error: Error, hint: &str) -> Self {
-        let is_of_token =
-            |text: &String| ["invalid token", "has no token"].iter().any(|reason| text.contains(reason));
-        let is_forbidden = error
-            .refusal()
-            .is_some_and(|refusal| refusal.status() == 403 && !refusal.errors().iter().any(is_of_token));
+        let is_of_token = matches!(error.code(), Some(ErrorCode::InvalidToken | ErrorCode::NoToken));
+        let is_forbidden = error.is_denied() && !is_of_token;
         let failure = Self::from(error);
         if is_forbidden { failure.with_hint(hint) } else { failure }
     }
@@ -104,7 +105,7 @@ impl Failure {
                 for warning in refusal.answer().warnings() {
                     message.push_str(&format!("\n  {}", warning.trim()));
                 }
-                Self::refused(message)
+                Self::refused(message).with_outcome(Some(error.outcome()))
             }
         }
     }
@@ -112,7 +113,7 @@ impl Failure {
 
 /// Returns the server's refusal if its reason is that nothing is stored at the path.
 fn not_found(error: &Error) -> Option<&Refusal> {
-    error.refusal().filter(|refusal| refusal.status() == 404 && refusal.errors().is_empty())
+    error.refusal().filter(|refusal| refusal.code() == ErrorCode::NotFound)
 }
 
 impl fmt::Display for Failure {
@@ -145,9 +146,9 @@ impl From<conclave_schema::Mismatch> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
+        let outcome = Some(error.outcome());
         let Some(refusal) = error.refusal() else {
-            let cause = if error.is_outage() { Cause::Outage } else { Cause::Other };
-            let failure = Self { cause, ..Self::refused(format!("Error: {error}")) };
+            let failure = Self::refused(format!("Error: {error}")).with_outcome(outcome);
             return match error {
                 Error::Configuration(_) => failure.into_local(),
                 _ if failure.message.contains(UNTRUSTED) => failure.with_hint(TRUST_HINT),
@@ -162,9 +163,11 @@ impl From<Error> for Failure {
         for warning in refusal.answer().warnings() {
             message.push_str(&format!("\n  {}", warning.trim()));
         }
+        if let Some(caveat) = refusal.caveat() {
+            message.push_str(&format!("\n  {caveat}"));
+        }
 
-        let cause = if error.is_outage() { Cause::Outage } else { Cause::Refusal };
-        Self { cause, ..Self::refused(message) }
+        Self::refused(message).with_outcome(outcome)
     }
 }
 

@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use bytes::Bytes;
+use conclave_proto::error_code::{ErrorCode, ErrorKind};
 use conclave_proto::wire::{HEADER_INDEX, HEADER_NODE, HEADER_STALE_FOR};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{RequestBuilder, Response};
@@ -11,14 +12,15 @@ use serde_json::Value;
 
 use crate::answer::Answer;
 use crate::error::{Error, NodeFailure, Refusal};
-use crate::retry::Outcome;
+use crate::origin;
+use crate::retry::Ending;
 
 /// Maximum size of a response, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A failed attempt: the outcome, which decides about a retry, and the error to return if there is no retry.
+/// A failed attempt: how it ended, which decides about a retry, and the error to return if there is no retry.
 pub(crate) struct Failure {
-    pub outcome: Outcome,
+    pub ending: Ending,
     pub error: Error,
 }
 
@@ -27,6 +29,8 @@ pub(crate) struct Attempt<'a> {
     pub address: &'a str,
     pub changes: bool,
     pub any_status: bool,
+    /// See [`Client::requiring_proof`](crate::Client::requiring_proof).
+    pub requires_proof: bool,
     pub idempotency_key: Option<&'a str>,
     pub timeout: Duration,
 }
@@ -40,51 +44,82 @@ impl Attempt<'_> {
 
     /// Reads a whole response. An error status becomes a failure.
     pub async fn read(&self, mut response: Response) -> Result<Answer, Failure> {
-        let status = response.status().as_u16();
-        let retry_after = retry_after(response.headers());
-        let mut answer = Answer {
-            status,
-            index: header(response.headers(), HEADER_INDEX).and_then(|text| text.parse().ok()),
-            node: header(response.headers(), HEADER_NODE),
-            stale_for: header(response.headers(), HEADER_STALE_FOR),
-            offline_for: None,
-            body: Value::Null,
-        };
+        let body = self.body(&mut response).await?;
+        self.judge(response.status().as_u16(), response.headers(), &body)
+    }
 
+    pub async fn body(&self, response: &mut Response) -> Result<Bytes, Failure> {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| self.transport_failure(error))? {
             if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-                return Err(self.unusable(status, &format!("it is larger than {ANSWER_BYTES_MAX} bytes")));
+                let reason = format!("it is larger than {ANSWER_BYTES_MAX} bytes");
+                return Err(self.unusable(response.status().as_u16(), &reason));
             }
             body.extend_from_slice(&chunk);
         }
-
-        let good = self.any_status || (200..300).contains(&status);
-        match parse(body.into()) {
-            Ok(value) => answer.body = value,
-            Err(()) if good => return Err(self.unusable(status, "it is not JSON")),
-            // An error's body need not be JSON, such as a proxy's error page. The status is enough.
-            Err(()) => {}
-        }
-        if good { Ok(answer) } else { Err(self.refused(answer, retry_after)) }
+        Ok(body.into())
     }
 
-    fn refused(&self, answer: Answer, retry_after: Option<Duration>) -> Failure {
-        let status = answer.status;
-        let refusal = Refusal {
-            address: self.address.to_owned(),
-            errors: answer.errors(),
-            answer,
-            // A gateway, or a node that lost its leader, does not know the outcome of a change.
-            uncertain: self.changes && (500..600).contains(&status) && status != 501,
+    /// Classifies a whole response: as an answer, as an error of the API, or as not from the API.
+    pub fn judge(&self, status: u16, headers: &HeaderMap, body: &[u8]) -> Result<Answer, Failure> {
+        let is_answer = self.any_status || (200..300).contains(&status);
+        let body = parse(body);
+
+        let is_from_api = origin::is_marked(headers)
+            || body.as_ref().is_some_and(|body| match (is_answer, self.requires_proof) {
+                (true, true) => origin::is_envelope(body),
+                (true, false) => origin::is_plausible(status, body),
+                (false, _) => origin::is_api_error(status, body),
+            });
+        if !is_from_api {
+            return Err(self.intercepted(status, headers));
+        }
+        if is_answer && body.is_none() {
+            return Err(self.unusable(status, "it is not JSON"));
+        }
+
+        let answer = Answer {
+            status,
+            index: header(headers, HEADER_INDEX).and_then(|text| text.parse().ok()),
+            node: header(headers, HEADER_NODE),
+            stale_for: header(headers, HEADER_STALE_FOR),
+            offline_for: None,
+            body: body.unwrap_or_default(),
         };
-        Failure { outcome: Outcome::Status { status, retry_after }, error: Error::Refused(Box::new(refusal)) }
+        if is_answer { Ok(answer) } else { Err(self.refused(answer, headers)) }
+    }
+
+    fn refused(&self, answer: Answer, headers: &HeaderMap) -> Failure {
+        let status = answer.status;
+        let errors = answer.errors();
+        let code = origin::error_code(status, headers, &errors);
+
+        // A read can act on another system too, as when it creates a database user.
+        let has_failed_midway =
+            matches!(code.kind(), ErrorKind::Internal | ErrorKind::Upstream | ErrorKind::Unknown);
+        let uncertain = (self.changes && has_failed_midway) || code == ErrorCode::UpstreamUnknown;
+
+        let address = self.address.to_owned();
+        let refusal = Refusal { address, code, errors, answer, uncertain, follows_unknown: false };
+        let ending = Ending::Status { status, retry_after: retry_after(headers) };
+        Failure { ending, error: Error::Refused(Box::new(refusal)) }
+    }
+
+    /// Returns the failure for a response that the API has not sent.
+    pub fn intercepted(&self, status: u16, headers: &HeaderMap) -> Failure {
+        let ending = match status {
+            // A gateway may reach a node at the next attempt.
+            502..=504 => Ending::Status { status, retry_after: retry_after(headers) },
+            _ => Ending::Blocked,
+        };
+        let address = self.address.to_owned();
+        Failure { ending, error: Error::Intercepted { address, status, may_have_been_done: self.changes } }
     }
 
     fn unusable(&self, status: u16, reason: &str) -> Failure {
         Failure {
             // The node has processed the request: a retry would return the same.
-            outcome: Outcome::Status { status, retry_after: None },
+            ending: Ending::Status { status, retry_after: None },
             error: Error::Answer { address: self.address.to_owned(), reason: reason.to_owned() },
         }
     }
@@ -96,14 +131,14 @@ impl Attempt<'_> {
         let address = self.address.to_owned();
         let reason = reason_of(error);
         if not_sent || !self.changes {
-            let outcome = if not_sent { Outcome::NotSent } else { Outcome::Lost };
+            let ending = if not_sent { Ending::NotSent } else { Ending::Lost };
             return Failure {
-                outcome,
+                ending,
                 error: Error::Unreachable { failures: vec![NodeFailure { address, reason }] },
             };
         }
         let idempotency_key = self.idempotency_key.map(str::to_owned);
-        Failure { outcome: Outcome::Lost, error: Error::Unknown { address, reason, idempotency_key } }
+        Failure { ending: Ending::Lost, error: Error::Unknown { address, reason, idempotency_key } }
     }
 }
 
@@ -127,8 +162,8 @@ pub(crate) fn reason_of(error: reqwest::Error) -> String {
     reason
 }
 
-fn parse(body: Bytes) -> Result<Value, ()> {
-    if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&body).map_err(|_| ()) }
+fn parse(body: &[u8]) -> Option<Value> {
+    if body.is_empty() { Some(Value::Null) } else { serde_json::from_slice(body).ok() }
 }
 
 fn header(headers: &HeaderMap, name: &str) -> Option<String> {

@@ -311,6 +311,7 @@ impl Builder {
             interceptor: None,
             is_offline: false,
             has_fast_failover: false,
+            requires_proof: false,
             doubts_stale_refusals: false,
         })
     }

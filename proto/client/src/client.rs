@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::address::{Address, EncodedPath};
 use crate::answer::{Answer, access_ttl};
 use crate::attempt::{Attempt, Failure};
-use crate::error::{Error, NodeFailure};
+use crate::error::{Error, NodeFailure, Outcome};
 use crate::intercept::{Interceptor, Outgoing};
 use crate::offline::OfflineCache;
 use crate::preference::Preference;
@@ -44,6 +44,7 @@ pub struct Client {
     pub(crate) interceptor: Option<Interceptor>,
     pub(crate) is_offline: bool,
     pub(crate) has_fast_failover: bool,
+    pub(crate) requires_proof: bool,
     /// Whether a stale refusal counts as an outage. See `with_stale_fallback`.
     pub(crate) doubts_stale_refusals: bool,
 }
@@ -107,6 +108,14 @@ impl Client {
         (client.headers.remove(HEADER_CONSISTENCY)? == LINEARIZABLE).then_some(client)
     }
 
+    /// A copy of this client that accepts a success only if it has a node's headers or Vault's envelope, or again without
+    /// that demand. A program that acts on what an answer lacks needs this, because a proxy's `{}` or 204 would look like
+    /// an empty secret or an expired lease. It is off by default, because some of Vault's routes send no envelope.
+    #[must_use]
+    pub fn requiring_proof(&self, requires_proof: bool) -> Self {
+        Self { requires_proof, ..self.clone() }
+    }
+
     /// A copy of this client that caches the answers to reads, and returns them while no node responds.
     #[must_use]
     pub fn with_offline_cache(&self, cache: OfflineCache) -> Self {
@@ -148,7 +157,8 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Refused`]: a node refused the request. [`Error::Unreachable`]: no node responded, and nothing
-    /// was changed. [`Error::Unknown`]: a change may or may not have been made.
+    /// was changed. [`Error::Unknown`]: a change may or may not have been made. [`Error::Intercepted`]: the response
+    /// is not from the API.
     pub async fn send(&self, request: Request) -> Result<Answer, Error> {
         if self.interceptor.is_some() {
             let url = self.addresses[0].endpoint(&EncodedPath::parse(&request.path)?, &request.query);
@@ -192,9 +202,14 @@ impl Client {
             Ok(_) if age.is_some() => {}
             // A failure to write the cache only matters in an outage, so it does not fail this read.
             Ok(answer) => drop(cache.keep(&cache_key, answer.body.to_string().as_bytes())),
-            Err(error) if error.is_outage() => return cached_answer(&cache, &cache_key).map_or(answer, Ok),
-            // The secret or the right to it is gone, so a later outage must not bring the answer back.
-            Err(_) => cache.forget(&cache_key),
+            Err(error) => match error.outcome() {
+                // The secret or the right to it is gone, so a later outage must not bring the answer back.
+                Outcome::Refused(_) => cache.forget(&cache_key),
+                Outcome::NotCarriedOut | Outcome::Unknown => {
+                    return cached_answer(&cache, &cache_key).map_or(answer, Ok);
+                }
+                Outcome::Local => {}
+            },
         }
         answer
     }
@@ -230,14 +245,16 @@ impl Client {
     }
 
     async fn send_prepared(&self, request: Prepared) -> Result<Answer, Error> {
-        let repeatable = !request.method.changes() || request.idempotency_key.is_some();
+        let changes = request.method.changes();
+        let key = request.idempotency_key.as_deref();
+        let repeatable = !changes || key.is_some();
         let send = || self.send_with_retries(&request, repeatable);
-        let mut answer = self.hedged(repeatable, send).await;
+        let mut answer = self.hedged(changes, key, send).await;
 
         // After a stale answer that the client did not ask for, try a node that is not cut off.
         let is_answered = !answer.as_ref().is_err_and(Error::is_outage);
         if is_answered && self.leaves_cut_off_node(self.fallback_age(&answer).is_some()).await {
-            answer = Box::pin(self.hedged(repeatable, send)).await;
+            answer = Box::pin(self.hedged(changes, key, send)).await;
         }
 
         if let Err(error @ Error::Refused(refusal)) = &answer
@@ -332,6 +349,7 @@ impl Client {
             address: address.as_str(),
             changes: request.method.changes(),
             any_status: request.any_status,
+            requires_proof: self.requires_proof,
             idempotency_key: request.idempotency_key.as_deref(),
             timeout: if others { left.min(ATTEMPT_TIMEOUT) } else { left },
         };

@@ -5,9 +5,26 @@
 
 use std::fmt;
 
+use conclave_proto::error_code::{ErrorCode, ErrorKind};
 use conclave_proto::path::PathError;
 
 use crate::answer::Answer;
+
+/// Ends the message of an error after which a change may have been made all the same.
+const MAY_HAVE_BEEN_MADE: &str = "The change may have been made";
+
+/// What a request without an answer has come to: [`Error::outcome`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The API has judged the request, and has refused it. Only this outcome says anything about secrets or rights.
+    Refused(ErrorCode),
+    /// The API could not be asked, or could not serve. Nothing was changed, and a later attempt may succeed.
+    NotCarriedOut,
+    /// The request may or may not have been carried out.
+    Unknown,
+    /// A setting, an argument or a file of the caller is at fault.
+    Local,
+}
 
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -36,7 +53,18 @@ pub enum Error {
     /// A node refused the request.
     #[error(transparent)]
     Refused(Box<Refusal>),
-    /// The response is not one of this API.
+    /// Something in front of the nodes has responded instead of the API, such as a proxy without a route to them.
+    #[error(
+        "invalid response from {address}: its status {status} is not from the API. Check the address, and any proxy in front of the nodes{}",
+        if *.may_have_been_done { format!(". {MAY_HAVE_BEEN_MADE}") } else { String::new() }
+    )]
+    Intercepted {
+        address: String,
+        status: u16,
+        /// Whether the request was a change. A proxy may have passed it on.
+        may_have_been_done: bool,
+    },
+    /// The API's response cannot be used.
     #[error("invalid response from {address}: {reason}")]
     Answer { address: String, reason: String },
     /// A local file could not be read or written during a transfer.
@@ -45,6 +73,51 @@ pub enum Error {
 }
 
 impl Error {
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Configuration(_) | Self::Path(_) | Self::File(_) => Outcome::Local,
+            Self::Unknown { .. } | Self::Answer { .. } => Outcome::Unknown,
+            Self::Refused(_) | Self::Intercepted { .. } if self.may_have_been_done() => Outcome::Unknown,
+            Self::Refused(refusal) if refusal.code.kind().is_refusal() => Outcome::Refused(refusal.code),
+            Self::Refused(_) | Self::Intercepted { .. } | Self::Unreachable { .. } => Outcome::NotCarriedOut,
+        }
+    }
+
+    /// The reason that the API has given, be it for a refusal or for an outage.
+    pub fn code(&self) -> Option<ErrorCode> {
+        self.refusal().map(Refusal::code)
+    }
+
+    /// The family of [`Error::code`].
+    pub fn kind(&self) -> Option<ErrorKind> {
+        self.code().map(ErrorCode::kind)
+    }
+
+    /// Whether the API has nothing at the path, or has no such route.
+    pub fn is_missing(&self) -> bool {
+        self.kind() == Some(ErrorKind::Missing)
+    }
+
+    /// Whether the API does not know the caller, or does not allow the request.
+    pub fn is_denied(&self) -> bool {
+        self.kind() == Some(ErrorKind::Denied)
+    }
+
+    /// Whether the API has refused the request as wrong.
+    pub fn is_invalid(&self) -> bool {
+        self.kind() == Some(ErrorKind::Invalid)
+    }
+
+    /// Whether the API or a proxy asks for fewer requests.
+    pub fn is_rate_limited(&self) -> bool {
+        self.kind() == Some(ErrorKind::RateLimited) || matches!(self, Self::Intercepted { status: 429, .. })
+    }
+
+    /// Whether the API or a proxy asks for a smaller request.
+    pub fn is_too_large(&self) -> bool {
+        self.kind() == Some(ErrorKind::TooLarge) || matches!(self, Self::Intercepted { status: 413, .. })
+    }
+
     /// The HTTP status, if a node refused the request.
     pub fn status(&self) -> Option<u16> {
         self.refusal().map(Refusal::status)
@@ -60,7 +133,7 @@ impl Error {
     /// Whether no node could answer, as opposed to a refusal: a later attempt may succeed.
     pub fn is_outage(&self) -> bool {
         match self {
-            Self::Unreachable { .. } => true,
+            Self::Unreachable { .. } | Self::Intercepted { .. } => true,
             Self::Refused(refusal) => refusal.status() >= 500,
             _ => false,
         }
@@ -70,8 +143,20 @@ impl Error {
     pub fn may_have_been_done(&self) -> bool {
         match self {
             Self::Unknown { .. } => true,
-            Self::Refused(refusal) => refusal.uncertain,
+            Self::Intercepted { may_have_been_done, .. } => *may_have_been_done,
+            Self::Refused(refusal) => refusal.uncertain || refusal.follows_unknown,
             _ => false,
+        }
+    }
+
+    /// Combines this error with that of an earlier attempt at the same change, whose outcome is unknown. A refusal does
+    /// not settle that outcome: the earlier attempt may have used up the token, or written the version that is now in the
+    /// way.
+    pub(crate) fn after_unknown(self, unknown: Self) -> Self {
+        match self {
+            error if error.may_have_been_done() => error,
+            Self::Refused(refusal) => Self::Refused(Box::new(Refusal { follows_unknown: true, ..*refusal })),
+            _ => unknown,
         }
     }
 }
@@ -94,16 +179,29 @@ fn joined(failures: &[NodeFailure]) -> String {
     all.join("; ")
 }
 
-/// A node's refusal: its status and its error messages.
+/// A node's refusal: its code, its status and its error messages.
 #[derive(Debug)]
 pub struct Refusal {
     pub(crate) address: String,
+    pub(crate) code: ErrorCode,
     pub(crate) errors: Vec<String>,
     pub(crate) answer: Answer,
+    /// Whether the attempt that got this response may have changed something.
     pub(crate) uncertain: bool,
+    pub(crate) follows_unknown: bool,
 }
 
 impl Refusal {
+    pub fn code(&self) -> ErrorCode {
+        self.code
+    }
+
+    /// Returns a note for the user if an earlier attempt at the refused change may have succeeded.
+    pub fn caveat(&self) -> Option<String> {
+        self.follows_unknown
+            .then(|| format!("{MAY_HAVE_BEEN_MADE} by an earlier attempt, which got no answer"))
+    }
+
     pub fn status(&self) -> u16 {
         self.answer.status()
     }
@@ -129,9 +227,10 @@ impl std::error::Error for Refusal {}
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.errors.is_empty() {
-            write!(f, "{} responded with status {}", self.address, self.status())
+            write!(f, "{} responded with status {}", self.address, self.status())?;
         } else {
-            f.write_str(&self.errors.join("; "))
+            f.write_str(&self.errors.join("; "))?;
         }
+        self.caveat().map_or(Ok(()), |caveat| write!(f, ". {caveat}"))
     }
 }

@@ -87,16 +87,32 @@ impl Client {
     }
 
     /// Sends a request, and sends it a second time if the client fails over meanwhile. Returns the result
-    /// that comes first, because the first node may only be slow.
-    pub(crate) async fn hedged<F: Future>(&self, is_repeatable: bool, send: impl Fn() -> F) -> F::Output {
-        if !is_repeatable || !self.has_fast_failover {
+    /// that comes first, because the first node may only be slow. A change is sent twice only with an idempotency key.
+    pub(crate) async fn hedged<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        changes: bool,
+        idempotency_key: Option<&str>,
+        send: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        if (changes && idempotency_key.is_none()) || !self.has_fast_failover {
             return send().await;
         }
 
         let node = self.preferred_node();
         let second = async {
             self.failed_over(node).await;
-            Box::pin(send()).await
+            let result = Box::pin(send()).await;
+            if !changes {
+                return result;
+            }
+
+            // The first node may still make the change.
+            let first = Error::Unknown {
+                address: self.addresses[node].as_str().to_owned(),
+                reason: "the response took too long".to_owned(),
+                idempotency_key: idempotency_key.map(str::to_owned),
+            };
+            result.map_err(|error| error.after_unknown(first))
         };
         tokio::select! {
             biased;

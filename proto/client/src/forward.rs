@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_IDEMPOTENCY_KEY, HEADER_REQUEST, HEADER_STALE_FOR};
+use conclave_proto::wire::{
+    HEADER_CONSISTENCY, HEADER_ERROR, HEADER_IDEMPOTENCY_KEY, HEADER_REQUEST, HEADER_STALE_FOR,
+};
+use http::StatusCode;
 use reqwest::header::{
     CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRAILER, TRANSFER_ENCODING,
     UPGRADE,
@@ -13,7 +16,8 @@ use tokio::time::timeout;
 use crate::attempt::{Attempt, Failure};
 use crate::client::Client;
 use crate::error::{Error, NodeFailure};
-use crate::retry::Outcome;
+use crate::origin;
+use crate::retry::Ending;
 
 /// How long an answer may take once it has begun: it may be a stream of events.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -25,8 +29,8 @@ const HOP_HEADERS: [HeaderName; 7] =
 pub type Body = reqwest::Body;
 
 impl Client {
-    /// Sends another client's request, with only that client's headers and token, and returns the response unchanged, even a
-    /// refusal. Retries as [`Client::send`] does.
+    /// Sends another client's request, with only that client's headers and token, and returns the API's response, even a
+    /// refusal. A refusal gets the header `X-Conclave-Error` if the server has not sent it. Retries as [`Client::send`] does.
     ///
     /// # Errors
     /// As [`Client::send`]. [`Error::Refused`]: no node could serve the request (5xx).
@@ -54,24 +58,29 @@ impl Client {
                     address: self.addresses[node].as_str(),
                     changes,
                     any_status: false,
+                    requires_proof: self.requires_proof,
                     idempotency_key: key,
                     timeout: left,
                 };
                 match self.forward_to(node, &attempt, method.clone(), target, headers, body.clone()).await {
                     Ok(answer) => {
                         round_robin.succeeded(node);
-                        return Ok::<_, Error>(answer);
+                        // The other client must not take a change for refused that an earlier attempt may have made.
+                        return match round_robin.into_unknown() {
+                            Some(unknown) if answer.status().is_client_error() => Err(unknown),
+                            _ => Ok(answer),
+                        };
                     }
                     Err(failure) => round_robin.failed(node, failure)?,
                 }
             }
         };
 
-        let answer = self.hedged(repeatable, send).await?;
+        let answer = self.hedged(changes, key, send).await?;
         let is_fallback =
             answer.headers().contains_key(HEADER_STALE_FOR) && !headers.contains_key(HEADER_CONSISTENCY);
         if self.leaves_cut_off_node(is_fallback).await {
-            return Box::pin(self.hedged(repeatable, send)).await;
+            return Box::pin(self.hedged(changes, key, send)).await;
         }
         Ok(answer)
     }
@@ -88,7 +97,7 @@ impl Client {
         let Some(url) = self.addresses[node].target(target) else {
             let error =
                 Error::Configuration("the path has parts that URLs do not keep, such as ..".to_owned());
-            return Err(Failure { outcome: Outcome::Status { status: 400, retry_after: None }, error });
+            return Err(Failure { ending: Ending::Status { status: 400, retry_after: None }, error });
         };
 
         let mut request = self.http.request(method, url).headers(headers.clone()).timeout(ANSWER_TIMEOUT);
@@ -100,12 +109,49 @@ impl Client {
             Err(_) => return Err(timed_out(attempt)),
         };
 
-        // Only a server error may be retried. Any other response goes to the caller as it is.
-        if response.status().is_server_error() {
-            return Err(attempt.read(response).await.err().unwrap_or_else(|| timed_out(attempt)));
+        if can_stream(&response, attempt) {
+            return Ok(response.into());
         }
-        Ok(response.into())
+        timeout(attempt.timeout, read_whole(response, attempt))
+            .await
+            .unwrap_or_else(|_| Err(timed_out(attempt)))
     }
+}
+
+/// Whether the response is a success that can be passed on without a look at its body.
+fn can_stream(response: &reqwest::Response, attempt: &Attempt<'_>) -> bool {
+    let status = response.status();
+    if origin::is_marked(response.headers()) {
+        return !status.is_client_error() && !status.is_server_error();
+    }
+
+    let is_success = status.is_success() || status == StatusCode::NOT_MODIFIED;
+    is_success && !attempt.requires_proof && !origin::is_foreign_page(response.headers())
+}
+
+/// Reads a response, and returns it if it is an answer or a refusal of the API. A server error is a failure, so that it
+/// can be retried.
+async fn read_whole(
+    mut response: reqwest::Response,
+    attempt: &Attempt<'_>,
+) -> Result<http::Response<Body>, Failure> {
+    let body = attempt.body(&mut response).await?;
+    let status = response.status();
+    let mut headers = std::mem::take(response.headers_mut());
+
+    if let Err(failure) = attempt.judge(status.as_u16(), &headers, &body) {
+        match failure.error.code() {
+            Some(code) if status.is_client_error() => {
+                headers.entry(HEADER_ERROR).or_insert(HeaderValue::from_static(code.name()));
+            }
+            _ => return Err(failure),
+        }
+    }
+
+    let mut whole = http::Response::new(body.into());
+    *whole.status_mut() = status;
+    *whole.headers_mut() = headers;
+    Ok(whole)
 }
 
 fn timed_out(attempt: &Attempt<'_>) -> Failure {
@@ -116,7 +162,7 @@ fn timed_out(attempt: &Attempt<'_>) -> Failure {
         }
         false => Error::Unreachable { failures: vec![NodeFailure { address, reason }] },
     };
-    Failure { outcome: Outcome::Lost, error }
+    Failure { ending: Ending::Lost, error }
 }
 
 #[cfg(test)]

@@ -36,8 +36,9 @@ impl Kv {
     /// # Errors
     /// As [`Client::send`]. [`Error::Answer`]: the secret has other fields than `T`.
     pub async fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<Versioned<T>>, Error> {
-        let answer = match self.client.send(Request::get(self.path("data", name))).await {
-            Err(error) if error.status() == Some(404) => return Ok(None),
+        let answer = match self.client.requiring_proof(true).send(Request::get(self.path("data", name))).await
+        {
+            Err(error) if error.is_missing() => return Ok(None),
             answer => answer?,
         };
 
@@ -67,7 +68,7 @@ impl Kv {
     /// the secret does not exist yet.
     ///
     /// # Errors
-    /// As [`Kv::put`], and a refusal with status 400 if the current version is another.
+    /// As [`Kv::put`], and a refusal with [`ErrorCode::CasMismatch`](crate::ErrorCode::CasMismatch) if the current version is another.
     pub async fn put_if(&self, name: &str, data: &impl Serialize, version: u64) -> Result<u64, Error> {
         self.write(name, data, json!({ "cas": version })).await
     }
@@ -91,8 +92,8 @@ impl Kv {
     /// Lists the names in a folder. The names of subfolders end in a slash. A folder that does not exist
     /// gives an empty list.
     pub async fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
-        match self.client.send(Request::list(self.path("metadata", folder))).await {
-            Err(error) if error.status() == Some(404) => Ok(Vec::new()),
+        match self.client.requiring_proof(true).send(Request::list(self.path("metadata", folder))).await {
+            Err(error) if error.is_missing() => Ok(Vec::new()),
             answer => Ok(answer?.keys().into_iter().map(str::to_owned).collect()),
         }
     }

@@ -5,6 +5,9 @@
 //! idempotency key, so that a retry is not applied twice. A write without one is never sent again once a
 //! node may have received it: its outcome is then *unknown*, not failed ([`Error::Unknown`]).
 //!
+//! [`Error::outcome`] says what a failed request has come to. Branch on that and on [`Error::code`], never on a status or
+//! a message. A response that the API has not sent, such as a proxy's error page, is an outage whatever its status is.
+//!
 //! This crate must never print a token, a secret or a path, be it in a log line, a `Debug` or an error
 //! message; never follow a redirect, which would pass on the token; and never wait without a time limit.
 //!
@@ -75,6 +78,7 @@ mod intercept;
 mod kv;
 mod nearest;
 mod offline;
+mod origin;
 mod preference;
 mod renewal;
 mod request;
@@ -90,16 +94,18 @@ mod watch;
 pub use answer::{Answer, access_ttl};
 pub use builder::{Builder, Staleness};
 pub use client::Client;
+pub use conclave_proto::error_code::{ErrorCode, ErrorKind};
 pub use conclave_proto::path::PathError;
 pub use conclave_proto::secret::Secret;
 pub use conclave_tls::UNTRUSTED;
 pub use envelope::is_encrypted;
 pub use environment::Environment;
-pub use error::{Error, NodeFailure, Refusal};
+pub use error::{Error, NodeFailure, Outcome, Refusal};
 pub use forward::Body;
 pub use intercept::Outgoing;
 pub use kv::{Kv, Versioned};
 pub use offline::{Kept, OfflineCache};
+pub use origin::is_proven;
 pub use request::{Method, Request};
 pub use sealed_file::SealedFile;
 pub use watch::{Changed, Event, Progress, Watch};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, Outcome};
 use crate::request::Request;
 
 /// The pauses before further attempts, while no node responds.
@@ -53,9 +53,7 @@ impl Client {
             // Renew after two thirds of the lifetime, which leaves a third for an outage.
             tokio::time::sleep((lasts * 2 / 3).saturating_sub(since.elapsed())).await;
             let answer = match self.send(renew()).await {
-                Err(Error::Refused(refusal)) if refusal.status() < 500 => {
-                    return Err(Error::Refused(refusal));
-                }
+                Err(error) if matches!(error.outcome(), Outcome::Refused(_)) => return Err(error),
                 Err(error) if since.elapsed() >= lasts => return Err(error),
                 Err(_) => {
                     tokio::time::sleep(pause).await;

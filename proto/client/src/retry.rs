@@ -16,13 +16,15 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
 
 /// How an attempt at one node failed.
-pub(crate) enum Outcome {
+pub(crate) enum Ending {
     /// No connection: the node has not received the request.
     NotSent,
     /// The connection was lost, or the time limit reached, before a response arrived.
     Lost,
     /// The node responded with this status.
     Status { status: u16, retry_after: Option<Duration> },
+    /// Something in front of the node responded, and would do the same to a retry.
+    Blocked,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -37,20 +39,21 @@ pub(crate) enum Verdict {
 
 /// Decides what to do after a failed attempt. `repeatable` is true for a read, and for a change with an
 /// idempotency key.
-pub(crate) fn classify(outcome: &Outcome, repeatable: bool) -> Verdict {
-    match outcome {
-        Outcome::NotSent => Verdict::Again { after: Duration::ZERO },
-        Outcome::Lost if repeatable => Verdict::Again { after: Duration::ZERO },
-        Outcome::Status { status: 502..=504, retry_after: Some(after) } if repeatable => {
+pub(crate) fn classify(ending: &Ending, repeatable: bool) -> Verdict {
+    match ending {
+        Ending::NotSent => Verdict::Again { after: Duration::ZERO },
+        Ending::Lost if repeatable => Verdict::Again { after: Duration::ZERO },
+        Ending::Status { status: 502..=504, retry_after: Some(after) } if repeatable => {
             Verdict::Again { after: (*after).min(RETRY_AFTER_MAX) }
         }
         // The status of a sealed node, which stays sealed: only another node can help.
-        Outcome::Status { status: 503, retry_after: None } if repeatable => Verdict::OtherNodes,
-        Outcome::Status { status: STATUS_REMOVED, .. } if repeatable => Verdict::OtherNodes,
-        Outcome::Status { status: 502 | 504, retry_after: None } if repeatable => {
+        Ending::Status { status: 503, retry_after: None } if repeatable => Verdict::OtherNodes,
+        Ending::Status { status: STATUS_REMOVED, .. } if repeatable => Verdict::OtherNodes,
+        Ending::Status { status: 502 | 504, retry_after: None } if repeatable => {
             Verdict::Again { after: Duration::ZERO }
         }
-        Outcome::Lost | Outcome::Status { .. } => Verdict::Final,
+        Ending::Blocked if repeatable => Verdict::OtherNodes,
+        Ending::Lost | Ending::Blocked | Ending::Status { .. } => Verdict::Final,
     }
 }
 
@@ -70,21 +73,21 @@ mod tests {
 
     const AT_ONCE: Verdict = Verdict::Again { after: Duration::ZERO };
 
-    fn status(status: u16, retry_after_seconds: Option<u64>) -> Outcome {
-        Outcome::Status { status, retry_after: retry_after_seconds.map(Duration::from_secs) }
+    fn status(status: u16, retry_after_seconds: Option<u64>) -> Ending {
+        Ending::Status { status, retry_after: retry_after_seconds.map(Duration::from_secs) }
     }
 
     #[test]
     fn what_no_node_has_seen_is_always_sent_again() {
-        assert_eq!(classify(&Outcome::NotSent, true), AT_ONCE);
-        assert_eq!(classify(&Outcome::NotSent, false), AT_ONCE);
+        assert_eq!(classify(&Ending::NotSent, true), AT_ONCE);
+        assert_eq!(classify(&Ending::NotSent, false), AT_ONCE);
     }
 
     #[test]
     fn a_change_with_unknown_outcome_is_retried_only_with_a_key() {
-        for outcome in [Outcome::Lost, status(502, None), status(503, Some(1)), status(504, None)] {
-            assert!(matches!(classify(&outcome, true), Verdict::Again { .. }));
-            assert_eq!(classify(&outcome, false), Verdict::Final);
+        for ending in [Ending::Lost, status(502, None), status(503, Some(1)), status(504, None)] {
+            assert!(matches!(classify(&ending, true), Verdict::Again { .. }));
+            assert_eq!(classify(&ending, false), Verdict::Final);
         }
     }
 

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use conclave_proto::wire::MAY_HAVE_TAKEN_EFFECT;
+use conclave_proto::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use crate::attempt::Failure;
 use crate::error::{Error, NodeFailure};
 use crate::preference::Preference;
-use crate::retry::{self, Outcome, Verdict};
+use crate::retry::{self, Verdict};
 
 /// The attempts of one request: all nodes, then a pause, and all again, until the limits are reached.
 pub(crate) struct RoundRobin<'c> {
@@ -83,30 +83,33 @@ impl<'c> RoundRobin<'c> {
         self.preferred.replace(self.first, node);
     }
 
+    /// Returns the error of an earlier attempt that may have made the change, if there was one.
+    pub fn into_unknown(self) -> Option<Error> {
+        self.history.unknown
+    }
+
     /// Records a failed attempt at `node`.
     ///
     /// # Errors
     /// The request's final error, if no other attempt can help.
     pub fn failed(&mut self, node: usize, failure: Failure) -> Result<(), Error> {
         // An idempotency key does not cover what another system has done.
-        let may_have_acted = failure.error.refusal().is_some_and(|refusal| {
-            refusal.errors().iter().any(|error| error.contains(MAY_HAVE_TAKEN_EFFECT))
-        });
+        let may_have_acted = failure.error.code() == Some(ErrorCode::UpstreamUnknown);
 
-        match retry::classify(&failure.outcome, self.repeatable && !may_have_acted) {
+        match retry::classify(&failure.ending, self.repeatable && !may_have_acted) {
             Verdict::Final => {
                 // A "not found" is a normal answer, so it too shows that this node works.
-                if matches!(failure.outcome, Outcome::Status { status: 404, .. }) {
+                if failure.error.is_missing() {
                     self.succeeded(node);
                 }
-                return Err(std::mem::take(&mut self.history).conclude_with(failure));
+                return Err(std::mem::take(&mut self.history).conclude_with(failure.error));
             }
             Verdict::OtherNodes => self.sealed[node] = true,
             Verdict::Again { after } => {
                 self.retry_after = Some(self.retry_after.map_or(after, |other| other.min(after)));
             }
         }
-        self.history.add(failure);
+        self.history.add(failure.error);
         Ok(())
     }
 }
@@ -120,29 +123,29 @@ struct History {
 }
 
 impl History {
-    fn add(&mut self, failure: Failure) {
-        let lost = matches!(failure.outcome, Outcome::Lost);
-        match failure.error {
+    fn add(&mut self, error: Error) {
+        match error {
             Error::Unreachable { failures } => {
                 for failure in failures {
                     self.unreachable.retain(|known| known.address != failure.address);
                     self.unreachable.push(failure);
                 }
             }
-            error if lost => self.unknown = Some(error),
+            // A node that reports the failure of another system has committed nothing that a retry would miss.
+            error if error.may_have_been_done() && error.code() != Some(ErrorCode::Upstream) => {
+                self.unknown = Some(error);
+            }
+            // A node's own reason says more than a proxy's page.
+            Error::Intercepted { .. } if self.refused.is_some() => {}
             error => self.refused = Some(error),
         }
     }
 
-    /// Returns the request's error after a failure that allows no retry. A final refusal decides the outcome
-    /// of the change, unless it is uncertain itself.
-    fn conclude_with(mut self, failure: Failure) -> Error {
-        match failure.outcome {
-            Outcome::Status { .. } => failure.error,
-            Outcome::Lost | Outcome::NotSent => {
-                self.add(failure);
-                self.conclude()
-            }
+    /// Returns the request's error after a failure that allows no retry.
+    fn conclude_with(self, error: Error) -> Error {
+        match self.unknown {
+            Some(unknown) => error.after_unknown(unknown),
+            None => error,
         }
     }
 

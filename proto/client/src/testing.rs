@@ -22,7 +22,13 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// A response of a node that sends no error codes.
     pub fn json(status: u16, body: &str) -> Self {
+        Self::unmarked(status, body).with_header("x-conclave-node: n1\r\n")
+    }
+
+    /// A response of Vault, or of a proxy.
+    pub fn unmarked(status: u16, body: &str) -> Self {
         Self::Json { status, body: body.to_owned(), headers: String::new() }
     }
 

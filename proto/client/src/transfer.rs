@@ -12,6 +12,7 @@ use crate::attempt::Attempt;
 use crate::client::Client;
 use crate::error::Error;
 use crate::intercept::Outgoing;
+use crate::origin;
 use crate::request::Method;
 
 /// Time limit for a whole transfer. Its parts have no limits, because a disk may be slow.
@@ -43,7 +44,7 @@ impl Client {
             .reporting_waits(request.send())
             .await
             .map_err(|error| attempt.transport_failure(error).error)?;
-        if !response.status().is_success() {
+        if !response.status().is_success() || origin::is_foreign_page(response.headers()) {
             return Err(refusal(&attempt, response).await);
         }
 
@@ -60,12 +61,7 @@ impl Client {
 
     /// Sends a file as the body of a POST, once.
     pub async fn upload(&self, path: &str, file: File) -> Result<(), Error> {
-        let response = self.post_file(path, &[], file).await?;
-        if response.status().is_success() {
-            Ok(())
-        } else {
-            Err(refusal(&self.transfer_attempt(true), response).await)
-        }
+        self.upload_with_query(path, &[], file).await.map(drop)
     }
 
     /// As [`Client::upload`], with the parameters of a query, and returns the answer.
@@ -103,13 +99,14 @@ impl Client {
             address: Address::as_str(&self.addresses[0]),
             changes,
             any_status: false,
+            requires_proof: false,
             idempotency_key: None,
             timeout: TRANSFER_TIMEOUT,
         }
     }
 }
 
-/// The error for a response whose status is not a success.
+/// The error for a response that is not the download.
 async fn refusal(attempt: &Attempt<'_>, response: reqwest::Response) -> Error {
     match attempt.read(response).await {
         Ok(answer) => Error::Answer {

@@ -11,7 +11,8 @@ use crate::address::EncodedPath;
 use crate::attempt::{Attempt, Failure};
 use crate::client::Client;
 use crate::error::{Error, NodeFailure};
-use crate::retry::{self, Outcome, Verdict};
+use crate::origin;
+use crate::retry::{self, Ending, Verdict};
 
 /// A node sends a heartbeat every 15 seconds. After this long without one it counts as failed.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
@@ -24,6 +25,7 @@ const STREAM_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// How often a stream checks whether its client has failed over to another node.
 const FAILOVER_INTERVAL: Duration = Duration::from_secs(1);
+const EVENT_STREAM: &str = "text/event-stream";
 const LIST_AGAIN: &str = "conclave/list-again";
 
 /// What has happened to a watched secret.
@@ -175,12 +177,12 @@ impl Watch {
         loop {
             let mut pause = Duration::ZERO;
             for _ in 0..self.client.addresses.len() {
-                let (outcome, error) = match self.subscribe(&path).await {
+                let (ending, error) = match self.subscribe(&path).await {
                     Ok(stream) => return Ok(stream),
-                    Err(failure) => (failure.outcome, failure.error),
+                    Err(failure) => (failure.ending, failure.error),
                 };
                 self.node = (self.node + 1) % self.client.addresses.len();
-                match retry::classify(&outcome, true) {
+                match retry::classify(&ending, true) {
                     Verdict::Final => return Err(error),
                     Verdict::Again { after } => pause = pause.max(after),
                     Verdict::OtherNodes => {}
@@ -192,6 +194,9 @@ impl Watch {
                     Error::Refused(refusal) => {
                         let address = refusal.address().to_owned();
                         Some(NodeFailure { address, reason: refusal.errors().join("; ") })
+                    }
+                    Error::Intercepted { ref address, .. } => {
+                        Some(NodeFailure { address: address.clone(), reason: error.to_string() })
                     }
                     other => return Err(other),
                 };
@@ -211,6 +216,7 @@ impl Watch {
             address: address.as_str(),
             changes: false,
             any_status: false,
+            requires_proof: false,
             idempotency_key: None,
             timeout: STREAM_TIMEOUT,
         };
@@ -220,15 +226,19 @@ impl Watch {
             named("path", &self.path).into_iter().chain(named("since", &self.last_event_id)).collect();
         let request =
             self.client.http.get(address.endpoint(path, &query)).headers(self.client.headers.clone());
-        let sent = request.header(ACCEPT, "text/event-stream").timeout(attempt.timeout).send();
+        let sent = request.header(ACCEPT, EVENT_STREAM).timeout(attempt.timeout).send();
         let Ok(response) = timeout(self.client.timeout, sent).await else {
             let reason = "the response took too long".to_owned();
             let failures = vec![NodeFailure { address: attempt.address.to_owned(), reason }];
-            return Err(Failure { outcome: Outcome::Lost, error: Error::Unreachable { failures } });
+            return Err(Failure { ending: Ending::Lost, error: Error::Unreachable { failures } });
         };
         let response = response.map_err(|error| attempt.transport_failure(error))?;
         if !response.status().is_success() {
             return Err(attempt.read(response).await.expect_err("an error status is a failure"));
+        }
+        if !origin::is_marked(response.headers()) && !origin::has_media_type(response.headers(), EVENT_STREAM)
+        {
+            return Err(attempt.intercepted(response.status().as_u16(), response.headers()));
         }
 
         let index = response.headers().get(conclave_proto::wire::HEADER_INDEX);

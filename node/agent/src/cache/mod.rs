@@ -102,6 +102,7 @@ pub struct Upstream {
 impl Upstream {
     /// Starts health checks of the cluster. `fixed_token` is `None` if a login provides the tokens.
     pub fn new(client: Client, fixed_token: Option<Secret<String>>) -> Self {
+        let client = client.requiring_proof(true);
         Self { connectivity: Connectivity::open(client.clone()), client, token: TokenState::new(fixed_token) }
     }
 }
@@ -298,6 +299,7 @@ impl<Q: Query> Cache<Q> {
             let (age, limit) = (format_duration(answer.age()), format_duration(store.offline_max(answer)));
             fault.message +=
                 &format!("\n  The last values are {age} old, and their limit (offline max) is {limit}");
+            fault.is_too_old = true;
         }
         Err(fault)
     }

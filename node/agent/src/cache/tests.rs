@@ -42,7 +42,10 @@ impl Query for Stub {
                     Ok(answer(self.0, &json!({"data": {"a": "old"}, "warnings": [warning]}), Duration::ZERO))
                 }
                 200 => Ok(answer(self.0, &json!({"data": {"a": "new"}}), Duration::ZERO)),
-                status => Err(Fault::new(Cause::of(status, "invalid token"), "no")),
+                status => Err(Fault::new(
+                    Cause::of(conclave_client::ErrorCode::infer(status, &["invalid token".to_owned()])),
+                    "no",
+                )),
             }
         })
     }

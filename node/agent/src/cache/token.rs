@@ -58,7 +58,7 @@ pub struct TokenState {
     /// The token, if no login replaces it.
     fixed: Option<Secret<String>>,
     /// Why the last login has failed.
-    login_failure: Arc<Mutex<Option<String>>>,
+    login_failure: Arc<Mutex<Option<Fault>>>,
     check_now: Arc<Notify>,
     watched_at: Arc<Mutex<Option<Instant>>>,
 }
@@ -90,18 +90,22 @@ impl TokenState {
     }
 
     pub fn login_failure(&self) -> Option<String> {
-        self.login_failure.lock().clone()
+        self.login_failure.lock().as_ref().map(|fault| format!("the login has failed: {fault}"))
     }
 
     pub fn set_login_failure(&self, fault: Option<&Fault>) {
-        *self.login_failure.lock() = fault.map(|fault| format!("the login has failed: {fault}"));
+        *self.login_failure.lock() = fault.cloned();
     }
 
     /// Returns the fault that all queries get while the token or the login is refused.
     pub fn refusal(&self) -> Fault {
         let unexplained =
             "the cluster refuses the token or the login, so nothing that was read before is used";
-        Fault::new(Cause::Refused, self.login_failure().unwrap_or_else(|| unexplained.to_owned()))
+        let message = self.login_failure().unwrap_or_else(|| unexplained.to_owned());
+
+        // A login that is not found must not look like a secret that is gone.
+        let refusal = self.login_failure.lock().as_ref().and_then(|fault| fault.refusal);
+        Fault { refusal: refusal.filter(|code| !code.is_absent()), ..Fault::new(Cause::Refused, message) }
     }
 
     /// Triggers a check of the token.

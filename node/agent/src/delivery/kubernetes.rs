@@ -1,5 +1,6 @@
 //! Renders the Kubernetes Secrets, and writes each one or reports its failure.
 
+use conclave_client::ErrorCode;
 use conclave_toolkit::failure::Failure;
 
 use super::{Delivery, DeliveryError};
@@ -45,7 +46,7 @@ async fn write(
     let mut data = Data::new();
     if let Some(path) = &secret.path {
         let fields = delivery.source.fields(path).await;
-        if fields.as_ref().is_err_and(|failure| failure.to_string().starts_with("No value found")) {
+        if fields.as_ref().is_err_and(|failure| failure.refusal() == Some(ErrorCode::NotFound)) {
             sync.source_is_gone(secret).await.map_err(DeliveryError::Write)?;
         }
         let fields = fields.map_err(|failure| DeliveryError::Render(RenderError::Unavailable(failure)))?;

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use conclave_client::Outcome;
 use conclave_cloud::http::{Client, Method};
 use conclave_cloud::{Variables, kubernetes};
 use conclave_toolkit::failure::Failure;
@@ -74,15 +75,17 @@ impl Api {
         body: Option<&Value>,
     ) -> Result<Option<Value>, Failure> {
         match self.exchange(method, path, body).await? {
-            (404, _) => Ok(None),
-            (status, answer) => accepted(path, status, answer).map(Some),
+            Response::Object(object) => Ok(Some(object)),
+            Response::NotFound(_) => Ok(None),
         }
     }
 
     /// Makes a change, and returns the object in the answer.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
-        let (status, answer) = self.exchange(method, path, body).await?;
-        accepted(path, status, answer)
+        match self.exchange(method, path, body).await? {
+            Response::Object(object) => Ok(object),
+            Response::NotFound(failure) => Err(failure),
+        }
     }
 
     /// Requests a service account token for one login. If `bound_to` names an object, the token is valid only
@@ -121,27 +124,67 @@ impl Api {
         }
     }
 
-    async fn exchange(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<(u16, Value), Failure> {
+    async fn exchange(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response, Failure> {
         let token = std::fs::read_to_string(&self.token_path)
             .map_err(|error| Failure::local(format!("{}: {error}", self.token_path.display())))?;
         let fault = |error: conclave_cloud::Error| Failure::local(error.to_string());
         let (url, body) = (format!("{}{path}", self.host), body.map(Value::to_string).unwrap_or_default());
         let request = kubernetes::request(method, &url, token.trim(), body).map_err(fault)?;
-        let answer = self.http.send(&request.limit(TIMEOUT)).await.map_err(fault)?;
-        // A proxy in front of the API may respond with something that is not JSON.
-        Ok((answer.status, answer.json().unwrap_or_default()))
+        let answer = self.http.send(&request.limit(TIMEOUT)).await;
+        let answer = answer.map_err(|error| fault(error).with_outcome(Some(Outcome::Unknown)))?;
+        Response::of(path, answer.status, answer.json().unwrap_or_default())
     }
 }
 
-fn accepted(path: &str, status: u16, answer: Value) -> Result<Value, Failure> {
-    if (200..300).contains(&status) && answer.is_object() {
-        return Ok(answer);
+/// What Kubernetes itself has said about an object.
+enum Response {
+    Object(Value),
+    /// The object does not exist. The failure is for callers that need it to.
+    NotFound(Failure),
+}
+
+impl Response {
+    /// Classifies a response. Each response of the API is an object that names its kind, and each error is a `Status`.
+    /// Anything else is from a proxy, and says nothing about the object.
+    fn of(path: &str, status: u16, body: Value) -> Result<Self, Failure> {
+        let is_object = body["kind"].is_string() && body["apiVersion"].is_string();
+        if is_object && (200..300).contains(&status) {
+            return Ok(Self::Object(body));
+        }
+
+        if body["kind"] != "Status" || body["code"] != status {
+            let message = format!(
+                "the response for {path} (status {status}) is not from Kubernetes' API: check the host, and any proxy in front of it"
+            );
+            return Err(Failure::refused(message).with_outcome(Some(Outcome::Unknown)));
+        }
+
+        let reason = body["message"].as_str().unwrap_or_default();
+        let failure = Failure::refused(format!("Kubernetes refuses {path}: {reason} (status {status})"));
+        match status {
+            404 if body["reason"] == "NotFound" => Ok(Self::NotFound(failure)),
+            429 | 500.. => Err(failure.with_outcome(Some(Outcome::Unknown))),
+            _ => Err(failure),
+        }
     }
-    let reason = answer["message"].as_str().unwrap_or("its answer is not one of the API");
-    Err(Failure::refused(format!("Kubernetes refuses {path}: {reason} (status {status})")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_status_of_the_api_says_that_an_object_is_gone() {
+        let status = |code: u16, reason: &str| json!({ "kind": "Status", "apiVersion": "v1", "code": code, "reason": reason });
+        assert!(matches!(Response::of("/a", 404, status(404, "NotFound")), Ok(Response::NotFound(_))));
+        assert!(Response::of("/a", 403, status(403, "Forbidden")).is_err_and(|failure| !failure.is_outage()));
+        for (code, body) in [
+            (404, Value::Null),
+            (404, json!({ "code": 404, "reason": "NotFound" })),
+            (200, json!({})),
+            (503, status(503, "ServiceUnavailable")),
+        ] {
+            assert!(Response::of("/a", code, body).is_err_and(|failure| failure.is_outage()), "{code}");
+        }
+    }
 }

@@ -351,7 +351,7 @@ impl<'l> Login<'l> {
         // replacement.
         let client =
             connect(connection.clone()).map_err(|failure| Fault::new(Cause::Other, failure.to_string()))?;
-        Ok(self.client.insert(client).clone())
+        Ok(self.client.insert(client.requiring_proof(true)).clone())
     }
 
     /// Logs a failed login, and waits until the pause is over, an outage ends or the credentials change. Returns the

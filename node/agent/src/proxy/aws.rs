@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use conclave_client::Secret;
+use conclave_client::{ErrorCode, ErrorKind, Secret};
 use conclave_toolkit::failure::Failure;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::listener::{BoundSocket, Serving, serve};
 use super::query::AWS_VALUE;
-use super::{HEADER_CACHE, HEADER_STALE, Identity, Payload, Proxy, Query, json_answer};
+use super::{HEADER_CACHE, HEADER_STALE, Identity, Payload, Proxy, Query, error_code, json_answer};
 use crate::config::Aws;
 
 const HEADERS: [&str; 2] = ["x-aws-parameters-secrets-token", "x-vault-token"];
@@ -104,10 +104,12 @@ async fn answer(
     let mut response = proxy.decide(&Identity::Agent, Some(&asked), asked.request(), wants_newest).await;
 
     // A node of the previous release answers at another path, and the cache may still hold its answer.
-    if response.status() == StatusCode::NOT_FOUND || response.status().is_server_error() {
+    let kind = error_code(&response).map(ErrorCode::kind);
+    let is_missing = kind == Some(ErrorKind::Missing);
+    if is_missing || kind.is_some_and(|kind| !kind.is_refusal()) {
         let asked = Query::get(earlier_target(&mount, name) + &version);
         let is_cached = proxy.caches.as_ref().is_some_and(|caches| caches.own.last(&asked).is_some());
-        if is_cached || response.status() == StatusCode::NOT_FOUND {
+        if is_cached || is_missing {
             response = proxy.decide(&Identity::Agent, Some(&asked), asked.request(), wants_newest).await;
         }
     }

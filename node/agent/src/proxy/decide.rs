@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_api::token::Envelope;
-use conclave_client::{Body, Error, Secret, access_ttl};
+use conclave_client::{Body, Error, Outcome, Secret, access_ttl, is_proven};
 use conclave_proto::wire::{
     FIELD_ACCESS_TTL, HEADER_ACCESS_TTL, HEADER_CONSISTENCY, HEADER_STALE_FOR, HEADER_TOKEN,
 };
@@ -17,7 +17,9 @@ use hyper::{Request, Response, StatusCode};
 
 use super::caches::Answers;
 use super::query::{ANSWER_BYTES_MAX, Query, collect_body};
-use super::{HEADER_CACHE, Identity, Payload, Proxy, failed, from_cache, refusal, secret_header, stale};
+use super::{
+    HEADER_CACHE, Identity, Payload, Proxy, error_code, failed, from_cache, refusal, secret_header, stale,
+};
 use crate::cache::{Access, CacheHit, Cause, Fault, Mark, look_up};
 
 /// How long a read waits for the cluster if a stale answer exists. A leader election takes less.
@@ -194,8 +196,9 @@ impl Proxy {
             connectivity.lost().await;
             tokio::time::sleep(FALLBACK_DELAY).await;
         };
+        let client = if has_last { &self.upstream.client } else { &self.lenient_client };
         let sent = tokio::select! {
-            sent = self.upstream.client.forward(request) => sent.map_err(Some),
+            sent = client.forward(request) => sent.map_err(Some),
             () = connectivity.fallback_due(FALLBACK_DELAY), if has_last => Err(None),
             () = outage_timeout, if read.is_some() => Err(None),
         };
@@ -218,7 +221,8 @@ impl Proxy {
 
         // There is no usable response, so fall back to the cached answer.
         connectivity.record_failure();
-        if let Some(response) = error.as_ref().is_none_or(Error::is_outage).then(last).flatten() {
+        let is_local = error.as_ref().map(Error::outcome) == Some(Outcome::Local);
+        if !is_local && let Some(response) = last() {
             return (response, None);
         }
         count(&self.counters.failed);
@@ -247,6 +251,7 @@ impl Proxy {
     ) -> Option<(Response<Payload>, Option<Cause>)> {
         count(&self.counters.cluster);
         let status = response.status();
+        let cause = error_code(&response).map(Cause::of);
         let length = response
             .headers()
             .get(CONTENT_LENGTH)
@@ -254,24 +259,23 @@ impl Proxy {
         let is_cacheable = status == StatusCode::OK
             && (cacheable.is_some() || is_login)
             && length.is_some_and(|length| length <= ANSWER_BYTES_MAX);
-        if !is_cacheable && !status.is_client_error() {
+        if !is_cacheable && cause.is_none() {
             if let Some(((read, _), _)) = cacheable {
                 read.answers.fail(read.query, Fault::new(Cause::Other, "its answer is not kept"));
             }
             return Some((response.map(Either::Right), None));
         }
 
-        // The body is needed to cache the answer, to find a login's token, or to classify a refusal.
+        // The body is needed to cache the answer, or to find a login's token.
         let mut answer = Response::new(());
         (*answer.status_mut(), *answer.headers_mut()) = (status, response.headers().clone());
         let body = collect_body(response).await?;
-        let cause = (!is_cacheable).then(|| Cause::of(status.as_u16(), &String::from_utf8_lossy(&body)));
 
         match (cacheable, cause, &self.caches) {
             (Some(((read, _), _)), Some(cause), _) => {
                 read.answers.fail(read.query, Fault::new(cause, "it is refused"))
             }
-            (Some(((read, token), mark)), None, Some(caches)) => {
+            (Some(((read, token), mark)), None, Some(caches)) if is_proven(answer.headers(), &body) => {
                 let settings = &caches.settings;
                 let cacheable = read.query.answer(body.clone(), mark.time(), settings.refresh);
                 let has_lease = cacheable.lease.is_some();

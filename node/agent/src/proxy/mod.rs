@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use conclave_client::{Error, Secret};
-use conclave_proto::wire::{BODY_BYTES_MAX, HEADER_REQUEST, HEADER_TOKEN};
+use conclave_client::{Client, Error, ErrorCode, Outcome, Secret};
+use conclave_proto::wire::{BODY_BYTES_MAX, HEADER_ERROR, HEADER_REQUEST, HEADER_TOKEN};
 use conclave_toolkit::failure::Failure;
 use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::body::Incoming;
@@ -52,6 +52,8 @@ struct Counters {
 
 pub struct Proxy {
     upstream: Upstream,
+    /// Forwards the requests that have no cached answer to protect. Their responses may be of any format.
+    lenient_client: Client,
     own_token: UseAgentToken,
     caches: Option<Caches>,
     /// Whether the agent has a token of its own, or is configured to get one.
@@ -76,7 +78,9 @@ pub async fn serve(
     undelivered: Undelivered,
 ) -> Result<(), Failure> {
     let (own_token, counters) = (settings.own_token, Counters::default());
-    let proxy = Arc::new(Proxy { upstream, own_token, caches, has_login, undelivered, counters });
+    let lenient_client = upstream.client.requiring_proof(false);
+    let proxy =
+        Arc::new(Proxy { upstream, lenient_client, own_token, caches, has_login, undelivered, counters });
     let mut serving = Vec::new();
     for listener in settings.listeners {
         serving.push(listener::open(listener, Arc::clone(&proxy)).await?);
@@ -107,7 +111,8 @@ impl Proxy {
             );
         }
         if listener.needs_header && head.headers.get(HEADER_REQUEST).is_none_or(|value| value != "true") {
-            return refusal(StatusCode::PRECONDITION_FAILED, "the header X-Vault-Request: true is missing");
+            let body = json!({ "errors": ["the header X-Vault-Request: true is missing"] });
+            return error_answer(StatusCode::PRECONDITION_FAILED, ErrorCode::Invalid, &body);
         }
 
         let identity = match (self.own_token, token_of(&head.headers)) {
@@ -176,26 +181,44 @@ fn stale(found: CacheHit) -> Response<Payload> {
 
 /// Builds the response for a request that could not be forwarded: the cluster's last error, or 503.
 fn failed(error: Option<Error>) -> Response<Payload> {
-    let reason = error.as_ref().map_or_else(|| "no node responds".to_owned(), Error::to_string);
-    let status = match &error {
-        Some(Error::Configuration(_)) => StatusCode::BAD_REQUEST,
-        Some(Error::Unknown { .. }) => StatusCode::GATEWAY_TIMEOUT,
-        Some(error) => error
-            .status()
-            .and_then(|status| StatusCode::from_u16(status).ok())
-            .unwrap_or(StatusCode::SERVICE_UNAVAILABLE),
-        None => StatusCode::SERVICE_UNAVAILABLE,
-    };
-
-    let body = error.as_ref().and_then(Error::refusal).map(|refusal| refusal.answer().body());
-    match body.filter(|body| body.is_object()) {
-        Some(body) => json_answer(status, body),
-        None => refusal(status, &reason),
+    let Some(error) = error else { return refusal(StatusCode::SERVICE_UNAVAILABLE, "no node responds") };
+    if let Some(sent) = error.refusal()
+        && sent.caveat().is_none()
+        && let Ok(status) = StatusCode::from_u16(sent.status())
+    {
+        let own = json!({ "errors": [error.to_string()] });
+        let body = sent.answer().body();
+        return error_answer(status, sent.code(), if body.is_object() { body } else { &own });
     }
+
+    let status = match error.outcome() {
+        Outcome::Local | Outcome::Refused(_) => StatusCode::BAD_REQUEST,
+        Outcome::NotCarriedOut => StatusCode::SERVICE_UNAVAILABLE,
+        Outcome::Unknown => StatusCode::GATEWAY_TIMEOUT,
+    };
+    refusal(status, &error.to_string())
 }
 
+/// Builds an error of the agent itself, with the general code of its status.
 fn refusal(status: StatusCode, reason: &str) -> Response<Payload> {
-    json_answer(status, &json!({ "errors": [reason] }))
+    let code = if status == StatusCode::NOT_FOUND {
+        ErrorCode::NoRoute
+    } else {
+        ErrorCode::infer(status.as_u16(), &[])
+    };
+    error_answer(status, code, &json!({ "errors": [reason] }))
+}
+
+fn error_answer(status: StatusCode, code: ErrorCode, body: &Value) -> Response<Payload> {
+    let mut response = json_answer(status, body);
+    response.headers_mut().insert(HEADER_ERROR, HeaderValue::from_static(code.name()));
+    response
+}
+
+/// Returns the code of a forwarded response or of the agent's own, or `None` if it is no error.
+fn error_code<B>(response: &Response<B>) -> Option<ErrorCode> {
+    let name = response.headers().get(HEADER_ERROR)?.to_str().ok()?;
+    Some(ErrorCode::parse(name).unwrap_or_else(|| ErrorCode::infer(response.status().as_u16(), &[])))
 }
 
 fn json_answer(status: StatusCode, body: &Value) -> Response<Payload> {

@@ -11,7 +11,7 @@ use hyper::http::request::Parts;
 use hyper::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
-use super::secret_header;
+use super::{error_code, secret_header};
 use crate::cache::{self, Answer, Caller, Cause, Fault, Kind, Query as _, Refresh};
 
 /// Larger answers are forwarded, but not cached.
@@ -114,17 +114,14 @@ impl cache::Query for Query {
 
             let asked_at = SystemTime::now();
             let response = caller.client.forward(request).await?;
-            let status = response.status();
-            let body = collect_body(response)
-                .await
-                .ok_or_else(|| Fault::new(Cause::Outage, "the answer broke off"))?;
-            match status {
-                StatusCode::OK => Ok(self.answer(body, asked_at, refresh)),
-                _ => Err(Fault::new(
-                    Cause::of(status.as_u16(), &String::from_utf8_lossy(&body)),
-                    "it is refused",
-                )),
+            if response.status() != StatusCode::OK {
+                let cause = error_code(&response).map_or(Cause::Refused, Cause::of);
+                return Err(Fault::new(cause, "it is refused"));
             }
+
+            let body = collect_body(response).await;
+            let body = body.ok_or_else(|| Fault::new(Cause::Outage, "the answer broke off"))?;
+            Ok(self.answer(body, asked_at, refresh))
         })
     }
 }

@@ -138,7 +138,7 @@ impl RunSession {
 pub(super) async fn first<Q: Query>(cache: &Cache<Q>, query: &Q) -> Result<CacheHit, Fault> {
     cache.answer_within(query, FALLBACK_DELAY).await.map_err(|mut fault| {
         // The cache's own message already explains values that are too old.
-        if fault.cause == Cause::Outage && !fault.message.contains("(offline max)") {
+        if fault.cause == Cause::Outage && !fault.is_too_old {
             fault.message += NOTHING_KEPT;
         }
         fault

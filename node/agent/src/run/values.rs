@@ -56,12 +56,12 @@ impl Query for SecretQuery {
             // The templates need a second request, because a policy may forbid the parameter.
             if has_references && self.needs_templates {
                 match client.send(Request::get(&path).query("templates", "true")).await {
-                    Err(error) if error.status() == Some(403) => {}
+                    Err(error) if error.is_denied() => {}
                     answer => {
                         let answer = answer.map_err(|error| Fault::at(&path, error))?;
-                        // An earlier release ignores the parameter and warns of it.
-                        let is_ignored =
-                            answer.warnings().iter().any(|warning| warning.contains("templates"));
+                        // An earlier release ignores the parameter.
+                        let needs_them = lenient::<VersionedSecret>(answer.data()).metadata.state.references;
+                        let is_ignored = needs_them && answer.data().get("templates").is_none();
                         templates =
                             (!is_ignored).then(|| lenient::<SecretTemplates>(answer.data()).templates);
                         body = answer.into_body();

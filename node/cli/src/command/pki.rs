@@ -193,7 +193,7 @@ impl Setup<'_> {
                     )));
                 }
             }
-            Err(error) if error.status() == Some(404) => {
+            Err(error) if error.is_missing() => {
                 self.raise_max_ttl(mount).await?;
                 // Vault's defaults would also allow localhost, wildcards and any address.
                 let settings = json!({

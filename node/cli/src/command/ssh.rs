@@ -272,7 +272,7 @@ async fn revocation_list(client: &Client, mount: &str) -> Result<Option<Vec<u8>>
     let mut krl = Vec::new();
     match client.download(&path, &mut krl).await {
         Ok(_) => Ok(Some(krl)),
-        Err(error) if matches!(error.status(), Some(403 | 404)) => Ok(None),
+        Err(error) if error.is_denied() || error.is_missing() => Ok(None),
         Err(error) => Err(Failure::at(&path, error)),
     }
 }

@@ -153,11 +153,11 @@ fn part_of<'s>(folder: &str, selected: &'s str) -> Option<&'s str> {
     below(selected, folder).or(below(folder, selected).map(|_| ""))
 }
 
-/// Sends `request`, and returns the data of the response, or `None` for the status 404.
+/// Sends `request`, and returns the data of the response, or `None` if there is nothing at the path.
 async fn read(client: &Client, request: Request) -> Result<Option<Value>, Failure> {
     match send(client, request).await {
         Ok(answer) => Ok(Some(answer.data().clone())),
-        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) if error.is_missing() => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
@@ -265,7 +265,7 @@ async fn keys_at(client: &Client, place: &Location) -> Result<Vec<String>, Failu
     }
 
     match (listed, read(client, Request::get(place.path(Kind::Data))).await) {
-        (Err(failure), _) | (_, Err(failure)) if !failure.is_refusal() => Err(failure),
+        (Err(failure), _) | (_, Err(failure)) if failure.refusal().is_none() => Err(failure),
         (listed, Ok(Some(_))) => Ok([listed.unwrap_or_default(), vec![place.key().to_owned()]].concat()),
         (Ok(keys), Err(failure)) if keys.is_empty() => Err(failure),
         (listed, _) => listed,

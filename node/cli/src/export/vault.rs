@@ -175,7 +175,7 @@ impl Vault {
         if let Some(config) = config.filter(|_| !self.is_dry_run).map(|config| members(&config, &SETTINGS)) {
             for _ in 0..READY_ATTEMPTS {
                 match self.there.send(Request::get(&config_path)).await {
-                    Err(error) if matches!(error.status(), Some(400 | 404)) => {
+                    Err(error) if error.is_invalid() || error.is_missing() => {
                         tokio::time::sleep(READY_PAUSE).await
                     }
                     _ => break,

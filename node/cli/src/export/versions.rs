@@ -2,7 +2,7 @@
 //! written in their order.
 
 use conclave_api::kv::{SecretMetadata, WriteOptions, WriteSecretRequest};
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorCode, Request};
 use conclave_import::is_equal;
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
@@ -39,7 +39,8 @@ async fn fields(
     match read(client, request).await {
         // The secret that an old version refers to may be gone for good.
         Err(failure)
-            if metadata.current_version != number && failure.to_string().contains("the reference ${") =>
+            if metadata.current_version != number
+                && failure.refusal() == Some(ErrorCode::BrokenReference) =>
         {
             Ok(Value::Null)
         }

@@ -91,7 +91,7 @@ async fn merge_into(
             let version = answer.data()["metadata"]["version"].as_u64().unwrap_or_default();
             (object(&answer.data()["data"]).clone(), version)
         }
-        Err(error) => match error.refusal().filter(|refusal| refusal.status() == 404) {
+        Err(error) => match error.refusal().filter(|_| error.is_missing()) {
             // The response for a deleted version contains its number.
             Some(refusal) => {
                 (Map::new(), refusal.answer().data()["metadata"]["version"].as_u64().unwrap_or_default())

@@ -9,7 +9,7 @@ use std::time::Duration;
 use conclave_api::kv::{FolderRequest, SecretReport, VersionedSecret};
 use conclave_api::policy::{CapabilitiesRequest, ResultantAcl, ResultantRule};
 use conclave_api::system::{MountInfo, VisibleMounts};
-use conclave_client::{Client, Error, Method, Request};
+use conclave_client::{Client, Error, ErrorCode, Method, Outcome, Request};
 use conclave_proto::path::SecretPath;
 use conclave_scan::Matcher;
 use conclave_schema::Response;
@@ -90,7 +90,7 @@ impl Known {
         while let Some((path, fields)) = reads.next().await {
             match fields {
                 Ok(fields) => self.add(&path, &fields),
-                Err(error) if error.status() == Some(404) => {}
+                Err(error) if error.is_missing() => {}
                 Err(error) if concerns_one_secret(&error) => refused.push(path),
                 Err(error) => return Err(error.into()),
             }
@@ -120,7 +120,7 @@ impl Known {
         let mut reads = futures::stream::iter(reads).buffered(READS_AT_ONCE);
         while let Some((place, answer)) = reads.next().await {
             let answer = match answer {
-                Err(error) if error.status() == Some(404) || concerns_one_secret(&error) => continue,
+                Err(error) if error.is_missing() || concerns_one_secret(&error) => continue,
                 answer => answer?,
             };
 
@@ -264,12 +264,10 @@ async fn by_right<'a>(
 
 /// Whether the error is specific to one secret, so that the scan can go on with the others.
 fn concerns_one_secret(error: &Error) -> bool {
-    match error.refusal() {
-        Some(refusal) => {
-            matches!(refusal.status(), 400 | 403)
-                && !refusal.errors().iter().any(|text| text.contains("invalid token"))
-        }
-        None => matches!(error, Error::Configuration(_)),
+    match error.outcome() {
+        Outcome::Refused(ErrorCode::InvalidToken) | Outcome::NotCarriedOut | Outcome::Unknown => false,
+        Outcome::Refused(_) => error.is_invalid() || error.is_denied(),
+        Outcome::Local => matches!(error, Error::Configuration(_)),
     }
 }
 

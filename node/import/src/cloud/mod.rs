@@ -211,7 +211,7 @@ impl Transfer<'_> {
     async fn compare(&self, listing: &str) -> Result<Value, ImportError> {
         match self.send(json!({ "listing": listing })).await {
             // An earlier release cannot answer this question.
-            Err(error) if error.status() == Some(400) => Ok(Value::Null),
+            Err(error) if error.is_invalid() => Ok(Value::Null),
             answer => Ok(answer?["outcome"].clone()),
         }
     }

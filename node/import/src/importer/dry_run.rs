@@ -2,7 +2,7 @@
 //! second writes nothing, and uses those results instead.
 
 use super::Importer;
-use crate::error::{ImportError, is_untried};
+use crate::error::{ImportError, UNTRIED};
 use crate::refusals::Refused;
 
 impl Importer {
@@ -26,7 +26,7 @@ impl Importer {
 
         let written = result?;
         match self.take_refusal(&refused) {
-            Some(cause) if is_untried(&cause) => {
+            Some(cause) if cause.contains(UNTRIED) => {
                 self.note_untried(item, "the cluster checks it with another system");
                 Ok(written)
             }

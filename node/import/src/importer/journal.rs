@@ -14,7 +14,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorCode, Request};
 use conclave_toolkit::failure::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -133,16 +133,9 @@ impl Journal {
 
         let head = match send(&client, Request::get(format!("{JOURNALS}/{name}"))).await {
             Ok(answer) => answer.data().clone(),
-            // A 404 without an error message means that there is no journal yet. A server that lacks the
-            // route sends a message.
-            Err(error)
-                if error
-                    .refusal()
-                    .is_some_and(|refusal| refusal.status() == 404 && refusal.errors().is_empty()) =>
-            {
-                Value::Null
-            }
-            Err(error) if matches!(error.status(), Some(404 | 405)) => {
+            // There is no journal yet.
+            Err(error) if error.code() == Some(ErrorCode::NotFound) => Value::Null,
+            Err(error) if matches!(error.code(), Some(ErrorCode::NoRoute | ErrorCode::Unsupported)) => {
                 return Err(Failure::refused(
                     "this server cannot import from storage: VAULT_ADDR or -address must lead to Conclave, of this release or later",
                 ));

@@ -405,7 +405,7 @@ impl Importer {
 
     async fn send_either(&mut self, import: Request, plain: Request) -> Result<Value, ImportError> {
         let mut sent = self.writer.send(import).await;
-        if !self.is_stored() && sent.as_ref().is_err_and(|error| error.status() == Some(403)) {
+        if !self.is_stored() && sent.as_ref().is_err_and(|error| error.is_denied()) {
             sent = self.writer.send(plain).await;
             if sent.is_ok() && !self.has_new_ids {
                 self.has_new_ids = true;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_client::Request;
+use conclave_client::{ErrorCode, Request};
 use serde_json::{Value, json};
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::parse_x509_crl;
@@ -58,7 +58,7 @@ async fn is_public_only(servers: &Servers, (mount, name): (&str, &str), key: &Va
     );
     key["imported_key"] == true
         && key["supports_signing"] == true
-        && matches!(servers.source(sign).await, Err(Finding::Unknown(reason)) if reason.contains("a private part"))
+        && servers.source_refuses(sign, ErrorCode::PublicKeyOnly).await
 }
 
 async fn transit_version(

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorCode, ErrorKind, Request};
 use futures::future::join;
 use serde_json::Value;
 
@@ -12,20 +12,6 @@ use super::members;
 use crate::ids::Ids;
 use crate::json::texts;
 use crate::server;
-
-/// Parts of the error messages that mean "not found" although their status is not 404.
-const ABSENT: [&str; 10] = [
-    "bad token",
-    "does not exist",
-    "failed to find accessor",
-    "haven't been configured",
-    "invalid accessor",
-    "invalid lease",
-    "no default issuer",
-    "unable to find",
-    "unknown key",
-    "unknown role",
-];
 
 const CHANGE_TIMES: [&str; 6] = [
     "issue_time",
@@ -67,6 +53,11 @@ impl Servers {
     /// Returns the data of the source's response, or null if it is not found.
     pub async fn source(&self, request: Request) -> Result<Value, Finding> {
         send(&self.from, "the other server", request).await
+    }
+
+    /// Whether the source refuses the request for this reason.
+    pub async fn source_refuses(&self, request: Request, code: ErrorCode) -> bool {
+        server::send(&self.from, request.unwrapped()).await.is_err_and(|error| error.code() == Some(code))
     }
 
     pub async fn target(&self, request: Request) -> Result<Value, Finding> {
@@ -136,7 +127,7 @@ async fn send(client: &Client, name: &str, request: Request) -> Result<Value, Fi
     let error = match server::send(client, request.unwrapped()).await {
         // Key sets come without an envelope.
         Ok(response) => return Ok(response.body().get("data").unwrap_or(response.body()).clone()),
-        Err(error) if error.is_outage() && error.status() != Some(500) => {
+        Err(error) if error.is_outage() && error.kind() != Some(ErrorKind::Internal) => {
             return Err(Finding::Fatal(error.into()));
         }
         Err(error) => error,
@@ -144,7 +135,7 @@ async fn send(client: &Client, name: &str, request: Request) -> Result<Value, Fi
 
     let Some(refusal) = error.refusal() else { return Err(Finding::Unknown(format!("{name}: {error}"))) };
     let reason = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
-    if refusal.status() == 404 || ABSENT.iter().any(|words| reason.contains(words)) {
+    if refusal.code().is_absent() {
         return Ok(Value::Null);
     }
     Err(Finding::Unknown(format!("{name} answers {}: {reason}", refusal.status())))

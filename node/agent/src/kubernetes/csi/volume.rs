@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_api::auth::KubernetesLogin;
-use conclave_client::Request;
+use conclave_client::{ErrorCode, Request};
+use conclave_toolkit::failure::Failure;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -73,7 +74,7 @@ impl Volume {
             Box::pin(async move {
                 let token = token_of_pod(&mount.parameters, &api)
                     .await
-                    .map_err(|reason| Fault::new(Cause::Other, reason))?;
+                    .map_err(|failure| Fault::of_proof(&failure))?;
                 Ok(KubernetesLogin { role: Some(mount.parameters.role.clone()), jwt: Some(token.into()) }
                     .to_body())
             })
@@ -121,7 +122,7 @@ impl Volume {
         // login.
         if self.is_locked_out() {
             let mut fault = self.upstream.token.refusal();
-            if fault.message.contains("invalid audience") {
+            if fault.refusal == Some(ErrorCode::InvalidAudience) {
                 fault.message +=
                     "\n  Give the SecretProviderClass the parameter audience, with that of the role";
             }
@@ -265,7 +266,8 @@ impl Volume {
 
         // If the cluster refuses the revocation, the token and its leases expire with their TTLs.
         let revocation = client.send(Request::post("auth/token/revoke-self", json!({})));
-        self.upstream.connectivity.is_up() && !revocation.await.is_err_and(|error| error.is_outage())
+        self.upstream.connectivity.is_up()
+            && !revocation.await.is_err_and(|error| Failure::from(error).is_outage())
     }
 
     /// Deletes the stored login and credentials. The cached reads stay for the account's next pod.
@@ -275,18 +277,19 @@ impl Volume {
 }
 
 /// Returns the token that the driver has passed for the pod, or else requests one from Kubernetes.
-async fn token_of_pod(parameters: &Parameters, api: &Result<Api, String>) -> Result<String, String> {
+async fn token_of_pod(parameters: &Parameters, api: &Result<Api, String>) -> Result<String, Failure> {
     let not_passed = match parameters.token() {
         Ok(token) => return Ok(token),
         Err(reason) => reason,
     };
 
     let request = async {
-        parameters.pod_path()?;
+        parameters.pod_path().map_err(Failure::usage)?;
+        let api = api.as_ref().map_err(Failure::usage)?;
         let account = (&*parameters.namespace, &*parameters.service_account);
-        let token =
-            api.as_ref()?.request_token(account, parameters.audience(), Some(parameters.pod_reference()));
-        token.await.map_err(|failure| failure.to_string())
+        api.request_token(account, parameters.audience(), Some(parameters.pod_reference())).await
     };
-    request.await.map_err(|reason| format!("{not_passed}\n  {reason}"))
+    request.await.map_err(|failure| {
+        Failure::refused(format!("{not_passed}\n  {failure}")).with_outcome(failure.outcome())
+    })
 }

@@ -16,7 +16,7 @@ pub use self::secret::Data;
 use self::secret::{SecretName, data_of};
 use self::state::State;
 use super::api::{Api, Severity};
-use crate::cache::{Cause, Fault, Partition, Persistence, fingerprint};
+use crate::cache::{Fault, Partition, Persistence, fingerprint};
 use crate::config::{Kubernetes, KubernetesSecret, ObjectName};
 use crate::login::Proof;
 use crate::undelivered::Undelivered;
@@ -106,9 +106,7 @@ impl<'s> SecretSync<'s> {
             let (api, (account, audience), role) = login.clone();
             Box::pin(async move {
                 let token = api.request_token((&api.namespace, &account), Some(&audience), None).await;
-                Ok(
-                    json!({ "role": role, "jwt": token.map_err(|failure| Fault::new(Cause::Other, failure.to_string()))? }),
-                )
+                Ok(json!({ "role": role, "jwt": token.map_err(|failure| Fault::of_proof(&failure))? }))
             })
         }))
     }
@@ -283,6 +281,10 @@ impl<'s> SecretSync<'s> {
                 true => self.delete(&name).await,
                 false => Err(Failure::refused("prune is off")),
             };
+            // The next check tries again.
+            if deleted.as_ref().is_err_and(Failure::is_outage) {
+                continue;
+            }
             if let Err(failure) = deleted {
                 self.warn(
                     &name,

@@ -16,7 +16,6 @@ use crate::output::{Report, table};
 use crate::terminal::printable;
 
 const PATH: &str = "sys/access-keys";
-const NOT_FOUND: u16 = 404;
 
 #[derive(Subcommand)]
 pub enum AccessKey {
@@ -97,7 +96,7 @@ async fn create(asked: Create, client: &Client) -> Result<Report, Failure> {
 
 async fn list(client: &Client) -> Result<Report, Failure> {
     let answer = match client.send(Request::list(PATH).long_running()).await {
-        Err(error) if error.status() == Some(NOT_FOUND) => {
+        Err(error) if error.is_missing() => {
             return Ok(Report::new("There are no access keys\n", &json!([])));
         }
         answer => answer?,
@@ -131,7 +130,7 @@ async fn revoke(id: &str, client: &Client) -> Result<Report, Failure> {
     }
     match client.send(Request::delete(format!("{PATH}/{id}"))).await {
         Ok(_) => Ok(Report::done(format!("Success! Revoked the access key {id}"))),
-        Err(error) if error.status() == Some(NOT_FOUND) => Err(Failure::refused(format!(
+        Err(error) if error.is_missing() => Err(Failure::refused(format!(
             "there is no access key {}: 'conclave access-key list' shows those that exist",
             printable(id)
         ))),

@@ -156,7 +156,7 @@ async fn existing_entity(user: &str, accessor: &str, client: &Client) -> Result<
 async fn create_entity(user: &str, accessor: &str, client: &Client) -> Result<String, Failure> {
     // The entity gets the user's name, which authenticator apps show, unless another entity has it.
     let named = client.send(Request::get(format!("identity/entity/name/{user}"))).await;
-    let is_free = named.is_err_and(|error| error.status() == Some(404));
+    let is_free = named.is_err_and(|error| error.is_missing());
     let target = WriteTarget { id: None, name: is_free.then(|| user.to_owned()) };
     let entity = EntityRequest { target, ..Default::default() };
     let created = client.send(Request::post("identity/entity", entity.to_body())).await?;
@@ -189,7 +189,7 @@ async fn remove_factor(user: &str, entity: Option<String>, client: &Client) -> R
 async fn has_group(client: &Client) -> Result<bool, Failure> {
     match client.send(Request::get(GROUP)).await {
         Ok(_) => Ok(true),
-        Err(error) if error.status() == Some(404) => Ok(false),
+        Err(error) if error.is_missing() => Ok(false),
         Err(error) => Err(error.into()),
     }
 }
@@ -198,7 +198,7 @@ async fn has_group(client: &Client) -> Result<bool, Failure> {
 async fn method(client: &Client) -> Result<String, Failure> {
     let ids: Vec<String> = match client.send(Request::list(METHODS)).await {
         Ok(listed) => listed.keys().into_iter().map(str::to_owned).collect(),
-        Err(error) if error.status() == Some(404) => Vec::new(),
+        Err(error) if error.is_missing() => Vec::new(),
         Err(error) => return Err(error.into()),
     };
     for id in ids {

@@ -100,7 +100,7 @@ pub async fn names(
         let known = names.len();
         match client.send(request).await {
             Ok(page) => names.extend(page.keys().into_iter().map(str::to_owned)),
-            Err(error) if error.status() == Some(404) => {}
+            Err(error) if error.is_missing() => {}
             Err(error) => return Err(error),
         }
         if names.len() == known {

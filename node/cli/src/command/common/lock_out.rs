@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufReader, IsTerminal as _, stderr, stdout};
 
 use clap::Args;
-use conclave_client::{Answer, Client, Request};
+use conclave_client::{Answer, Client, ErrorCode, Request};
 use conclave_proto::wire::{HEADER_REFUSE, REFUSE_LOCK_OUT, WARNING_LOCK_OUT};
 use conclave_toolkit::failure::Failure;
 
@@ -64,7 +64,7 @@ async fn send_asking(
     ask: impl FnOnce(&str) -> Result<(), Failure>,
 ) -> Result<Answer, Failure> {
     match change::send(client, request.clone().header(HEADER_REFUSE, REFUSE_LOCK_OUT)).await {
-        Err(error) if error.to_string().contains(WARNING_LOCK_OUT) => {
+        Err(error) if error.code() == Some(ErrorCode::LastAdministrator) => {
             ask(&format!("{WARNING_LOCK_OUT}.\nMake it all the same?"))?;
             Ok(change::send(client, request).await?)
         }

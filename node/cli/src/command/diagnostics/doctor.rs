@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use conclave_api::cluster::node::{DoctorFinding, DoctorReport, Readiness};
 use conclave_api::cluster::offline::{DataInventory, DataSet};
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorKind, Request};
 use conclave_schema::{Encode as _, Response as _};
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
@@ -42,7 +42,7 @@ pub async fn run(args: Doctor, client: &Client) -> Result<Report, Failure> {
     let answer = match answer {
         Ok(answer) => answer,
         Err(error) => {
-            if error.status() == Some(503)
+            if error.kind() == Some(ErrorKind::Unavailable)
                 && let Some(findings) = of_outage(client).await
             {
                 return report(&args, findings, "");

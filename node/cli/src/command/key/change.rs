@@ -2,6 +2,7 @@
 
 use clap::Args;
 use conclave_api::teams::{ChangeRequest, EditRequest};
+use conclave_client::ErrorCode;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::project_file::SECRET_ITSELF;
 use serde_json::Value;
@@ -109,8 +110,7 @@ impl Change {
 }
 
 fn is_about_versions(failure: &Failure) -> bool {
-    let message = failure.to_string();
-    message.contains("requires check-and-set") || message.contains("has changed meanwhile")
+    matches!(failure.refusal(), Some(ErrorCode::CasRequired | ErrorCode::CasMismatch))
 }
 
 fn ask_for_reason(scope: &Scope, diff: &str) -> Result<String, Failure> {

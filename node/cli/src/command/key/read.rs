@@ -94,7 +94,7 @@ pub async fn changes<'a>(scope: &'a Scope, key: &str) -> Result<(&'a str, Secret
     for secret in all.rev().filter(|secret| present.is_none_or(|present| present == *secret)) {
         let request = Request::get(format!("sys/secrets/diff/{}/{}", scope.mount(), scope.path(secret)));
         let history = match scope.client.send(request.query("key", key)).await {
-            Err(error) if error.status() == Some(404) => continue,
+            Err(error) if error.is_missing() => continue,
             answer => SecretDiff::from_json(answer?.data())?,
         };
         if history.key.is_none() {

@@ -101,7 +101,7 @@ impl ScopeFlags {
 async fn service(client: &Client) -> Result<Option<ServiceEnvironment>, Failure> {
     match client.send(Request::get(OWN_ENVIRONMENT)).await {
         Ok(answer) => Ok(Some(ServiceEnvironment::from_json(answer.data())?)),
-        Err(error) if matches!(error.status(), Some(403 | 404)) => Ok(None),
+        Err(error) if error.is_denied() || error.is_missing() => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
@@ -132,7 +132,7 @@ impl Scope {
         let mut secrets = Vec::new();
         for secret in &self.project.secrets {
             let answer = match self.client.send(self.read("subkeys", secret)).await {
-                Err(error) if error.status() == Some(404) => {
+                Err(error) if error.is_missing() => {
                     self.warn_if_deleted(secret, &error);
                     continue;
                 }

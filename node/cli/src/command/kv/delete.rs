@@ -75,7 +75,7 @@ async fn confirm_one(location: &Location, deletion: &Deletion, client: &Client) 
                 what.push_str(&format!(" with {}", counted(versions, "version")));
             }
             // Nothing will be deleted.
-            Err(error) if error.status() == Some(404) => return Ok(()),
+            Err(error) if error.is_missing() => return Ok(()),
             Err(_) => what.push_str(" with all its versions"),
         }
     }
@@ -197,9 +197,9 @@ impl Folder {
                             change::warnings(&answer).filter(|text| is_of_loss(text)).map(str::to_owned),
                         );
                     }
-                    Err(error) if error.status() == Some(404) => {}
+                    Err(error) if error.is_missing() => {}
                     // Policies for a folder need not cover its own name.
-                    Err(error) if is_own && !self.below.is_empty() && error.status() == Some(403) => {}
+                    Err(error) if is_own && !self.below.is_empty() && error.is_denied() => {}
                     Err(error) => stopped = stopped.or(Some((secret.shown(), error))),
                 }
             }

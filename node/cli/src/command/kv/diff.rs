@@ -5,6 +5,7 @@
 use clap::Args;
 use conclave_api::kv::{ChangedFields, ComparedSecret, SecretDiffRequest, SecretDifference};
 use conclave_client::{Client, Method, Request};
+use conclave_proto::wire::WARNING_NOT_COMPARED;
 use conclave_schema::Response;
 use conclave_toolkit::failure::{CODE_REFUSED, Failure};
 use conclave_toolkit::mount::{Kind, Location, Version};
@@ -57,7 +58,7 @@ pub async fn run(args: Diff, client: &Client) -> Result<Report, Failure> {
     }
 
     let shown = match found.rows() {
-        [] if found.warnings.iter().any(|warning| warning.contains("are left out")) => {
+        [] if found.warnings.iter().any(|warning| warning.starts_with(WARNING_NOT_COMPARED)) => {
             let shown = "Unknown whether the folders differ: not all secrets could be compared\n";
             return Ok(found.report(shown.to_owned()).with_code(CODE_REFUSED));
         }

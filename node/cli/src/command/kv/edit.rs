@@ -131,8 +131,7 @@ async fn save(
 async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
     let answer = read_raw(client, Request::get(location.path(Kind::Data))).await;
     // The 404 for a deleted version contains its number, which check-and-set needs.
-    let missing =
-        answer.as_ref().err().and_then(|error| error.refusal()).filter(|refusal| refusal.status() == 404);
+    let missing = answer.as_ref().err().filter(|error| error.is_missing()).and_then(|error| error.refusal());
     let is_missing = missing.is_some();
     let data = match missing {
         Some(refusal) => refusal.answer().data().clone(),

@@ -12,7 +12,7 @@ mod transfer;
 use clap::{Args, Subcommand};
 use conclave_api::kv::{VersionMetadata, VersionedSecret, WriteOptions, WriteSecretRequest};
 use conclave_api::system::TuneRequest;
-use conclave_client::{Answer, Client, Request, is_encrypted};
+use conclave_client::{Answer, Client, ErrorKind, Request, is_encrypted};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 pub use conclave_toolkit::json::{lenient, object};
@@ -291,7 +291,7 @@ async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Fai
         // The response for a deleted version is a 404 with the version's metadata.
         (_, Err(error)) => match error.refusal().map(|refusal| refusal.answer()) {
             Some(answer) if version_of(answer).is_some() => Ok(secret(&path, answer, None)),
-            _ if error.status() == Some(404) && args.version.is_none() && may_list => {
+            _ if error.is_missing() && args.version.is_none() && may_list => {
                 Err(with_folder_hint(Failure::at(&path, error), &location, client).await)
             }
             _ => Err(Failure::at(&path, error)),
@@ -365,8 +365,8 @@ async fn put(args: Put, client: &Client) -> Result<Report, Failure> {
     let location = args.target.find_key(client).await?;
     if let Some(key) = &args.encrypt {
         let stored = client.encrypt_data(key, location.key(), &data).await;
-        data = stored.map_err(|error| match error.status() {
-            Some(400) => {
+        data = stored.map_err(|error| match error.kind() {
+            Some(ErrorKind::Invalid) => {
                 let (mount, name) = key.rsplit_once('/').unwrap_or(("transit", key));
                 Failure::refused(format!(
                     "{error}\nIf the transit key does not exist, create it: conclave write -f \

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use conclave_api::kv::VersionedSecret;
-use conclave_client::{Client, Request, is_encrypted};
+use conclave_client::{Client, ErrorKind, Request, is_encrypted};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
@@ -75,7 +75,9 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
         let body = marked(versioned_body(changes.clone(), args.cas), args.references);
         match change::send(client, Request::patch(&path, body)).await {
             Ok(answer) => return Ok(check_taken(&answer, args.references, written(&path, &answer))),
-            Err(error) if args.method.is_none() && matches!(error.status(), Some(403 | 405)) => {}
+            Err(error)
+                if args.method.is_none()
+                    && matches!(error.kind(), Some(ErrorKind::Denied | ErrorKind::Unsupported)) => {}
             Err(error) => return Err(Failure::at(&path, error)),
         }
     }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use conclave_api::kv::{SecretReferences, SecretVersion, VersionedSecret};
-use conclave_client::{Answer, Client, Error, Request};
+use conclave_client::{Answer, Client, Error, ErrorCode, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::lenient;
@@ -53,9 +53,16 @@ pub async fn run(args: References, client: &Client) -> Result<Report, Failure> {
 pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error> {
     match client.send(request.clone()).await {
         Ok(answer) if !has_references(answer.data()) => Ok(answer),
-        Err(error) if !error.to_string().contains("the reference") => Err(error),
+        Err(error) if !is_about_references(&error) => Err(error),
         _ => client.send(request.query("raw", "true")).await,
     }
+}
+
+fn is_about_references(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::BrokenReference | ErrorCode::ReferenceDenied | ErrorCode::ReferenceLimit)
+    )
 }
 
 /// Whether a version has references. `data` is the data of a read from a versioned mount.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use conclave_api::auth::{OidcAuthUrl, OidcPoll};
-use conclave_client::{Answer, Client, Request};
+use conclave_client::{Answer, Client, ErrorCode, Request};
 use conclave_toolkit::failure::Failure;
 
 /// The default pause between polls, and the amount that `slow_down` adds to it, in seconds (RFC 8628, 3.5).
@@ -34,9 +34,9 @@ pub async fn wait(mount: &str, begun: OidcAuthUrl, nonce: &str, client: &Client)
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
-        match error.refusal().and_then(|refusal| refusal.errors().first()).map(String::as_str) {
-            Some("authorization_pending") => outages = 0,
-            Some("slow_down") => pause_s += STEP_S,
+        match error.code() {
+            Some(ErrorCode::LoginPending) => outages = 0,
+            Some(ErrorCode::LoginSlowDown) => pause_s += STEP_S,
             _ if error.is_outage() && outages < OUTAGES_MAX => outages += 1,
             _ => return Err(error.into()),
         }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use conclave_api::token::TokenLookup;
-use conclave_client::{Client, Error, Request};
+use conclave_client::{Client, ErrorCode, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
@@ -62,16 +62,15 @@ async fn revoke(client: &Client, yes: bool) -> Result<Option<&'static str>, Fail
         terminal::confirm(ROOT_QUESTION, yes)?;
     }
 
-    let says = |error: &Error, reason: &str| {
-        error.refusal().is_some_and(|refusal| refusal.errors().iter().any(|text| text.contains(reason)))
-    };
     match change::send(client, Request::post("auth/token/revoke-self", json!({})))
         .await
         .inspect(lock_out::pass_on_warning)
     {
         Ok(_) => Ok(None),
-        Err(error) if says(&error, "invalid token") => Ok(Some("this cluster does not accept it any more")),
-        Err(error) if says(&error, "batch tokens") => {
+        Err(error) if error.code() == Some(ErrorCode::InvalidToken) => {
+            Ok(Some("this cluster does not accept it any more"))
+        }
+        Err(error) if error.code() == Some(ErrorCode::BatchToken) => {
             Ok(Some("it is a batch token, and valid until it expires"))
         }
         Err(error) => Err(Failure::from(error).with_hint(KEPT)),

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldStatus};
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorCode, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, json};
@@ -90,13 +90,10 @@ async fn missing_safeguards(client: &Client) -> Vec<&'static str> {
     missing
 }
 
-/// Whether the list at `path` is known to be empty. An empty list may be a 404. So is a path that an earlier
-/// release lacks, but that response has an error message.
+/// Whether the list at `path` is known to be empty. A route that an earlier release lacks does not count.
 async fn is_known_empty(path: &str, client: &Client) -> bool {
-    let listed = client.send(Request::list(path).any_status()).await;
-    listed.is_ok_and(|listed| {
-        matches!(listed.status(), 200 | 404)
-            && listed.keys().is_empty()
-            && listed.body()["errors"][0].is_null()
-    })
+    match client.send(Request::list(path)).await {
+        Ok(listed) => listed.keys().is_empty(),
+        Err(error) => error.code() == Some(ErrorCode::NotFound),
+    }
 }

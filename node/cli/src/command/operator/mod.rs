@@ -329,7 +329,7 @@ async fn check_share(args: CheckShare, client: &Client) -> Result<Report, Failur
     let body = CheckShareRequest { key: quorum::key(args.key)?.into() }.to_body();
     // An outage or a rate limit says nothing about the key, so only a 400 gets the exit code of a refusal.
     let answer = client.send(Request::post("sys/check-share", body)).await.map_err(|error| {
-        if error.status() == Some(400) { Failure::from(error) } else { Failure::from(error).into_local() }
+        if error.is_invalid() { Failure::from(error) } else { Failure::from(error).into_local() }
     })?;
     let CheckedShare { number, shares, threshold } = CheckedShare::from_json(answer.data())?;
     let text =

@@ -338,7 +338,7 @@ async fn submit(given: &Map<String, Value>, client: &Client) -> Result<(String, 
         }
 
         match client.send(Request::post("sys/invitation/accept", body.clone())).await {
-            Err(error) if error.status() == Some(400) && attempts_left > 0 => {
+            Err(error) if error.is_invalid() && attempts_left > 0 => {
                 eprintln!("{}", terminal::printable_lines(&error.to_string()));
             }
             answer => return Ok((cell(&AcceptedInvitation::from_json(answer?.data())?.login_path), body)),

@@ -17,7 +17,7 @@ use conclave_api::teams::{
     ProjectMemberRequest, ProjectRequest, ProjectSummary, ProposedShare, ShareGrounds, ShareRequest,
     SharedPaths, UnshareRequest,
 };
-use conclave_client::{Answer, Client, Request};
+use conclave_client::{Answer, Client, ErrorKind, Request};
 use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
@@ -31,7 +31,6 @@ use crate::session::Session;
 use crate::terminal::{self, printable};
 
 const ROLES: [&str; 3] = ["viewer", "developer", "maintainer"];
-const NOT_FOUND: u16 = 404;
 
 #[derive(Subcommand)]
 pub enum Project {
@@ -342,8 +341,8 @@ async fn list(client: &Client) -> Result<Report, Failure> {
 impl Named {
     async fn read(&self, client: &Client) -> Result<Answer, Failure> {
         let name = &self.project;
-        client.send(Request::get(format!("{API}/{name}"))).await.map_err(|error| match error.status() {
-            Some(NOT_FOUND) => {
+        client.send(Request::get(format!("{API}/{name}"))).await.map_err(|error| match error.kind() {
+            Some(ErrorKind::Missing) => {
                 Failure::refused(format!("there is no project {name}: 'conclave project list' shows yours"))
             }
             _ => api::with_roles(error),

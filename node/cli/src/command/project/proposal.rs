@@ -363,8 +363,8 @@ async fn read(
     let path = Location::find(client, None, path).await?.path(Kind::Data);
     match client.send(Request::get(&path).query("version", version.to_string()).query("raw", "true")).await {
         Ok(answer) => Ok(VersionedSecret::from_json(answer.data())?.data.into()),
-        Err(error) if error.status() == Some(404) => Ok(Value::Null),
-        Err(error) if error.status() == Some(403) && is_optional => Ok(Value::Null),
+        Err(error) if error.is_missing() => Ok(Value::Null),
+        Err(error) if error.is_denied() && is_optional => Ok(Value::Null),
         Err(error) => Err(Failure::at(&path, error)),
     }
 }

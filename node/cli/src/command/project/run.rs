@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use conclave_agent::{Credential, Identity, OWN_ENVIRONMENT, run_command};
 use conclave_api::teams::{ApprovalList, ProjectSummary, ServiceEnvironment};
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorCode, ErrorKind, Request};
 use conclave_schema::Response;
 use conclave_toolkit::env_file;
 use conclave_toolkit::failure::Failure;
@@ -117,12 +117,12 @@ fn wrong_environment(own: &ServiceEnvironment, asked: &str) -> Option<String> {
 pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Failure {
     let name = &project.name;
     let environment = project.environment.as_str();
-    let message = failure.to_string();
-    if message.contains("invalid token") || message.contains("has no token") {
+    let Some(code) = failure.refusal() else { return failure };
+    if matches!(code, ErrorCode::InvalidToken | ErrorCode::NoToken) {
         return failure.with_hint("Log in: conclave login");
     }
 
-    if message.starts_with("No value found") {
+    if code == ErrorCode::NotFound {
         let summary = ask::<ProjectSummary>(client, &format!("{API}/{name}")).await;
         let environments = summary.map(|summary| summary.environments).unwrap_or_default();
         let all: Vec<_> = environments.iter().map(|one| one.name.as_str()).collect();
@@ -139,7 +139,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
         });
     }
 
-    if message.contains("conclave access request") {
+    if code == ErrorCode::AccessRequired {
         let list = ask::<ApprovalList>(client, &format!("{API}/{name}/requests")).await;
         let mut own =
             list.iter().flat_map(|list| &list.requests).filter(|row| row.is_mine).map(|row| &row.request);
@@ -151,7 +151,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
             ))
             .with_hint(&format!("To see who can give it: conclave access show {}", printable(id)));
         }
-    } else if message.contains("permission denied")
+    } else if code.kind() == ErrorKind::Denied
         && let Some(own) = ask(client, OWN_ENVIRONMENT).await
         && let Some(advice) = wrong_environment(&own, environment)
     {

@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::Args;
 use conclave_api::teams::{ProjectList, ProjectSummary};
 use conclave_api::token::TokenLookup;
-use conclave_client::{Client, Request};
+use conclave_client::{Client, ErrorKind, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::project_file::{
@@ -127,8 +127,8 @@ pub fn has_name(present: &str, former: &[String], wanted: &str) -> bool {
 /// Returns the project as a new project file would describe it.
 pub async fn defaults(client: &Client, name: &str, environment: Option<&str>) -> Result<Project, Failure> {
     let answer =
-        client.send(Request::get(format!("{API}/{name}"))).await.map_err(|error| match error.status() {
-            Some(404) => {
+        client.send(Request::get(format!("{API}/{name}"))).await.map_err(|error| match error.kind() {
+            Some(ErrorKind::Missing) => {
                 Failure::refused(format!("there is no project {name}: 'conclave project list' shows yours"))
             }
             _ => api::with_roles(error),
@@ -165,7 +165,7 @@ async fn complete(
 /// adopted folder may.
 async fn secrets(client: &Client, project: &str, environment: &str) -> Result<Vec<String>, Failure> {
     let list = async |path: String| match client.send(Request::list(path)).await {
-        Err(error) if error.status() == Some(404) => Ok(Vec::new()),
+        Err(error) if error.is_missing() => Ok(Vec::new()),
         listed => listed.map(|answer| answer.keys().into_iter().map(str::to_owned).collect::<Vec<_>>()),
     };
     let mut names = list(format!("{project}/{environment}/")).await?;

@@ -4,7 +4,7 @@ use clap::Args;
 use conclave_api::review::{
     MatchingToken, MatchingTokens, RevokeMatchingRequest, RevokedTokens, TokenFilter,
 };
-use conclave_client::{Client, Method, Request};
+use conclave_client::{Client, ErrorCode, Method, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::{CODE_REFUSED, Failure};
 use serde_json::json;
@@ -55,8 +55,7 @@ impl Selection {
             let Err(error) = client.send(Request::get(format!("sys/access/of/{name}"))).await else {
                 continue;
             };
-            let message = error.refusal().map(|refusal| refusal.errors().concat()).unwrap_or_default();
-            if message.contains("unknown name") && !message.contains("that you may list") {
+            if error.code() == Some(ErrorCode::UnknownItem) {
                 return true;
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use conclave_api::cluster::backup::BackupScheduleStatus;
-use conclave_client::{Answer, Client, Request};
+use conclave_client::{Answer, Client, ErrorKind, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
@@ -69,8 +69,8 @@ fn is_running(status: &BackupScheduleStatus) -> bool {
 
 async fn only_schedule(client: &Client) -> Result<String, Failure> {
     let listed = client.send(Request::list(format!("{API}/config"))).await;
-    let listed = listed.map_err(|error| match error.status() {
-        Some(404) => Failure::refused(
+    let listed = listed.map_err(|error| match error.kind() {
+        Some(ErrorKind::Missing) => Failure::refused(
             "There is no backup schedule. To back up to a file: conclave operator snapshot save FILE",
         ),
         _ => error.into(),
