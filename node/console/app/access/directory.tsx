@@ -8,7 +8,8 @@ import type {
   ParamsTokenSettings,
   TokenRoleResponse,
 } from "../lib/api-types.ts";
-import { read, unless } from "../lib/api.ts";
+import { read } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import { items } from "../lib/format.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { ifAllowed, listIfAllowed, readIfAllowed } from "../lib/rights.ts";
@@ -49,7 +50,7 @@ async function mapped(kind: "users" | "groups"): Promise<Entry[]> {
 
 async function described<T>(path: string): Promise<[string, T][]> {
   const found = await ifAllowed(`${path}/`, "list", () =>
-    read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, 404)),
+    read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, "missing")),
   );
   return Object.entries(found?.key_info ?? {});
 }

@@ -1,7 +1,8 @@
 //! Ending everything that a person has, with the list of the secrets to rotate.
 
 import type { CredentialTally, OffboardReport } from "../lib/api-types.ts";
-import { call, unless } from "../lib/api.ts";
+import { call } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import type { MayLack } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
 import { download } from "../lib/transfer.ts";
@@ -24,7 +25,7 @@ async function survey(name: string, mount: string | undefined) {
       signal: AbortSignal.timeout(SURVEY_TIMEOUT_MS),
     });
   // A node of an earlier release refuses the field, and so may a policy. Neither must prevent the offboarding.
-  const listing = await dryRun({ to_rotate: true }).catch(unless(null, 400, 403));
+  const listing = await dryRun({ to_rotate: true }).catch(unless(null, "invalid", "denied"));
   const { data: plan, warnings } = listing ?? (await dryRun({}));
   const reasons = new Map<string, string>();
   let page = listing?.data;

@@ -3,7 +3,8 @@
 import { useState } from "preact/hooks";
 import { HistoryButton } from "../history/history.tsx";
 import type { AclPolicy, PolicyDryRun, PrincipalChanges } from "../lib/api-types.ts";
-import { call, hasStatus, list, read, remove, unless } from "../lib/api.ts";
+import { call, list, read, remove } from "../lib/api.ts";
+import { hasReason, unless } from "../lib/errors.ts";
 import type { With } from "../lib/derived.ts";
 import { counted, messageOf } from "../lib/format.ts";
 import { stores } from "../lib/kv.ts";
@@ -22,7 +23,7 @@ import { Source } from "./source.tsx";
 /** The version of a new policy is -1, which is what check-and-set takes for it. */
 type Stored = With<Partial<AclPolicy>, "policy" | "version">;
 
-const load = (name: string) => read<Stored>(`sys/policies/acl/${name}`).catch(unless({ policy: "", version: -1 }, 404));
+const load = (name: string) => read<Stored>(`sys/policies/acl/${name}`).catch(unless({ policy: "", version: -1 }, "missing"));
 
 /** The server's rule, which it would apply only when the policy is saved. */
 const isName = (name: string) => /^[ -~]{1,128}$/.test(name) && !/[,"'\\*%?#]| \/|\/ |(^|\/)\.{0,2}(\/|$)/.test(name);
@@ -105,7 +106,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   const trial = useLoad([tried, mayTry, stored.version], async () =>
     mayTry ? call<PolicyDryRun>("POST", dryRun, { body: { policy: tried } }) : null,
   );
-  const findings = hasStatus(trial.error, 400) ? [messageOf(trial.error)] : (trial.data?.warnings ?? []);
+  const findings = hasReason(trial.error, "invalid") ? [messageOf(trial.error)] : (trial.data?.warnings ?? []);
   const mayWrite = may(path, "create", "update");
   const save = async () => {
     try {
@@ -114,7 +115,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
         body: { policy: text, cas: stored.version, cas_required: stored.cas_required ?? false, expiration: stored.expiration ?? null },
       });
     } catch (error) {
-      if (!String(error).includes("check-and-set")) throw error;
+      if (!hasReason(error, "cas_mismatch", "cas_required")) throw error;
     }
     const now = await load(name);
     // One that was deleted meanwhile is written again with the settings that it had.

@@ -2,7 +2,8 @@
 
 import { useEffect, useState } from "preact/hooks";
 import type { Auth, MfaRequirement } from "../lib/api-types.ts";
-import { call, cutOff, hasStatus } from "../lib/api.ts";
+import { call, cutOff } from "../lib/api.ts";
+import { hasReason } from "../lib/errors.ts";
 import { useAction, useLoad } from "../lib/load.ts";
 import { route } from "../lib/router.ts";
 import { expired, logIn, type Mount, visibleMounts } from "../lib/session.ts";
@@ -51,7 +52,7 @@ function DeviceLogin({ device, accept, cancel }: { device: Device; accept: Accep
   const submit = async () => {
     const auth = await post(`auth/${device.mount}/oidc/poll`, { state: device.state, client_nonce: device.nonce }).catch(
       (error: unknown) => {
-        throw /authorization_pending|slow_down/i.test(String(error)) ? new Error("Your provider has not confirmed the login yet.") : error;
+        throw hasReason(error, "login_pending", "login_slow_down") ? new Error("Your provider has not confirmed the login yet.") : error;
       },
     );
     await accept(auth);
@@ -80,7 +81,7 @@ function FirstFactor({ method, listed, accept }: { method: Method; listed: Mount
   if (method === "Token") {
     const submit = async ({ token }: { token: string }) => {
       await logIn(token.trim(), false).catch((error: unknown) => {
-        throw hasStatus(error, 403) ? new Error("This token is not valid: it is mistyped, has expired or was revoked.") : error;
+        throw hasReason(error, "denied") ? new Error("This token is not valid: it is mistyped, has expired or was revoked.") : error;
       });
       remember(method);
     };
@@ -99,7 +100,7 @@ function FirstFactor({ method, listed, accept }: { method: Method; listed: Mount
   const send = async (mount: string, path: string, body: object) => {
     const auth = await post(`auth/${trimmed(mount)}/${path}`, body).catch((error: unknown) => {
       const by = method === "Password" ? "password" : method;
-      throw String(error).includes("has no token") ? new Error(`There is no login by ${by} at ${mount}. Check the path.`) : error;
+      throw hasReason(error, "no_token") ? new Error(`There is no login by ${by} at ${mount}. Check the path.`) : error;
     });
     remember(method, mount);
     await accept(auth);

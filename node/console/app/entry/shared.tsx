@@ -2,7 +2,8 @@
 
 import { useState } from "preact/hooks";
 import type { WrappingLookup } from "../lib/api-types.ts";
-import { call, unless } from "../lib/api.ts";
+import { call } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import { type JsonObject, plain } from "../lib/json.ts";
 import { useLoad } from "../lib/load.ts";
 import { Await, Copyable, Facts, Notice, Time } from "../ui/basics.tsx";
@@ -12,7 +13,7 @@ import { Frame, useFragment } from "./frame.tsx";
 function Wrapped({ token }: { token: string }) {
   const [fields, setFields] = useState<JsonObject | null>(null);
   const lookUp = async () => (await call<WrappingLookup>("POST", "sys/wrapping/lookup", { body: { token }, token: "" })).data;
-  const wrapping = useLoad(token, async () => (token ? lookUp().catch(unless(null, 400, 403)) : null), { once: true });
+  const wrapping = useLoad(token, async () => (token ? lookUp().catch(unless(null, "invalid", "denied")) : null), { once: true });
   const open = async () => setFields((await call<JsonObject>("POST", "sys/wrapping/unwrap", { body: {}, token })).data);
   if (fields) {
     return (

@@ -1,7 +1,8 @@
 //! The versions of a policy, role, group or connection: who changed what, and the way back.
 
 import type { FieldChange, HistoryDiff, HistoryRollback, ObjectAuthorship, ObjectHistory, ObjectVersion } from "../lib/api-types.ts";
-import { call, read, unless } from "../lib/api.ts";
+import { call, read } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import type { JsonObject } from "../lib/json.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
@@ -120,7 +121,7 @@ function List({ path, found: { type, deleted, versions }, chosen }: { path: stri
 }
 
 export function History({ path, query }: { path: string; query: URLSearchParams }) {
-  const loaded = useLoad(path, () => read<ObjectHistory>(`sys/history/versions/${path}`).catch(unless(null, 404)), POLLED);
+  const loaded = useLoad(path, () => read<ObjectHistory>(`sys/history/versions/${path}`).catch(unless(null, "missing")), POLLED);
   const none = (
     <Card>
       <Empty icon="clock" title="No history">

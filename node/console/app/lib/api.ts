@@ -1,7 +1,8 @@
 //! Requests to the API of the node that has served this page.
 
-import type { Answer as Envelope, Failure, Keys } from "./api-types.ts";
+import type { Answer as Envelope, Keys } from "./api-types.ts";
 import type { With } from "./derived.ts";
+import { ApiError, errorOf, hasReason, type Reason, unless } from "./errors.ts";
 import { parse, stringify } from "./json.ts";
 import { Store } from "./store.ts";
 
@@ -14,8 +15,8 @@ type Options = {
   headers?: Record<string, string>;
   /** In place of the time limit. */
   signal?: AbortSignal | null;
-  /** A status that counts as a success. */
-  accepts?: number;
+  /** The reason of an error whose response counts as a success. */
+  accepts?: Reason;
 };
 
 const TIMEOUT_MS = 60_000;
@@ -32,27 +33,6 @@ export const cutOff = new Store(false);
 /** When the state of a node that is cut off was last known to be current. */
 export const confirmedAt = new Store<number | null>(null);
 
-export class ApiError extends Error {
-  /** 0: there was no answer. */
-  readonly status: number;
-  readonly path: string;
-  constructor(status: number, path: string, message: string) {
-    super(message);
-    this.status = status;
-    this.path = path;
-  }
-}
-
-export const hasStatus = (error: unknown, ...statuses: number[]): boolean => error instanceof ApiError && statuses.includes(error.status);
-
-/** For `catch`: these statuses are no failure. */
-export const unless =
-  <T>(fallback: T, ...statuses: number[]) =>
-  (error: unknown): T => {
-    if (hasStatus(error, ...statuses)) return fallback;
-    throw error;
-  };
-
 export const encodePath = (path: string): string => path.split("/").map(encodeURIComponent).join("/");
 
 export function queryText(query: Query = {}): string {
@@ -63,11 +43,11 @@ export function queryText(query: Query = {}): string {
 /** Returns the response if it is a success. */
 export async function send(method: string, path: string, options: Options = {}): Promise<Response> {
   // The browser would resolve them, and so send the request to another path.
-  if (/(^|\/)\.\.?(\/|$)/.test(path)) throw new ApiError(400, path, "A path cannot have “.” or “..” as a part.");
+  if (/(^|\/)\.\.?(\/|$)/.test(path)) throw new ApiError("invalid", path, "A path cannot have “.” or “..” as a part.");
   const sent = options.token ?? token.value;
-  if (/[^ -~]/.test(sent)) throw new ApiError(400, path, "This is not a token: it has invalid characters.");
+  if (/[^ -~]/.test(sent)) throw new ApiError("invalid", path, "This is not a token: it has invalid characters.");
   const [isRead, isStale] = [method === "GET" || path === "sys/capabilities-self", cutOff.value];
-  if (isStale && !isRead) throw new ApiError(503, path, READ_ONLY);
+  if (isStale && !isRead) throw new ApiError("unavailable", path, READ_ONLY);
   const headers = {
     "X-Vault-Request": "true",
     "X-Conclave-Warnings": "all",
@@ -83,22 +63,16 @@ export async function send(method: string, path: string, options: Options = {}):
   const response = await fetch(url, request).catch(() => null);
   const age = response?.headers.get("X-Conclave-Stale-For");
   if (age && cutOff.value && confirmedAt.value === null) confirmedAt.set(Date.now() - Number.parseInt(age, 10));
-  if (response && (response.ok || response.status === options.accepts)) return response;
-  const error = response ? await refusal(response, path) : new ApiError(0, path, "The node does not answer.");
-  if (!options.signal && (error.status === 0 || error.status >= 502)) trouble.set("node");
-  if (sent && sent === token.value && error.status === 403 && error.message.includes("invalid token")) trouble.set("token");
-  if (isRead && !isStale && STALE_ADVICE.test(error.message)) {
+  const error = await errorOf(response, path);
+  if (!error || (options.accepts && hasReason(error, options.accepts))) return response as Response;
+  if (!options.signal && hasReason(error, "unanswered", "unavailable")) trouble.set("node");
+  if (sent && sent === token.value && hasReason(error, "invalid_token")) trouble.set("token");
+  if (isRead && !isStale && hasReason(error, "no_leader")) {
     cutOff.set(true);
     return send(method, path, options);
   }
   error.message = error.message.replace(STALE_ADVICE, "");
   throw error;
-}
-
-async function refusal(response: Response, path: string): Promise<ApiError> {
-  const body: Failure | null = await response.json().catch(() => null);
-  const fallback = response.status === 404 ? `There is nothing at ${path}.` : `The response has the status ${response.status}.`;
-  return new ApiError(response.status, path, body?.errors?.join(": ") || fallback);
 }
 
 export async function call<T = unknown>(method: string, path: string, options?: Options): Promise<Answer<T>> {
@@ -111,7 +85,7 @@ export const write = async <T = unknown>(path: string, body: object = {}): Promi
 export const remove = (path: string): Promise<Answer<unknown>> => call("DELETE", path);
 
 export async function list(path: string, query: Query = {}): Promise<string[]> {
-  return (await read<Partial<Keys>>(path, { list: true, ...query }).catch(unless(null, 404)))?.keys ?? [];
+  return (await read<Partial<Keys>>(path, { list: true, ...query }).catch(unless(null, "missing")))?.keys ?? [];
 }
 
 /** The rows of a question, which are in its field `name`. `total` is larger if there are more than `limit`. */

@@ -1,7 +1,8 @@
 //! Secrets in both versions of the key-value engine, by the paths that people use: `secret/shop/db`, without `data/`.
 
 import type { KvSubkeys, SecretVersion, VersionMetadata, VersionedSecret } from "./api-types.ts";
-import { type Answer, call, hasStatus, list, type Query, read, unless } from "./api.ts";
+import { type Answer, call, list, type Query, read } from "./api.ts";
+import { hasReason, unless } from "./errors.ts";
 import type { With } from "./derived.ts";
 import { type Fields, mergePatch } from "./fields.ts";
 import { shellWord } from "./format.ts";
@@ -58,9 +59,9 @@ export const readRaw = (place: Place, version?: number): Promise<Snapshot> => re
 
 /** What a write would replace, as it was written. That has no fields if the secret is new, or its newest version deleted. */
 export async function readNewest(place: Place): Promise<Snapshot> {
-  if (!place.isVersioned) return readRaw(place).catch(unless({ fields: new Map(), version: undefined }, 404));
+  if (!place.isVersioned) return readRaw(place).catch(unless({ fields: new Map(), version: undefined }, "missing"));
   // The answer 404 for a deleted version has its number.
-  return snapshotOf((await call<VersionedSecret | undefined>("GET", place.api("data"), { query: { raw: true }, accepts: 404 })).data);
+  return snapshotOf((await call<VersionedSecret | undefined>("GET", place.api("data"), { query: { raw: true }, accepts: "missing" })).data);
 }
 
 /** The names of its fields, which is no read of the secret. */
@@ -105,7 +106,7 @@ export function changeOfForm(from: VersionMetadata | undefined, before: Fields, 
 export const encryptedRefusal = ({ path }: Place): string =>
   `This secret is encrypted by its client, so the console cannot edit it. Use the command line: conclave kv edit ${shellWord(path)}`;
 
-export const isConflict = (error: unknown): boolean => hasStatus(error, 400) && String(error).includes("did not match the current version");
+export const isConflict = (error: unknown): boolean => hasReason(error, "cas_mismatch");
 
 /** All names in a folder. `partial` gets the first page of a large one. */
 export async function listFolder(place: Place, partial?: (names: string[]) => void): Promise<string[]> {
@@ -117,7 +118,7 @@ export async function listFolder(place: Place, partial?: (names: string[]) => vo
       page = await list(place.api("metadata"), { limit, after: names.at(-1) });
     } catch (error) {
       // A policy may limit the size of pages.
-      if (limit === "max" || !hasStatus(error, 403)) throw error;
+      if (limit === "max" || !hasReason(error, "denied")) throw error;
       limit = "max";
       continue;
     }

@@ -1,7 +1,8 @@
 //! Follows the node's health and the changes of secrets, and tells the views when to load again.
 
 import type { SealStatus } from "./api-types.ts";
-import { confirmedAt, cutOff, hasStatus, send, token, trouble } from "./api.ts";
+import { confirmedAt, cutOff, send, token, trouble } from "./api.ts";
+import { hasReason } from "./errors.ts";
 import { isResuming, refreshSession, session } from "./session.ts";
 import { Store } from "./store.ts";
 
@@ -90,7 +91,7 @@ async function keepSession(): Promise<void> {
   if (!token.value || (session.value && Date.now() < sessionDue)) return;
   sessionDue = Date.now() + SESSION_MS;
   // A dead node is told through `trouble`. A token that may not even see its mounts is of no more use than a dead one.
-  await refreshSession().catch((error: unknown) => (hasStatus(error, 403) ? trouble.set("token") : sessionError.set(error)));
+  await refreshSession().catch((error: unknown) => (hasReason(error, "denied") ? trouble.set("token") : sessionError.set(error)));
 }
 
 async function tick(): Promise<void> {

@@ -1,7 +1,8 @@
 //! Hooks that load what a view shows and keep it current, and that run what a user asks for.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { hasStatus, token } from "./api.ts";
+import { token } from "./api.ts";
+import { hasReason } from "./errors.ts";
 import { changed, streaming } from "./live.ts";
 import { type Rights, rightsOn } from "./rights.ts";
 
@@ -34,7 +35,7 @@ export function useLoad<T>(key: unknown, load: (partial: (data: T) => void) => P
         const data = await latest.current.load((part) => isCurrent && isFirst && setState({ id, data: part }));
         if (isCurrent) setState({ id, data });
       } catch (error) {
-        const isOutage = hasStatus(error, 0, 429, 500, 502, 503, 504) || !token.value;
+        const isOutage = hasReason(error, "unanswered", "rate_limited", "failed", "unavailable") || !token.value;
         if (isCurrent) setState((old) => (isOutage && old.id === id ? { ...old, error } : { id, error }));
       }
       [isRunning, isFirst] = [false, false];

@@ -1,7 +1,8 @@
 //! What the caller may do at a path. The console asks first and does not just try, since refusals raise alerts.
 
 import type { WriteSysCapabilitiesSelfResponse } from "./api-types.ts";
-import { cutOff, list, read, unless, write } from "./api.ts";
+import { cutOff, list, read, write } from "./api.ts";
+import { unless } from "./errors.ts";
 import type { Data } from "./derived.ts";
 
 export type Rights = (path: string, ...anyOf: string[]) => boolean;
@@ -17,7 +18,7 @@ function gather(): NonNullable<typeof gathering> {
   const paths = new Set<string>();
   const answer = Promise.resolve().then(() => {
     if (gathering?.paths === paths) gathering = null;
-    return write<Capabilities>("sys/capabilities-self", { paths: [...paths] }).catch(unless(null, 403));
+    return write<Capabilities>("sys/capabilities-self", { paths: [...paths] }).catch(unless(null, "denied"));
   });
   return { paths, answer };
 }
@@ -37,9 +38,10 @@ export async function rightsOn(paths: string[]): Promise<Rights> {
 
 /** The result of `work`, or `null` if the caller lacks the capability for it. */
 export async function ifAllowed<T>(path: string, capability: string, work: () => Promise<T>): Promise<T | null> {
-  return (await rightsOn([path]))(path, capability) ? work().catch(unless(null, 403)) : null;
+  return (await rightsOn([path]))(path, capability) ? work().catch(unless(null, "denied")) : null;
 }
 
 /** `null` also if there is nothing. */
-export const readIfAllowed = <T>(path: string): Promise<T | null> => ifAllowed(path, "read", () => read<T>(path).catch(unless(null, 404)));
+export const readIfAllowed = <T>(path: string): Promise<T | null> =>
+  ifAllowed(path, "read", () => read<T>(path).catch(unless(null, "missing")));
 export const listIfAllowed = (path: string): Promise<string[] | null> => ifAllowed(`${path}/`, "list", () => list(path));

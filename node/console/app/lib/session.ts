@@ -1,7 +1,8 @@
 //! Who is logged in, and what they may do.
 
 import type { ProjectList, ProjectSummary, PublicMount, ReadSysInternalUiMountsResponse, ResultantAcl, TokenLookup } from "./api-types.ts";
-import { call, hasStatus, read, token, trouble, unless, write } from "./api.ts";
+import { call, read, token, trouble, write } from "./api.ts";
+import { hasReason, unless } from "./errors.ts";
 import type { Data, With } from "./derived.ts";
 import { type Rights, rightsOn } from "./rights.ts";
 import { Store } from "./store.ts";
@@ -64,7 +65,7 @@ function rulesOf(acl: ResultantAcl | null): Rule[] {
 
 /** A valid token may lack the right to look itself up. */
 function unlessOnlyDenied(error: unknown): Self {
-  if (hasStatus(error, 403) && !String(error).includes("invalid token")) return UNKNOWN;
+  if (hasReason(error, "denied") && !hasReason(error, "invalid_token")) return UNKNOWN;
   throw error;
 }
 
@@ -73,10 +74,10 @@ export async function refreshSession(): Promise<void> {
   const [self, mounts, acl, may, projects] = await Promise.all([
     read<Self>("auth/token/lookup-self").catch(unlessOnlyDenied),
     visibleMounts(),
-    read<ResultantAcl>("sys/internal/ui/resultant-acl").catch(unless(null, 403)),
+    read<ResultantAcl>("sys/internal/ui/resultant-acl").catch(unless(null, "denied")),
     rightsOn(OFFERED),
     // A node of an earlier release has none, and a damaged one must not lock operators out. The page of the projects shows the error.
-    visibleProjects().catch(unless({ projects: [], isAdministrator: false }, 400, 403, 404, 500)),
+    visibleProjects().catch(unless({ projects: [], isAdministrator: false }, "invalid", "denied", "missing", "failed")),
   ]);
   if (sent !== token.value) return;
   if (renewAt === Infinity && self.renewable) renewAt = Date.now() + self.ttl * 500;

@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { cutOff } from "../lib/api.ts";
+import { hasReason } from "../lib/errors.ts";
 import { manages, type Project } from "../lib/projects.ts";
 import { me } from "../lib/session.ts";
 import { type Grounds, reasonInputs } from "../requests/ask.ts";
@@ -107,7 +108,7 @@ function editNote(key: Key): void {
     submit: async ({ note }) => {
       for (const { place, labels } of noted) {
         await saveLabels(place, labelsWith(labels[label]), labelsWith(note.trim())).catch((error: unknown) => {
-          if (!String(error).includes("custom_metadata validation")) throw error;
+          if (!hasReason(error, "invalid_metadata")) throw error;
           const limits = "A secret holds 64 notes and labels, of up to 512 bytes each. Shorten this note, or remove another.";
           throw new Error(`The note does not fit into ${place.path}. ${limits}`, { cause: error });
         });

@@ -1,7 +1,8 @@
 //! Which keys each environment of a project has. No value is fetched for that, and a key is called missing only if an answer proves it.
 
 import type { KvSubkeys, ProjectEnvironment, SecretDifference, SecretUsage } from "../lib/api-types.ts";
-import { ask, cutOff, read, unless } from "../lib/api.ts";
+import { ask, cutOff, read } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import { isClientEncrypted } from "../lib/fields.ts";
 import { messageOf } from "../lib/format.ts";
 import { parentOf, type Place, placeOf } from "../lib/kv.ts";
@@ -84,7 +85,8 @@ async function heldAt(
   const mayRead = may(data, "read");
   const stamp = JSON.stringify([place.path, report?.version, report?.written_time, report?.deleted, mayRead]);
   const load = () => read<KvSubkeys>(subkeys, { version: report?.version, depth: 1, details: true });
-  const found = report && !report.deleted && may(subkeys, "read") ? await remember(stamp, load).catch(unless(null, 403, 404)) : null;
+  const found =
+    report && !report.deleted && may(subkeys, "read") ? await remember(stamp, load).catch(unless(null, "denied", "missing")) : null;
   const isAbsent = report ? report.deleted : isWhole && may(folder, "list") && may(metadata, "read");
   const keys = new Set(Object.keys(found?.subkeys ?? {}));
   const isEncrypted = isClientEncrypted(keys);

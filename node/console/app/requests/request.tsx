@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { call, read } from "../lib/api.ts";
+import { hasReason } from "../lib/errors.ts";
 import { counted, messageOf } from "../lib/format.ts";
 import { secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
@@ -121,7 +122,7 @@ function Decision({ of }: Of) {
               {of.kind === "change" ? "Approve and write" : "Approve"}
             </Button>
           )}
-          {/this would lock out/i.test(String(action.error)) && (
+          {hasReason(action.error, "locks_out_services") && (
             <Button kind="danger" onClick={decide("approve", true)}>
               Approve despite the lockout
             </Button>

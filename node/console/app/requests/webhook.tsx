@@ -1,7 +1,8 @@
 //! The webhook that tells the approvers of all projects about requests.
 
 import type { AlertWebhookResponse, WebhookKey } from "../lib/api-types.ts";
-import { read, remove, unless, write } from "../lib/api.ts";
+import { read, remove, write } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { Await, Button, Card, Copyable } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
@@ -48,7 +49,7 @@ const discard = () =>
 export function Webhook() {
   const may = useRights(PATH);
   const mayRead = may(PATH, "sudo") && may(PATH, "read");
-  const loaded = useLoad(mayRead, async () => (mayRead ? read<AlertWebhookResponse>(PATH).catch(unless(null, 404)) : null));
+  const loaded = useLoad(mayRead, async () => (mayRead ? read<AlertWebhookResponse>(PATH).catch(unless(null, "missing")) : null));
   const { data } = loaded;
   if (!mayRead) return null;
   const actions = data !== undefined && may(PATH, "update") && (

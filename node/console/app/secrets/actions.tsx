@@ -2,6 +2,7 @@
 
 import type { SecretMetadata, TrashList } from "../lib/api-types.ts";
 import { call, read, remove, write, writeAll } from "../lib/api.ts";
+import { hasReason } from "../lib/errors.ts";
 import { assign, merge } from "../lib/fields.ts";
 import { counted, duration } from "../lib/format.ts";
 import { listFolder, nameOf, parentOf, type Place, placeOf, readSecret, secretLink } from "../lib/kv.ts";
@@ -133,7 +134,7 @@ export async function saveLabels(place: Place, base: Map<string, string>, mine: 
   }
   const body = { custom_metadata: Object.fromEntries(merged), metadata_cas: now.current_metadata_version };
   await write(place.api("metadata"), body).catch((error: unknown) => {
-    if (!String(error).includes("does not match the current version")) throw error;
+    if (!hasReason(error, "cas_mismatch")) throw error;
     return saveLabels(place, base, mine);
   });
 }

@@ -2,7 +2,8 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { SecretMetadata } from "../lib/api-types.ts";
-import { read, unless } from "../lib/api.ts";
+import { read } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import { changes, type Fields, fromPasted, hasReference, isClientEncrypted, randomPassword } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import {
@@ -295,10 +296,10 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
 /** What an edit starts from if the secret may not be read. A proposal changes single fields, so it gets their names. */
 async function withoutValues(place: Place, proposes: boolean): Promise<Snapshot> {
   const metadata = place.isVersioned
-    ? await read<SecretMetadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403))
+    ? await read<SecretMetadata>(place.api("metadata")).catch(unless(null, "missing")).catch(unless(undefined, "denied"))
     : undefined;
   const version = metadata === null ? 0 : metadata?.current_version;
-  const names = proposes ? await readNames(place, version).catch(unless([], 403, 404)) : [];
+  const names = proposes ? await readNames(place, version).catch(unless([], "denied", "missing")) : [];
   return {
     fields: new Map(names.map((name) => [name, ""])),
     version,
@@ -313,7 +314,7 @@ export function EditExisting({ place, asked, ...known }: Omit<Props, "start" | "
     const [may, start] = await Promise.all([rightsOn([data]), ifAllowed(data, "read", () => readNewest(place))]);
     const proposes = !!proposalTarget(place, may(data, "update", "patch"));
     const names =
-      !start && place.isVersioned ? await ifAllowed(place.api("subkeys"), "read", () => readNames(place).catch(unless([], 404))) : [];
+      !start && place.isVersioned ? await ifAllowed(place.api("subkeys"), "read", () => readNames(place).catch(unless([], "missing"))) : [];
     if (isClientEncrypted(start?.fields ?? new Set(names))) return null;
     return { start: start ?? (await withoutValues(place, proposes)), isBlind: !start, proposes };
   };

@@ -2,7 +2,8 @@
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { ListKvV2DetailedMetadataByPathResponse, SecretMetadata } from "../lib/api-types.ts";
-import { read, unless } from "../lib/api.ts";
+import { read } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import type { Data } from "../lib/derived.ts";
 import { isDeleted, type Place, secretLink } from "../lib/kv.ts";
 import { useSettled } from "../lib/load.ts";
@@ -33,7 +34,7 @@ function useDetails(place: Place, all: string[], visible: string[], isAllowed: b
       });
     // Without details the names are still of use.
     read<Listed>(place.api("detailed-metadata"), query)
-      .catch(unless(null, 404))
+      .catch(unless(null, "missing"))
       .then(keep, () => null);
   }, [wanted, all, isAllowed]);
   return known.details;

@@ -2,7 +2,8 @@
 
 import type { VNode } from "preact";
 import type { SecretReferences } from "../lib/api-types.ts";
-import { read, unless } from "../lib/api.ts";
+import { read } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import { counted } from "../lib/format.ts";
 import { type Place, placeOf, secretLink } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
@@ -16,7 +17,7 @@ const PATHS_SHOWN = 8;
 function linksOf({ path }: Place): Promise<SecretReferences | null> {
   const question = `sys/secrets/references/${path.replace(/\/$/, "")}`;
   return ifAllowed(question, "read", () =>
-    read<SecretReferences>(question, { recursive: path.endsWith("/"), limit: 1000 }).catch(unless(null, 404)),
+    read<SecretReferences>(question, { recursive: path.endsWith("/"), limit: 1000 }).catch(unless(null, "missing")),
   );
 }
 

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { SecretMetadata } from "../lib/api-types.ts";
-import { unless } from "../lib/api.ts";
+import { hasReason, unless } from "../lib/errors.ts";
 import { assign, changes, type Fields, hasReference, isClientEncrypted, merge } from "../lib/fields.ts";
 import {
   changeOfForm,
@@ -86,7 +86,7 @@ async function send(edit: Edit, grounds: Grounds): Promise<Written | null> {
 async function attempt(edit: Edit, grounds: Grounds): Promise<Written | null | { theirs: Snapshot }> {
   const { place, base, mine, isBlind, references } = edit;
   const look = async () => {
-    const theirs = isBlind ? null : await readNewest(place).catch(unless(null, 403));
+    const theirs = isBlind ? null : await readNewest(place).catch(unless(null, "denied"));
     if (theirs && isClientEncrypted(theirs.fields)) throw new Error(encryptedRefusal(place));
     return theirs;
   };
@@ -101,7 +101,7 @@ async function attempt(edit: Edit, grounds: Grounds): Promise<Written | null | {
   try {
     return await send(edit, grounds);
   } catch (error) {
-    if (String(error).includes("check-and-set parameter required")) {
+    if (hasReason(error, "cas_required")) {
       const text = `A write here must name the version that it replaces. Ask for read on ${place.api("metadata")}, which shows no values.`;
       throw new Error(text, { cause: error });
     }

@@ -1,7 +1,8 @@
 //! How a secret or the password of a static role is rotated, and which consumers have the newest version.
 
 import type { KvRotationStatus, WebhookKey } from "../lib/api-types.ts";
-import { read, unless, write } from "../lib/api.ts";
+import { read, write } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import { duration } from "../lib/format.ts";
 import type { Place } from "../lib/kv.ts";
 import { useLoad, useRights } from "../lib/load.ts";
@@ -114,7 +115,10 @@ function setUp(place: Place): void {
 
 export function SecretRotation({ place, newest }: { place: Place; newest: number | undefined }) {
   const [settings, rotate, confirm] = [place.api("rotation"), place.api("rotate"), place.api("confirm-rotation")];
-  const loaded = useLoad(settings, () => read<KvRotationStatus>(settings).catch(unless(null, 404)), { watch: place.path, everyMs: 5000 });
+  const loaded = useLoad(settings, () => read<KvRotationStatus>(settings).catch(unless(null, "missing")), {
+    watch: place.path,
+    everyMs: 5000,
+  });
   const may = useRights(settings, rotate, confirm);
   const none = (
     <Card>

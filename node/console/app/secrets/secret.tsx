@@ -4,7 +4,8 @@ import { useEffect, useState } from "preact/hooks";
 import { Who } from "../access/principals.tsx";
 import { Activity } from "../cluster/audit.tsx";
 import type { SecretMetadata, SecretUsage } from "../lib/api-types.ts";
-import { ask, read, unless } from "../lib/api.ts";
+import { ask, read } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
 import { shellWord } from "../lib/format.ts";
 import { isListed, nameOf, parentOf, type Place, secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
@@ -34,7 +35,7 @@ async function learn(place: Place): Promise<Known> {
   const may = await rightsOn([...ENDPOINTS.map(place.api), `sys/access/who/${place.path}`]);
   const [metadata, reports] = await Promise.all([
     place.isVersioned && may(place.api("metadata"), "read")
-      ? read<SecretMetadata>(place.api("metadata")).catch(unless(null, 404)).catch(unless(undefined, 403))
+      ? read<SecretMetadata>(place.api("metadata")).catch(unless(null, "missing")).catch(unless(undefined, "denied"))
       : undefined,
     me().may("sys/secrets/report", "read")
       ? ask<SecretUsage>("sys/secrets/report", "secrets", { path: place.path, limit: 1 }).catch(() => null)

@@ -3,7 +3,7 @@
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import type { VersionMetadata } from "../lib/api-types.ts";
-import { hasStatus, unless } from "../lib/api.ts";
+import { hasReason, unless } from "../lib/errors.ts";
 import { envWarnings, type Fields, toEnv, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain } from "../lib/json.ts";
@@ -81,7 +81,7 @@ function Why({ place }: { place: Place }) {
 }
 
 export function Values({ place, version, state, mayRead, mayName, missing }: Props) {
-  const loadNames = async () => (mayName ? readNames(place, version).catch(unless(null, 403)) : null);
+  const loadNames = async () => (mayName ? readNames(place, version).catch(unless(null, "denied")) : null);
   const listed = useLoad([place.path, version], loadNames, version ? {} : { watch: place.path });
   const [seen, setSeen] = useState<string[] | null>(null);
   const [shown, setShown] = useState<Fields>(new Map());
@@ -90,8 +90,8 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
   const [isRaw, setRaw] = useState(false);
   const fetched = async (raw = isRaw) => {
     const { fields, references } = await (raw ? readRaw : readSecret)(place, version).catch((error: unknown) => {
-      if (String(error).includes("the reference")) setReferences(true);
-      setAbsent(hasStatus(error, 404));
+      if (hasReason(error, "broken_reference", "reference_denied", "reference_limit")) setReferences(true);
+      setAbsent(hasReason(error, "missing"));
       setShown(new Map());
       throw error;
     });
@@ -112,7 +112,7 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
     const value = shown.has(name) ? undefined : await valueOf(name);
     setShown((old) => new Map(value === undefined ? [...old].filter(([one]) => one !== name) : [...old, [name, value]]));
   };
-  if (missing && (isAbsent || hasStatus(listed.error, 404))) return missing;
+  if (missing && (isAbsent || hasReason(listed.error, "missing"))) return missing;
   const names = listed.data ?? seen;
   const actions = mayRead && (
     <>

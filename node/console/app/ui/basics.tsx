@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useRef, useState } from "preact/hooks";
-import { ApiError, hasStatus } from "../lib/api.ts";
+import { ApiError, hasReason } from "../lib/errors.ts";
 import { messageOf, relative } from "../lib/format.ts";
 import type { Loaded } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
@@ -123,9 +123,8 @@ export function Warnings({ texts }: { texts: string[] | null | undefined }) {
 export function Failure({ error }: { error: unknown }) {
   const hasExpired = useStore(expired);
   if (!error) return null;
-  if (session.value && !hasExpired && hasStatus(error, 403) && messageOf(error).toLowerCase().includes("invalid token"))
-    return <Notice>You are logged in again. Try once more.</Notice>;
-  if (!(error instanceof ApiError && error.message.includes("policies do not allow")))
+  if (session.value && !hasExpired && hasReason(error, "invalid_token")) return <Notice>You are logged in again. Try once more.</Notice>;
+  if (!(error instanceof ApiError && hasReason(error, "not_allowed", "access_required", "reference_denied")))
     return <Notice tone="bad">{messageOf(error)}</Notice>;
   return (
     <Notice tone="bad">

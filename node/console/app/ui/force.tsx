@@ -1,7 +1,7 @@
 //! A dialog for a change that the server may refuse unless it is forced.
 
 import { useState } from "preact/hooks";
-import { hasStatus } from "../lib/api.ts";
+import { hasReason } from "../lib/errors.ts";
 import { messageOf } from "../lib/format.ts";
 import { Check } from "./basics.tsx";
 import { DialogForm, show } from "./dialog.tsx";
@@ -24,7 +24,7 @@ function ForceForm<Name extends string>({ text, override, submit, ...props }: Pr
       return await submit(values, isForced && input === refusedInput ? { force: true } : {});
     } catch (error) {
       const message = messageOf(error);
-      if (!override || !hasStatus(error, 400) || !/\bforce\b/.test(message)) throw error;
+      if (!override || !hasReason(error, "force_required", "locks_out_services")) throw error;
       setRefusedInput(input);
       setForced(false);
       throw new Error(message.replace("add -force", "tick “Force”"), { cause: error });
