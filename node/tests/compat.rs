@@ -109,6 +109,16 @@ fn advice_solves_its_problem_and_grants_no_more_than_needed() {
 }
 
 #[test]
+fn errors_have_their_codes_at_every_node() {
+    Basic.run(&["error_codes.py"]);
+}
+
+#[test]
+fn a_misbehaving_proxy_disturbs_no_delivery() {
+    Basic.run_on_one_node(&["behind_proxies.py seeded"]);
+}
+
+#[test]
 fn references_follow_their_targets() {
     Basic.run_on_one_node(&["team_refs.py"]);
 }

@@ -214,6 +214,11 @@ fn a_csi_provider_keeps_a_thousand_volumes_in_little_memory() {
 }
 
 #[test]
+fn misbehaving_proxies_before_the_cluster_and_kubernetes_disturb_no_secret_and_no_volume() {
+    Extended.run_on_one_node(&["behind_proxies.py seeded kubernetes"]);
+}
+
+#[test]
 fn the_charts_sync_csi_and_injected_agents_keep_valid_what_a_pod_was_given() {
     Extended.run_alone("delivery_in_pods.py");
 }

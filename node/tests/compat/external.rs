@@ -58,6 +58,11 @@ fn the_agent_and_run_keep_valid_what_an_application_was_given() {
 }
 
 #[test]
+fn traefik_without_a_route_disturbs_no_delivery() {
+    External.run_on_one_node(&["behind_proxies.py traefik"]);
+}
+
+#[test]
 fn a_leader_without_a_majority_drops_no_database_user() {
     External.run_with_faults(&["unconfirmed_leader.py"]);
 }

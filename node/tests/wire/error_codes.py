@@ -1,0 +1,72 @@
+"""Provokes errors at every node, so also through a follower, and checks their codes. A reworded message must not lose its code."""
+
+import time
+from typing import Any
+
+from signer import public_key, sign
+from wire import NODES, TOKEN, check, equal, request
+
+
+def ask(method: str, path: str, body: object = None) -> Any:
+    answer = request(NODES[0]["api_addr"], method, f"/v1/{path}", body)
+    check(answer.status < 300 and "X-Conclave-Error" not in answer.headers, f"{method} {path}: {answer.body!r}")
+    return answer.json if answer.body else None
+
+
+def token(**fields: object) -> str:
+    return ask("POST", "auth/token/create", {"policies": ["codes"], **fields})["auth"]["client_token"]
+
+
+def prepare() -> None:
+    ask("POST", "sys/policies/acl/codes", {"policy": 'path "codes/data/referrer" { capabilities = ["read"] }'})
+    ask("POST", "sys/mounts/codes", {"type": "kv", "options": {"version": "2"}})
+    for name in ("a", "deleted", "strict"):
+        ask("POST", f"codes/data/{name}", {"data": {"key": "value"}})
+    for name, target in (("referrer", "a"), ("broken", "deleted")):
+        ask("POST", f"codes/data/{name}", {"data": {"key": "${codes/" + target + "#key}"}, "options": {"references": True}})
+    ask("DELETE", "codes/data/deleted")
+    ask("POST", "codes/metadata/strict", {"cas_required": True})
+    ask("POST", "sys/mounts/codes-pki", {"type": "pki"})
+    ask("POST", "sys/auth/codes", {"type": "jwt"})
+    ask("POST", "auth/codes/config", {"jwt_validation_pubkeys": [public_key()]})
+    ask("POST", "auth/codes/role/a", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "vault"})
+
+
+def main() -> None:
+    prepare()
+    reader, batch = token(), token(type="batch")
+    jwt = sign({"sub": "a", "aud": "other", "iat": int(time.time()), "exp": int(time.time()) + 3600})
+    rows = [
+        ("not_found", "GET", "codes/data/none", None, TOKEN),
+        ("not_found", "GET", "codes/data/deleted", None, TOKEN),
+        ("not_found", "LIST", "codes/metadata/none", None, TOKEN),
+        ("no_route", "GET", "no-mount/a", None, TOKEN),
+        ("no_token", "GET", "codes/data/a", None, None),
+        ("invalid_token", "POST", "codes/data/a", {}, "s.unknown"),
+        ("not_allowed", "POST", "codes/data/a", {}, reader),
+        ("denied", "GET", "sys/internal/ui/mounts/invalid%20token", None, reader),
+        ("reference_denied", "GET", "codes/data/referrer", None, reader),
+        ("unknown_token", "POST", "auth/token/lookup", {"token": "s.unknown"}, TOKEN),
+        ("invalid", "POST", "codes/data/a", "{", TOKEN),
+        ("unsupported", "DELETE", "sys/leader", None, TOKEN),
+        ("cas_mismatch", "POST", "codes/data/a", {"data": {}, "options": {"cas": 7}}, TOKEN),
+        ("cas_mismatch", "POST", "sys/policies/acl/codes", {"policy": "#", "cas": 7}, TOKEN),
+        ("cas_required", "POST", "codes/data/strict", {"data": {}}, TOKEN),
+        ("broken_reference", "GET", "codes/data/broken", None, TOKEN),
+        ("invalid_metadata", "POST", "codes/metadata/a", {"custom_metadata": {"a": "b" * 600}}, TOKEN),
+        ("batch_token", "POST", "auth/token/revoke-self", {}, batch),
+        ("invalid_audience", "POST", "auth/codes/login", {"role": "a", "jwt": jwt}, None),
+        ("unknown_item", "POST", "sys/leases/lookup", {"lease_id": "codes/a/b"}, TOKEN),
+        ("unknown_item", "POST", "auth/token/lookup-accessor", {"accessor": "unknown"}, TOKEN),
+        ("unknown_item", "GET", "sys/access/of/nobody", None, TOKEN),
+        ("unresolved", "GET", "codes-pki/issuer/none", None, TOKEN),
+    ]
+    for node in NODES:
+        address = node["api_addr"]
+        answers = [(row, request(address, row[1], f"/v1/{row[2]}", *row[3:])) for row in rows]
+        wrong = [(*row[:3], answer.headers.get("X-Conclave-Error"), answer.body) for row, answer in answers if answer.headers.get("X-Conclave-Error") != row[0]]
+        equal(wrong, [], f"errors with another code at {address}")
+        check("X-Conclave-Error" not in request(address, "GET", "/v1/sys/health").headers, "the health of a follower is no error")
+
+
+main()
