@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::ServerName;
 
 /// Minimum time between two checks of the files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -84,12 +83,7 @@ impl FileCertificate {
     /// Whether clients accept the certificate for this host name or address.
     pub fn covers(&self, host: &str) -> bool {
         let certified = self.current();
-        let name = ServerName::try_from(host).ok();
-        certified
-            .cert
-            .first()
-            .zip(name)
-            .is_some_and(|(leaf, name)| conclave_tls::verify_name(leaf, &name).is_ok())
+        certified.cert.first().is_some_and(|leaf| conclave_tls::verify_name(leaf, host).is_ok())
     }
 
     fn validity_ms(&self) -> Option<Range<u64>> {

@@ -9,7 +9,7 @@ use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 const BOOLEAN: u8 = 0x01;
-const INTEGER: u8 = 0x02;
+pub const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
 pub const OID: u8 = 0x06;
@@ -51,7 +51,6 @@ pub struct Certificate<'a> {
 }
 
 struct Extension<'a> {
-    der: &'a [u8],
     id: &'a [u8],
     is_critical: bool,
     value: Reader<'a>,
@@ -79,10 +78,9 @@ impl<'a> Certificate<'a> {
         if !reader.0.is_empty() {
             let mut list = reader.last(EXTENSIONS).filter(|_| is_version_3)?.last(SEQUENCE)?;
             while !list.0.is_empty() {
-                let der = list.element(SEQUENCE)?;
-                let mut parts = Reader(der).last(SEQUENCE)?;
+                let mut parts = list.content(SEQUENCE)?;
                 let (id, is_critical) = (parts.content(OID)?.0, parts.flag());
-                extensions.push(Extension { der, id, is_critical, value: parts.last(OCTET_STRING)? });
+                extensions.push(Extension { id, is_critical, value: parts.last(OCTET_STRING)? });
             }
         }
 
@@ -101,19 +99,12 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Encodes the certificate again as version 3, with only the extensions whose OID `keeps` accepts. The
-    /// issuer's signature is then no longer valid.
-    pub fn normalize(&self, keeps: fn(&[u8]) -> bool) -> CertificateDer<'static> {
-        let kept: Vec<_> = self.extensions.iter().filter(|one| keeps(one.id)).map(|one| one.der).collect();
-        let extensions = encode(EXTENSIONS, &[&encode(SEQUENCE, &kept)]);
+    /// Encodes the certificate again as version 3, without extensions. This is for verifying signatures of the
+    /// certificate's holder, where only the public key matters. The issuer's signature is no longer valid.
+    pub fn without_extensions(&self) -> CertificateDer<'static> {
+        let extensions = encode(EXTENSIONS, &[&encode(SEQUENCE, &[])]);
         let tbs = encode(SEQUENCE, &[VERSION_3, self.fields, &extensions]);
         encode(SEQUENCE, &[&tbs, self.signature]).into()
-    }
-
-    /// Encodes the certificate without extensions. This is for verifying signatures of the certificate's
-    /// holder, where only the public key matters.
-    pub fn without_extensions(&self) -> CertificateDer<'static> {
-        self.normalize(|_| false)
     }
 
     /// Returns the content of the signature's algorithm identifier, and the signature's value. Returns `None`
@@ -128,7 +119,7 @@ impl<'a> Certificate<'a> {
     pub fn check_extensions(&self) -> Result<bool, CertificateError> {
         let mut seen = BTreeSet::new();
         let mut is_understood = true;
-        for &Extension { id, is_critical, value, .. } in &self.extensions {
+        for &Extension { id, is_critical, value } in &self.extensions {
             let is_well_formed = match id {
                 BASIC_CONSTRAINTS => self.basic_constraints().is_some(),
                 KEY_USAGE => matches!(value.last(BIT_STRING), Some(Reader([0..8, ..]))),

@@ -1,19 +1,19 @@
 //! Finds a path from a trusted authority to the peer's certificate. [`limits`] validates each path that is
 //! found.
 //!
-//! webpki verifies signatures and host names. Its own path search is not used: it follows the rules of the
+//! webpki verifies signatures. Its own path search is not used: it follows the rules of the
 //! public web, cannot be configured, and knows neither the limits of a trusted authority nor most kinds of
 //! name constraints.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
-use rustls::{CertificateError, OtherError};
-use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, RawPublicKeyEntity};
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use webpki::{ALL_VERIFICATION_ALGS, RawPublicKeyEntity};
 
+use crate::algorithm::recognize;
 use crate::certificate::{Certificate, SUBJECT_ALT_NAME};
-use crate::explain::broken_limit;
+use crate::explain::{broken_limit, unverified};
 use crate::limits::{self, Usage};
 use crate::names::{Budget, Reading};
 
@@ -142,7 +142,7 @@ fn is_same_holder(one: &Certificate<'_>, other: &Certificate<'_>) -> bool {
 /// or key size is not accepted.
 fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> Result<bool, CertificateError> {
     let (algorithm, signature) = certificate.signature().ok_or(CertificateError::BadEncoding)?;
-    if ALL_VERIFICATION_ALGS.iter().all(|one| one.signature_alg_id().as_ref() != algorithm) {
+    if recognize(algorithm).is_none() {
         return Err(unverified(
             "its certificate is signed with an algorithm that is not accepted, such as SHA-1, or RSA-PSS with a salt that is not \
              as long as the hash: issue it again with SHA-256",
@@ -157,29 +157,6 @@ fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> Result
     Ok(is_signed_by(issuer.der, algorithm, certificate.tbs, signature))
 }
 
-/// Creates an error that a stranger can cause without any valid signature. Unlike a `broken_limit`, it is not
-/// passed on by `explain_to_holder`.
-fn unverified(why: &str) -> CertificateError {
-    CertificateError::Other(OtherError(Arc::from(Box::<dyn std::error::Error + Send + Sync>::from(why))))
-}
-
-/// Checks that the certificate is valid for a host name or an IP address.
-///
-/// # Errors
-/// No subject alternative name of the certificate matches. As in Go, the common name does not count.
-pub fn verify_name(certificate: &[u8], name: &ServerName<'_>) -> Result<(), CertificateError> {
-    let names = Certificate::parse(certificate)?.normalize(|id| id == SUBJECT_ALT_NAME);
-    EndEntityCert::try_from(&names).and_then(|leaf| leaf.verify_is_valid_for_subject_name(name)).map_err(
-        |error| match error {
-            webpki::Error::CertNotValidForName(names) => CertificateError::NotValidForNameContext {
-                expected: names.expected,
-                presented: names.presented,
-            },
-            _ => CertificateError::BadEncoding,
-        },
-    )
-}
-
 /// Whether the certificate's key has made `signature` over `message`. `algorithm` is the content of the
 /// signature's `AlgorithmIdentifier`.
 pub fn is_signed_by(certificate: &[u8], algorithm: &[u8], message: &[u8], signature: &[u8]) -> bool {
@@ -188,8 +165,8 @@ pub fn is_signed_by(certificate: &[u8], algorithm: &[u8], message: &[u8], signat
         return false;
     };
     let Ok(signer) = RawPublicKeyEntity::try_from(&signer) else { return false };
+    let Some(algorithm) = recognize(algorithm) else { return false };
 
-    let mut matching =
-        ALL_VERIFICATION_ALGS.iter().filter(|one| one.signature_alg_id().as_ref() == algorithm);
+    let mut matching = ALL_VERIFICATION_ALGS.iter().filter(|one| one.signature_alg_id() == algorithm);
     matching.any(|one| signer.verify_signature(*one, message, signature).is_ok())
 }

@@ -80,7 +80,6 @@ fn explain_certificate(error: &CertificateError) -> String {
         CertificateError::NotValidYetContext { not_before, .. } => {
             format!("its certificate, or one of its chain, is not valid before {}: check the clocks", date(*not_before))
         }
-        CertificateError::NotValidForNameContext { expected, presented } => wrong_name(&expected.to_str(), presented),
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "its certificate has the wrong extended key usage: servers need serverAuth, and clients clientAuth".to_owned()
         }
@@ -126,13 +125,15 @@ pub fn broken_limit(sentence: impl Into<String>) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(BrokenLimit(sentence.into()))))
 }
 
-/// Explains a mismatch of the host name. The names in `presented` have webpki's form, such as
-/// `DnsName("example.com")`.
-fn wrong_name(expected: &str, presented: &[String]) -> String {
-    let hosts =
-        presented.iter().filter_map(|name| name.strip_prefix("DnsName(").or(name.strip_prefix("IpAddress(")));
-    let mut hosts: Vec<_> =
-        hosts.map(|name| name.trim_matches(['"', ')']).escape_debug().to_string()).collect();
+/// Creates an error that a stranger can cause without any valid signature. Unlike a [`broken_limit`], it is not
+/// passed on by [`explain_to_holder`].
+pub fn unverified(why: &str) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::from(Box::<dyn Error + Send + Sync>::from(why))))
+}
+
+/// Explains that none of a certificate's `presented` names is the `expected` one.
+pub fn wrong_name(expected: &str, presented: &[String]) -> String {
+    let mut hosts: Vec<_> = presented.iter().map(|name| name.escape_debug().to_string()).collect();
     if hosts.is_empty() {
         return format!(
             "its certificate is not valid for {expected}: it names no host in subjectAltName, and the common name does not count"

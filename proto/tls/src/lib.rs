@@ -7,9 +7,11 @@
 //!
 //! Members of a cluster have stricter rules for each other, in `conclave-node-certificates`.
 
+mod algorithm;
 mod certificate;
 mod chain;
 mod explain;
+mod host;
 mod limits;
 mod names;
 mod pem;
@@ -18,8 +20,9 @@ mod verifier;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 
-pub use chain::{find_issuer, is_signed_by, is_well_formed, verify_name};
+pub use chain::{find_issuer, is_signed_by, is_well_formed};
 pub use explain::{OTHER_PROTOCOL, UNTRUSTED, explain, explain_to_holder};
+pub use host::verify_name;
 pub use limits::Usage;
 pub use pem::{Error, Identity, Roots, certificates, private_key_der};
 pub use verifier::{Verify, client_config, client_verifier};

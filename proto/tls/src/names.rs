@@ -8,13 +8,14 @@ use rustls::CertificateError::{self, BadEncoding};
 
 use crate::certificate::{Certificate, NAME_CONSTRAINTS, OID, Reader, SEQUENCE, SUBJECT_ALT_NAME};
 use crate::explain::broken_limit;
+use crate::host::address_of;
 
 const OTHER: u8 = 0xa0;
 const EMAIL: u8 = 0x81;
-const DNS: u8 = 0x82;
+pub const DNS: u8 = 0x82;
 const DIRECTORY: u8 = 0xa4;
 const URI: u8 = 0x86;
-const IP: u8 = 0x87;
+pub const IP: u8 = 0x87;
 const PERMITTED: u8 = 0xa0;
 const EXCLUDED: u8 = 0xa1;
 
@@ -278,13 +279,7 @@ impl fmt::Display for Name<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self.kind.0 {
             DNS | EMAIL | URI => Some(String::from_utf8_lossy(self.content).into_owned()),
-            IP => {
-                let short = <[u8; 4]>::try_from(self.content).map(IpAddr::from);
-                short
-                    .or(<[u8; 16]>::try_from(self.content).map(IpAddr::from))
-                    .ok()
-                    .map(|address| address.to_string())
-            }
+            IP => address_of(self.content).map(|address| address.to_string()),
             DIRECTORY => attributes(self.content)
                 .map(|all| all.iter().flatten().map(Attribute::text).collect::<Vec<_>>().join(", ")),
             _ => None,

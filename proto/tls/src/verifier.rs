@@ -1,5 +1,6 @@
 //! Verifies servers and clients in a handshake. In every mode, the peer must prove that it has the key of its certificate.
 
+use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -11,6 +12,7 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Distinguishe
 use crate::certificate::Certificate;
 use crate::chain;
 use crate::explain::UNTRUSTED;
+use crate::host::{is_host_name, verify_name};
 use crate::limits::Usage;
 use crate::pem::{Error, Identity, Roots};
 use crate::provider;
@@ -31,7 +33,7 @@ pub enum Verify {
     /// As `Full`, but the chain is verified as of the certificate's `notBefore` time, so it may have expired.
     Undated(Roots),
     /// The certificate must be trusted, and have this name, whichever host was connected to.
-    Named(Roots, ServerName<'static>),
+    Named(Roots, String),
     /// The certificate must be trusted, and may have any name.
     Chain(Roots),
     /// The certificate is not verified: the connection is encrypted, but the server may be anybody.
@@ -44,8 +46,10 @@ impl Verify {
     /// # Errors
     /// `name` is neither of these, so no certificate can have it.
     pub fn named(roots: Roots, name: &str) -> Result<Self, Error> {
-        let invalid = |_| Error("the TLS server name is not a valid host name or IP address".to_owned());
-        Ok(Self::Named(roots, ServerName::try_from(name.to_owned()).map_err(invalid)?))
+        if !is_host_name(name) && name.parse::<IpAddr>().is_err() {
+            return Err(Error("the TLS server name is not a valid host name or IP address".to_owned()));
+        }
+        Ok(Self::Named(roots, name.to_owned()))
     }
 }
 
@@ -72,8 +76,8 @@ impl ServerCertVerifier for Verify {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let (roots, name) = match self {
-            Self::Full(roots) | Self::Undated(roots) => (roots, Some(host)),
-            Self::Named(roots, name) => (roots, Some(name)),
+            Self::Full(roots) | Self::Undated(roots) => (roots, Some(host.to_str())),
+            Self::Named(roots, name) => (roots, Some(name.as_str().into())),
             Self::Chain(roots) => (roots, None),
             Self::Nothing => return Ok(ServerCertVerified::assertion()),
         };
@@ -82,7 +86,7 @@ impl ServerCertVerifier for Verify {
 
         chain::verify(leaf, intermediates, trusted(roots)?, Usage::Server, now)?;
         if let Some(name) = name {
-            chain::verify_name(leaf, name)?;
+            verify_name(leaf, &name)?;
         }
         Ok(ServerCertVerified::assertion())
     }

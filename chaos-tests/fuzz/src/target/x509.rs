@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use conclave_tls::{Usage, find_issuer, is_signed_by, verify_name};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime, alg_id};
+use rustls_pki_types::{CertificateDer, UnixTime, alg_id};
 
 /// The root certificate, which has signed the other seeds.
 const ROOT: &[u8] = include_bytes!("../../corpus/x509_chain/root");
@@ -19,6 +19,6 @@ pub fn chain(input: &[u8]) {
     }
     // A certificate's dates and constraints are read only when it is trusted.
     let _trusted = find_issuer(input, &[], &given, Usage::Server, now);
-    let _named = verify_name(input, &ServerName::try_from("a.example").expect("it is a host name"));
+    let _named = verify_name(input, "a.example");
     assert!(!is_signed_by(input, alg_id::ECDSA_SHA256.as_ref(), b"message", b""), "no signature is needed");
 }

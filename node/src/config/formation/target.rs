@@ -101,17 +101,19 @@ impl Target {
             _ => return Err("leader_client_cert and leader_client_key must be given together".to_owned()),
         };
 
+        let name = server_name.as_deref().unwrap_or(self.host());
+        let named = |roots| Verify::named(roots, name).map_err(|error| error.to_string());
         let verify = match authorities {
-            Some(pem) => Verify::Full(
+            Some(pem) => named(
                 Roots::from_pem(read(pem)?.as_bytes()).map_err(|error| format!("leader_ca_cert: {error}"))?,
-            ),
-            None if server_name.is_some() => Verify::Full(Roots::system()),
+            )?,
+            None if server_name.is_some() => named(Roots::system())?,
             None => Verify::Nothing,
         };
         let config = conclave_tls::client_config(verify, identity.as_ref());
 
-        let name = server_name.as_deref().unwrap_or(self.host());
-        let name = ServerName::try_from(name.to_owned());
+        // rustls cannot ask for a name such as `vault.1`. The handshake then asks for the host instead.
+        let name = ServerName::try_from(name.to_owned()).or_else(|_| self.host().to_owned().try_into());
         Ok(Some((config, name.map_err(|_| "the server's name is neither a DNS name nor an IP address")?)))
     }
 }

@@ -4,12 +4,21 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use conclave_tls::{Usage, explain, find_issuer};
-use rcgen::{KeyPair, PublicKeyData as _, SigningKey as _};
-use rustls::pki_types::{CertificateDer, UnixTime, alg_id};
+use conclave_tls::{Usage, explain, find_issuer, provider};
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256, PublicKeyData as _};
+use rustls::SignatureScheme;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime, alg_id};
 
-pub static KEYS: LazyLock<[KeyPair; 12]> =
-    LazyLock::new(|| std::array::from_fn(|_| KeyPair::generate().unwrap()));
+pub static KEYS: LazyLock<[KeyPair; 12]> = LazyLock::new(|| {
+    std::array::from_fn(|key| {
+        KeyPair::generate_for(if key == RSA_KEY { &PKCS_RSA_SHA256 } else { &PKCS_ECDSA_P256_SHA256 })
+            .unwrap()
+    })
+});
+/// All other keys are P-256.
+pub const RSA_KEY: usize = 1;
+/// The number of accepted values of [`Draft::encoding`].
+pub const ENCODINGS: usize = 6;
 pub const LEAF_KEY: usize = 11;
 static SERIAL: AtomicU32 = AtomicU32::new(1 << 24);
 
@@ -20,6 +29,8 @@ pub struct Draft {
     pub key: usize,
     /// Extensions such as `ca 0` or `nc +dns:a.example,-ip:10.0.0.0/8`, critical after a `!`; and `expired`, `early` or `v1`.
     pub lines: Vec<String>,
+    /// Selects how the algorithm of the issuer's signature is written. See [`algorithm`].
+    pub encoding: usize,
 }
 
 impl Draft {
@@ -29,12 +40,13 @@ impl Draft {
             subject: subject.to_owned(),
             key,
             lines: lines.split_terminator("; ").map(str::to_owned).collect(),
+            encoding: 0,
         }
     }
 
     pub fn signed_by(&self, issuer: &Self) -> CertificateDer<'static> {
         let has = |word| self.lines.iter().any(|line| line == word);
-        let algorithm = der(0x30, alg_id::ECDSA_SHA256);
+        let (algorithm, scheme) = algorithm(issuer.key, self.encoding);
         let from = der(0x17, if has("early") { "490101000000Z" } else { "200101000000Z" });
         let until = der(0x17, if has("expired") { "210101000000Z" } else { "491231000000Z" });
         let mut fields = vec![
@@ -52,7 +64,9 @@ impl Draft {
                 .push(der(0xa3, sequence(self.lines.iter().chain(&ids).filter_map(|line| extension(line)))));
         }
         let tbs = sequence(fields);
-        let signature = [vec![0], KEYS[issuer.key].sign(&tbs).unwrap()].concat();
+        let key = PrivateKeyDer::Pkcs8(KEYS[issuer.key].serialize_der().into());
+        let signer = provider().key_provider.load_private_key(key).unwrap().choose_scheme(&[scheme]).unwrap();
+        let signature = [vec![0], signer.sign(&tbs).unwrap()].concat();
         sequence([tbs, algorithm, der(3, signature)]).into()
     }
 }
@@ -76,6 +90,34 @@ impl Chain {
         let issuer =
             find_issuer(&self.shown[0], &self.shown[1..], &self.trusted, self.usage, UnixTime::now());
         issuer.map(drop).map_err(|error| explain(&rustls::Error::from(error)).unwrap())
+    }
+}
+
+/// Returns an `AlgorithmIdentifier` for a signature by this key, and the scheme to sign with. An `encoding` of
+/// [`ENCODINGS`] or more claims parameters of RSA-PSS that the signature does not have.
+fn algorithm(key: usize, encoding: usize) -> (Vec<u8>, SignatureScheme) {
+    let null = |is_present: bool| if is_present { der(5, []) } else { Vec::new() };
+    let pkcs_1 = |number: u8| der(6, [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, number]);
+    let sha_2 = |number: u8, has_null| {
+        sequence([der(6, [0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2, number]), null(has_null)])
+    };
+    let pss = |hash: Vec<u8>, mask_hash: Vec<u8>, salt_length: u8| {
+        let mask = sequence([pkcs_1(8), mask_hash]);
+        sequence([pkcs_1(10), sequence([der(0xa0, hash), der(0xa1, mask), der(0xa2, der(2, [salt_length]))])])
+    };
+
+    if key != RSA_KEY {
+        let identifier = sequence([alg_id::ECDSA_SHA256.to_vec(), null(encoding % 2 == 1)]);
+        return (identifier, SignatureScheme::ECDSA_NISTP256_SHA256);
+    }
+    match encoding {
+        0 | 1 => (sequence([pkcs_1(11), null(encoding == 0)]), SignatureScheme::RSA_PKCS1_SHA256),
+        2 => (pss(sha_2(1, true), sha_2(1, true), 32), SignatureScheme::RSA_PSS_SHA256),
+        3 => (pss(sha_2(1, false), sha_2(1, false), 32), SignatureScheme::RSA_PSS_SHA256),
+        4 => (pss(sha_2(2, false), sha_2(2, true), 48), SignatureScheme::RSA_PSS_SHA384),
+        5 => (pss(sha_2(3, true), sha_2(3, false), 64), SignatureScheme::RSA_PSS_SHA512),
+        6 => (pss(sha_2(1, true), sha_2(2, true), 32), SignatureScheme::RSA_PSS_SHA256),
+        _ => (pss(sha_2(1, true), sha_2(1, true), 20), SignatureScheme::RSA_PSS_SHA256),
     }
 }
 

@@ -4,7 +4,7 @@ use conclave_tls::Usage;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::draft::{Chain, Draft, LEAF_KEY};
+use crate::draft::{Chain, Draft, ENCODINGS, LEAF_KEY};
 
 /// The kind, the bases of constraints, and the names.
 const NAMES: [[&str; 3]; 6] = [
@@ -45,13 +45,15 @@ const ODDITIES: &str = "unknown|unknown|expired|early|v1|policy|inhibit-any|inhi
 struct Generator {
     random: StdRng,
     kinds: [usize; 2],
+    /// Chooses the encodings of signature algorithms, which are independent of all else.
+    encodings: StdRng,
 }
 
 /// A chain, and its drafts for the report.
 pub fn chain(seed: u64) -> (Chain, Vec<Draft>) {
     let mut random = StdRng::seed_from_u64(seed);
     let kinds = [random.random_range(0..NAMES.len() - 1), random.random_range(0..NAMES.len())];
-    Generator { random, kinds }.chain()
+    Generator { random, kinds, encodings: StdRng::seed_from_u64(!seed) }.chain()
 }
 
 impl Generator {
@@ -135,6 +137,7 @@ impl Generator {
     /// Each line comes with its chance in percent.
     fn draft(&mut self, subject: &str, key: usize, lines: &[(u32, String)]) -> Draft {
         let mut draft = Draft::new(subject, key, "");
+        draft.encoding = self.encodings.random_range(0..ENCODINGS);
         for (percent, line) in lines.iter().chain(&[(8, self.pick(ODDITIES).to_owned())]) {
             if self.chance(*percent) {
                 let critical =

@@ -1,5 +1,6 @@
 //! The verdicts of `openssl verify`, and of an OpenBao on loopback.
 
+use std::fmt::Debug;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
@@ -78,9 +79,7 @@ impl OpenBao {
 
     pub fn verify(&self, chain: &Chain) -> Result<(), String> {
         let trusted = pem(std::slice::from_ref(&self.filler)) + &pem(&chain.trusted);
-        let identity =
-            Identity::from_pem(pem(&chain.shown).as_bytes(), KEYS[LEAF_KEY].serialize_pem().as_bytes())
-                .unwrap();
+        let identity = identity(chain);
         if chain.usage == Usage::Server {
             return self.visit(&trusted, identity.resolver());
         }
@@ -91,24 +90,13 @@ impl OpenBao {
 
     /// Whether it completes a handshake with an OIDC provider that has this certificate.
     fn visit(&self, trusted: &str, certificate: Arc<SingleCertAndKey>) -> Result<(), String> {
-        let config = ServerConfig::builder_with_provider(provider().into())
-            .with_safe_default_protocol_versions()
-            .unwrap();
-        let mut server =
-            ServerConnection::new(config.with_no_client_auth().with_cert_resolver(certificate).into())
-                .unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("https://{}", listener.local_addr().unwrap());
-        let (sender, verdict) = std::sync::mpsc::sync_channel(1);
-        thread::spawn(move || sender.send(server.complete_io(&mut listener.accept().unwrap().0)));
-        let answer = self.post(
-            "auth/jwt/config",
-            &[("oidc_discovery_url", &url), ("oidc_discovery_ca_pem", trusted)],
-            None,
-        );
-        let verdict =
-            verdict.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("it has not connected: {answer:?}"));
-        verdict.map(drop).map_err(|error| error.to_string())
+        handshake_with(certificate, |url| {
+            self.post(
+                "auth/jwt/config",
+                &[("oidc_discovery_url", url), ("oidc_discovery_ca_pem", trusted)],
+                None,
+            )
+        })
     }
 
     fn post(&self, path: &str, fields: &[(&str, &str)], identity: Option<&Identity>) -> Result<(), String> {
@@ -146,7 +134,52 @@ impl Drop for OpenBao {
     }
 }
 
-fn pem(certificates: &[CertificateDer<'_>]) -> String {
+/// Whether OpenBao's command line takes a server with this chain for `host`. It connects on loopback.
+pub fn bao_command(chain: &Chain, host: &str) -> Result<(), String> {
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join("trusted"), pem(&chain.trusted)).unwrap();
+    handshake_with(identity(chain).resolver(), |url| {
+        Command::new(installed("venv/bin/bao"))
+            .args([
+                "status",
+                "-ca-cert=trusted",
+                &format!("-address={url}"),
+                &format!("-tls-server-name={host}"),
+            ])
+            .env_clear()
+            .env("HOME", folder.path())
+            .env("BAO_MAX_RETRIES", "0")
+            .current_dir(&folder)
+            .output()
+    })
+}
+
+/// Serves one handshake with this certificate, and returns whether the client completed it. `connect` gets
+/// the server's URL.
+fn handshake_with<T: Debug>(
+    certificate: Arc<SingleCertAndKey>,
+    connect: impl FnOnce(&str) -> T,
+) -> Result<(), String> {
+    let config =
+        ServerConfig::builder_with_provider(provider().into()).with_safe_default_protocol_versions().unwrap();
+    let mut server =
+        ServerConnection::new(config.with_no_client_auth().with_cert_resolver(certificate).into()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+
+    let (sender, verdict) = std::sync::mpsc::sync_channel(1);
+    thread::spawn(move || sender.send(server.complete_io(&mut listener.accept().unwrap().0)));
+    let answer = connect(&url);
+    let verdict =
+        verdict.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("it has not connected: {answer:?}"));
+    verdict.map(drop).map_err(|error| error.to_string())
+}
+
+fn identity(chain: &Chain) -> Identity {
+    Identity::from_pem(pem(&chain.shown).as_bytes(), KEYS[LEAF_KEY].serialize_pem().as_bytes()).unwrap()
+}
+
+pub fn pem(certificates: &[CertificateDer<'_>]) -> String {
     let blocks = certificates.iter().map(|der| {
         let lines: Vec<_> = der.chunks(48).map(|line| BASE64_STANDARD.encode(line)).collect();
         ["-----BEGIN CERTIFICATE-----", &lines.join("\n"), "-----END CERTIFICATE-----\n"].join("\n")

@@ -10,8 +10,11 @@ mod suite;
 
 use std::collections::BTreeMap;
 
-use draft::{Chain, Draft};
-use judges::{OpenBao, openssl};
+use conclave_tls::{Roots, Usage, Verify};
+use draft::{Chain, Draft, LEAF_KEY};
+use judges::{OpenBao, bao_command, openssl, pem};
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::pki_types::UnixTime;
 
 /// `CHAINS_SEED` is the seed of the first chain, and `CHAINS_COUNT` their number.
 #[test]
@@ -51,6 +54,40 @@ fn what_openssl_and_openbao_agree_on_holds_here() {
     assert!(!tally.keys().any(|outcome| outcome.starts_with("WRONG")));
     // A judge that always says the same would hide half of the faults.
     assert!(count < 100 || tally["all accept"].min(tally["all refuse"]) > count / 8);
+}
+
+#[test]
+fn hosts_match_names_as_in_openbao() {
+    if suite::Suite::Basic.is_skipped() {
+        return;
+    }
+    for (names, host, is_match) in [
+        ("dns:*.vault-internal", "vault-0.vault-internal", true),
+        ("dns:*.internal", "Vault.INTERNAL.", true),
+        ("dns:*.internal", "internal", false),
+        ("dns:*.internal", "a.b.internal", false),
+        ("dns:*.internal", "a.internal.example", false),
+        ("dns:*", "vault", false),
+        ("dns:*.", "vault.", false),
+        ("dns:*.*.example", "a.b.example", false),
+        ("dns:v*.shop.example", "vault.shop.example", false),
+        ("dns:vault.1", "vault.1", true),
+        ("dns:*.1", "vault.1", true),
+        ("dns:a_b-.example", "a_b-.example", true),
+        ("dns:vault", "vault.", true),
+        ("dns:127.0.0.1,dns:*.0.0.1", "127.0.0.1", false),
+        ("ip:10.1.2.3", "::ffff:10.1.2.3", true),
+        ("ip:10.1.2.3", "10.1.2.4", false),
+        ("uri:spiffe://vault,mail:ann@vault", "vault", false),
+    ] {
+        let leaf = Draft::new("CN=vault", LEAF_KEY, &format!("san {names}"));
+        let chain = Chain::of(&[Draft::new("CN=root", 0, "ca"), leaf], Usage::Server);
+        let verify = Verify::named(Roots::from_pem(pem(&chain.trusted).as_bytes()).unwrap(), host).unwrap();
+        let connected_to = "other.example".try_into().unwrap();
+        let here = verify.verify_server_cert(&chain.shown[0], &[], &connected_to, &[], UnixTime::now());
+        let there = bao_command(&chain, host);
+        assert_eq!([here.is_ok(), there.is_ok()], [is_match; 2], "{names} for {host}: {here:?}, {there:?}");
+    }
 }
 
 /// `node/docs/reference/tls.md` has the reasons.

@@ -3,7 +3,7 @@
 use conclave_tls::{Usage, explain_to_holder, find_issuer};
 use rustls::pki_types::UnixTime;
 
-use crate::draft::{Chain, Draft};
+use crate::draft::{Chain, Draft, ENCODINGS};
 
 /// The lines of each certificate, from the root down, with ` > ` between them.
 fn drafts(text: &str) -> Vec<Draft> {
@@ -145,6 +145,16 @@ fn a_spare_certificate_must_be_well_formed_and_not_hide_a_path_that_go_refuses()
         chain.shown.insert(place, Draft::new(&path[1].subject, 1, spare).signed_by(&path[0]));
         let error = chain.verify().err().unwrap_or_default();
         assert!(error.contains(fault) && error.is_empty() == fault.is_empty(), "{root}, {spare}: {error:?}");
+    }
+}
+
+#[test]
+fn an_algorithm_has_several_encodings_but_its_parameters_must_be_true() {
+    for encoding in 0..ENCODINGS + 2 {
+        // The root signs with ECDSA, and the intermediate with RSA.
+        let mut path = drafts("ca > ca > no-ca");
+        path.iter_mut().for_each(|draft| draft.encoding = encoding);
+        expect(&path, if encoding < ENCODINGS { "" } else { "an algorithm that is not accepted" });
     }
 }
 
