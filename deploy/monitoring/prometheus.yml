@@ -12,8 +12,6 @@ rule_files:
 scrape_configs:
   - job_name: conclave
     metrics_path: /v1/sys/metrics
-    params:
-      format: [prometheus]
     scheme: https
     tls_config:
       ca_file: /etc/prometheus/conclave-ca.pem

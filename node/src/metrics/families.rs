@@ -59,6 +59,11 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_majority", "1 while this node has a leader that a majority follows."),
     ("conclave_members", "Members of the cluster."),
     ("conclave_members_reachable", "Members that answer this node, itself included."),
+    (
+        "conclave_members_healthy",
+        "Members that answer this node, are unsealed, can serve and are not far behind, itself included.",
+    ),
+    ("conclave_healthy_failure_tolerance", "Further voters that may fail, of the healthy ones."),
     ("conclave_member_reachable", "1 while the member answers this node, by the member's name."),
     (
         "conclave_member_sync_seconds",
@@ -187,6 +192,8 @@ const PUBLIC_FAMILIES: &[&str] = &[
     "conclave_majority",
     "conclave_members",
     "conclave_members_reachable",
+    "conclave_members_healthy",
+    "conclave_healthy_failure_tolerance",
     "conclave_disk_",
     "conclave_certificate_",
     "conclave_clock_",
@@ -260,11 +267,13 @@ mod tests {
              [Monitoring](../operating/monitoring.md#metrics) says how to collect them. Some appear only \
              after their first use.\n",
         );
+        let of_vault = super::super::vault_names::described();
+        let of_vault = Vec::from_iter(of_vault.iter().map(|(name, help)| (name.as_str(), *help)));
         for (title, families) in [
             ("Gauges", GAUGES),
             ("Counters", COUNTERS),
             ("Histograms", HISTOGRAMS),
-            ("Vault's names", &super::super::vault_names::described()),
+            ("Vault's names", &of_vault),
         ] {
             page.extend(["\n## ", title, "\n\n| name | meaning |\n|---|---|\n"]);
             page.extend(families.iter().flat_map(|&(name, help)| ["| `", name, "` | ", help, " |\n"]));

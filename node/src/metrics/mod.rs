@@ -7,6 +7,7 @@
 
 mod families;
 mod samples;
+pub mod vault_counters;
 mod vault_names;
 
 use std::time::Duration;
@@ -16,7 +17,9 @@ use metrics_exporter_prometheus::PrometheusHandle;
 
 pub use families::{install, public_only};
 pub use samples::{barrier, request};
-pub use vault_names::with_vault_names;
+pub use vault_names::{vault_gauges, with_vault_names};
+
+use self::vault_counters::Counter;
 
 const REQUESTS: &str = "conclave_requests_total";
 const REQUEST_SECONDS: &str = "conclave_request_seconds";
@@ -51,11 +54,16 @@ pub const UNKNOWN_OPERATION: &str = "none";
 /// How often samples are put into their buckets; until then each takes memory of its own.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Keeps the recorder's memory bounded, whether or not anybody asks for the metrics.
+/// Keeps the recorder's memory bounded, whether or not anybody asks for the metrics, and ends the intervals of
+/// Vault's counters.
 pub async fn keep_up(handle: PrometheusHandle) {
     loop {
-        tokio::time::sleep(UPKEEP_INTERVAL).await;
-        handle.run_upkeep();
+        for _ in 0..vault_counters::INTERVAL.as_secs() / UPKEEP_INTERVAL.as_secs() {
+            tokio::time::sleep(UPKEEP_INTERVAL).await;
+            handle.run_upkeep();
+        }
+        samples::flush();
+        vault_counters::end_interval();
     }
 }
 
@@ -68,6 +76,7 @@ pub fn render(handle: &PrometheusHandle) -> String {
 /// Counts one request that a rate limit refused.
 pub fn limited(quota: &str) {
     counter!(LIMITED, "quota" => quota.to_owned()).increment(1);
+    Counter::RateLimited.add(quota, 1.0);
 }
 
 /// Counts one request that exceeded the node's limit named `bound`, such as on size, time or load.
@@ -88,6 +97,17 @@ pub fn login_failed(method: &'static str) {
 /// Counts one lease that a quota refused.
 pub fn lease_refused(quota: &str) {
     counter!(LEASES_REFUSED, "quota" => quota.to_owned()).increment(1);
+    Counter::LeaseRefused.add(quota, 1.0);
+}
+
+/// Counts one request that failed because no required audit device accepted its record.
+pub fn unrecorded_request() {
+    Counter::UnrecordedRequest.add("", 1.0);
+}
+
+/// Counts one response that was withheld because no required audit device accepted its record.
+pub fn unrecorded_response() {
+    Counter::UnrecordedResponse.add("", 1.0);
 }
 
 /// Counts background work that failed and will be retried. `why` is a label such as `error`, or `conflict` if

@@ -7,6 +7,7 @@ use conclave_runtime::per_cpu::PerCpu;
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::Mutex;
 
+use super::vault_counters;
 use super::{BARRIER_SECONDS, OPERATION_LABELS, REQUEST_SECONDS, REQUESTS};
 
 /// Samples that a processor gathers at most.
@@ -22,6 +23,8 @@ enum Sample {
         operation: usize,
         class: usize,
         elapsed: Duration,
+        /// The timer under which Vault would count the request, if any.
+        timer: Option<vault_counters::Counter>,
     },
     Barrier(Duration),
 }
@@ -34,14 +37,23 @@ struct Operation {
 }
 
 /// Counts one answered request.
-pub fn request(operation: &'static str, status: u16, elapsed: Duration) {
+pub fn request(operation: &'static str, status: u16, elapsed: Duration, is_login: bool) {
+    // Vault answers status checks and requests over a rate limit before its timers begin.
+    let timer = if operation == "status" || status == 429 {
+        None
+    } else if is_login {
+        Some(vault_counters::Counter::Login)
+    } else {
+        Some(vault_counters::Counter::Request)
+    };
+
     let Some(operation) = OPERATION_LABELS.iter().position(|label| *label == operation) else { return };
     let class = match status {
         200..300 => 0,
         400..500 => 1,
         _ => 2,
     };
-    gather(Sample::Request { operation, class, elapsed });
+    gather(Sample::Request { operation, class, elapsed, timer });
 }
 
 /// Records how long one read waited for its read index.
@@ -74,9 +86,12 @@ fn record(samples: &mut Vec<Sample>) {
 
     for sample in samples.drain(..) {
         match sample {
-            Sample::Request { operation, class, elapsed } => {
+            Sample::Request { operation, class, elapsed, timer } => {
                 OPERATIONS[operation].by_class[class].increment(1);
                 OPERATIONS[operation].seconds.record(elapsed);
+                if let Some(timer) = timer {
+                    timer.add("", 1e3 * elapsed.as_secs_f64());
+                }
             }
             Sample::Barrier(elapsed) => BARRIER.record(elapsed),
         }

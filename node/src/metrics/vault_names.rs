@@ -1,7 +1,9 @@
-//! Conclave's metrics under the names that alert rules and dashboards for Vault use. They are computed from
-//! the text that a client gets anyway, so they reveal nothing more.
+//! Conclave's metrics under the names that alert rules and dashboards for Vault use. The gauges are
+//! computed from the text that a client gets anyway, so they reveal nothing more.
 
 use std::collections::BTreeMap;
+
+use super::vault_counters::{self, Counter};
 
 /// The sum of each metric's samples.
 struct Sums<'t>(BTreeMap<&'t str, f64>);
@@ -18,53 +20,37 @@ impl Sums<'_> {
     }
 }
 
-/// Name, description and value.
-type Metric = (&'static str, &'static str, fn(&Sums<'_>) -> Option<f64>);
+/// The name in Vault's JSON, a description, and the value.
+type Gauge = (&'static str, &'static str, fn(&Sums<'_>) -> Option<f64>);
 
-const AUDIT_FAILURES: &str =
-    "Audit records that a device did not accept, of requests and responses together.";
-
-const GAUGES: &[Metric] = &[
-    ("vault_core_unsealed", "1 while this node is unsealed.", |sums| Some(1.0 - sums.of("conclave_sealed")?)),
-    ("vault_core_active", "1 while this node leads and is unsealed.", |sums| {
+const GAUGES: &[Gauge] = &[
+    ("vault.core.unsealed", "1 while this node is unsealed.", |sums| Some(1.0 - sums.of("conclave_sealed")?)),
+    ("vault.core.active", "1 while this node leads and is unsealed.", |sums| {
         Some(sums.at_leader("conclave_sealed").map_or(0.0, |sealed| 1.0 - sealed))
     }),
-    ("vault_autopilot_healthy", "1 while all members answer the leader.", |sums| {
-        Some(f64::from(sums.at_leader("conclave_members_reachable")? >= sums.of("conclave_members")?))
+    ("vault.autopilot.healthy", "1 while all members are healthy. Reported by the leader.", |sums| {
+        Some(f64::from(sums.at_leader("conclave_members_healthy")? >= sums.of("conclave_members")?))
     }),
-    ("vault_autopilot_failure_tolerance", "Further voters that may fail. Reported by the leader.", |sums| {
-        sums.at_leader("conclave_raft_failure_tolerance")
-    }),
-    ("vault_raft_peers", "Members of the cluster.", |sums| sums.of("conclave_members")),
-    ("vault_raft_storage_stats_term", "Raft term.", |sums| sums.of("conclave_raft_term")),
-    ("vault_raft_storage_stats_applied_index", "Index of the last entry applied.", |sums| {
+    (
+        "vault.autopilot.failure_tolerance",
+        "Healthy voters beyond a majority. Reported by the leader.",
+        |sums| sums.at_leader("conclave_healthy_failure_tolerance"),
+    ),
+    ("vault.raft.peers", "Members of the cluster.", |sums| sums.of("conclave_members")),
+    ("vault.raft_storage.stats.term", "Raft term.", |sums| sums.of("conclave_raft_term")),
+    ("vault.raft_storage.stats.applied_index", "Index of the last entry applied.", |sums| {
         sums.of("conclave_raft_applied_index")
     }),
-    ("vault_expire_num_leases", "Stored leases. Reported by the leader.", |sums| {
+    ("vault.expire.num_leases", "Stored leases. Reported by the leader.", |sums| {
         sums.at_leader(super::LEASES)
     }),
-    ("vault_expire_num_irrevocable_leases", "Leases that keep failing to be revoked.", |sums| {
+    ("vault.expire.num_irrevocable_leases", "Leases that keep failing to be revoked.", |sums| {
         sums.at_leader(super::LEASES_IRREVOCABLE)
     }),
 ];
 
-const COUNTERS: &[Metric] = &[
-    ("vault_core_handle_request_count", "Requests answered, logins included.", |sums| {
-        sums.of("conclave_request_seconds_count")
-    }),
-    ("vault_core_handle_request_sum", "Their time in milliseconds.", |sums| {
-        Some(1e3 * sums.of("conclave_request_seconds_sum")?)
-    }),
-    ("vault_audit_log_request_failure", AUDIT_FAILURES, |sums| sums.of("conclave_audit_failures_total")),
-    ("vault_audit_log_response_failure", AUDIT_FAILURES, |sums| sums.of("conclave_audit_failures_total")),
-    ("vault_quota_rate_limit_violation", "Requests refused by a rate limit.", |sums| sums.of(super::LIMITED)),
-    ("vault_quota_lease_count_violation", "Leases refused by a quota.", |sums| {
-        sums.of(super::LEASES_REFUSED)
-    }),
-];
-
-/// Appends the metrics with Vault's names to Prometheus text.
-pub fn with_vault_names(text: String) -> String {
+/// Computes Vault's gauges from Prometheus text. Returns the name, the description and the value of each.
+pub fn vault_gauges(text: &str) -> Vec<(&'static str, &'static str, f64)> {
     let mut sums = Sums(BTreeMap::new());
     for (series, value) in
         text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '))
@@ -72,19 +58,48 @@ pub fn with_vault_names(text: String) -> String {
         let name = series.split('{').next().unwrap_or_default();
         *sums.0.entry(name).or_default() += value.parse().unwrap_or(f64::NAN);
     }
+    GAUGES.iter().filter_map(|&(name, help, value)| Some((name, help, value(&sums)?))).collect()
+}
 
-    let mut added = String::new();
-    for (kind, metrics) in [("gauge", GAUGES), ("counter", COUNTERS)] {
-        added.extend(metrics.iter().filter_map(|(name, help, value)| {
-            Some(format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {}\n", value(&sums)?))
-        }));
+/// Appends the metrics with Vault's names to Prometheus text.
+pub fn with_vault_names(mut text: String, is_public_only: bool) -> String {
+    for (name, help, value) in vault_gauges(&text) {
+        let name = name.replace('.', "_");
+        text += &format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n");
     }
-    text + &added
+
+    let all = vault_counters::all(is_public_only);
+    for of_counter in all.chunk_by(|one, other| one.0 == other.0) {
+        for (name, help) in families(of_counter[0].0) {
+            text += &format!("# HELP {name} {help}\n# TYPE {name} counter\n");
+            for (_, quota, series) in of_counter {
+                let labels =
+                    if quota.is_empty() { String::new() } else { format!("{{name=\"{}\"}}", escaped(quota)) };
+                let value = if name.ends_with("_sum") { series.total.sum } else { series.total.count as f64 };
+                text += &format!("{name}{labels} {value}\n");
+            }
+        }
+    }
+    text
+}
+
+/// Returns the names and descriptions under which Prometheus gets a counter.
+fn families(counter: Counter) -> Vec<(String, &'static str)> {
+    let name = counter.name().replace('.', "_");
+    if !counter.is_timer() {
+        return vec![(name, counter.help())];
+    }
+    vec![(format!("{name}_count"), counter.help()), (format!("{name}_sum"), "Their time in milliseconds.")]
+}
+
+fn escaped(label: &str) -> String {
+    label.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }
 
 #[cfg(test)]
-pub(super) fn described() -> Vec<(&'static str, &'static str)> {
-    GAUGES.iter().chain(COUNTERS).map(|(name, help, _)| (*name, *help)).collect()
+pub(super) fn described() -> Vec<(String, &'static str)> {
+    let gauges = GAUGES.iter().map(|(name, help, _)| (name.replace('.', "_"), *help));
+    gauges.chain(Counter::ALL.into_iter().flat_map(families)).collect()
 }
 
 #[cfg(test)]
@@ -92,13 +107,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_are_added_up_and_a_follower_reports_only_itself() {
-        let own = "conclave_sealed 0\nconclave_raft_is_leader 0\nconclave_leases 7\n\
-                   conclave_rate_limited_total{quota=\"a b\"} 2\nconclave_rate_limited_total{quota=\"c\"} 3\n";
-        let text = with_vault_names(own.to_owned());
-        assert_eq!(
-            Vec::from_iter(text.lines().filter(|line| line.starts_with("vault_"))),
-            ["vault_core_unsealed 1", "vault_core_active 0", "vault_quota_rate_limit_violation 5"]
+    fn a_follower_reports_only_itself() {
+        let gauges = vault_gauges("conclave_sealed 0\nconclave_raft_is_leader 0\nconclave_leases 7\n");
+        let lines = Vec::from_iter(gauges.iter().map(|(name, _, value)| format!("{name} {value}")));
+        assert_eq!(lines, ["vault.core.unsealed 1", "vault.core.active 0"]);
+    }
+
+    #[test]
+    fn violations_are_counted_by_quota_and_hidden_from_strangers() {
+        for quota in ["a\"b", "c", "c"] {
+            Counter::LeaseRefused.add(quota, 1.0);
+        }
+        let text = with_vault_names(String::new(), false);
+        let expected = "vault_quota_lease_count_violation{name=\"a\\\"b\"} 1\nvault_quota_lease_count_violation{name=\"c\"} 2\n";
+        assert!(text.contains(expected), "{text}");
+
+        let public = with_vault_names(String::new(), true);
+        assert!(
+            public.contains("\nvault_audit_log_request_failure ") && !public.contains("quota"),
+            "{public}"
         );
     }
 }

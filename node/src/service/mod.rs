@@ -194,10 +194,16 @@ impl Service {
 
         let route = lookup.as_ref().ok().copied();
         let label = route.map_or(metrics::UNKNOWN_OPERATION, |route| route.label.name(call.operation));
-        metrics::request(label, answer.status, began.elapsed());
+        let login_method = route.and_then(|route| self.login_method(route, call));
+        metrics::request(label, answer.status, began.elapsed(), login_method.is_some());
+        match &answer.body {
+            AnswerBody::Failure(Failure::Unrecorded) => metrics::unrecorded_request(),
+            AnswerBody::Failure(Failure::AnswerUnrecorded) => metrics::unrecorded_response(),
+            _ => {}
+        }
         if matches!(answer.status, 400 | 403)
             && !answer.is_pending_login()
-            && let Some(method) = route.and_then(|route| self.login_method(route, call))
+            && let Some(method) = login_method
         {
             metrics::login_failed(method);
         }

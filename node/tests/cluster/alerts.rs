@@ -222,7 +222,7 @@ async fn the_usual_rules_for_vault_fire_too() {
         Prometheus::start(&cluster, &json!({ "groups": [{ "name": "vault", "rules": rules }] }).to_string());
     prometheus.expect(&["NoTolerance".to_owned()]).await;
     cluster.call(0, "PUT", "sys/seal", json!({})).await.expect(204);
-    prometheus.expect(&["NoTolerance", "Sealed", "NoActiveNode"].map(str::to_owned)).await;
+    prometheus.expect(&["NoTolerance", "Sealed", "NoActiveNode", "Unhealthy"].map(str::to_owned)).await;
 }
 
 fn percent(text: &str) -> String {

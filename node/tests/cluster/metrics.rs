@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use reqwest::Client;
 use serde_json::{Value, json};
 
-use super::harness::{CONCLAVE, eventually, free_port, plain_client};
+use super::harness::{CONCLAVE, Cluster, eventually, free_port, plain_client};
 
 /// One server over plain HTTP; it ends with this.
 struct Server {
@@ -42,6 +42,12 @@ impl Server {
         let request = self.client.put(format!("{}/{path}", self.base)).header("X-Vault-Token", token);
         let answer = request.body(body.to_string()).send().await.expect("an answer");
         (answer.status().as_u16(), answer.json().await.unwrap_or_default())
+    }
+
+    /// Asks for the metrics without naming a format in the query.
+    async fn accepting(&self, media_types: &str) -> String {
+        let request = self.client.get(format!("{}/sys/metrics", self.base)).header("Accept", media_types);
+        request.send().await.expect("an answer").text().await.expect("text")
     }
 
     /// As Prometheus asks.
@@ -127,6 +133,7 @@ async fn a_node_shows_its_own_metrics_without_a_cluster_and_while_sealed() {
             "conclave_not_serving{reason=\"audit_blocked\"} 0",
         ],
     );
+    has(&text, &["vault_core_handle_login_request_count 2", "vault_audit_log_request_failure 0"]);
     assert!(text.contains("conclave_requests_total{") && text.contains("certificate=\"authority\""));
     eventually("the leader tells what keeps failing", async || {
         text = server.metrics(root).await.1;
@@ -144,4 +151,55 @@ async fn a_node_shows_its_own_metrics_without_a_cluster_and_while_sealed() {
     assert_eq!(status, 200);
     has(&text, &["conclave_sealed 1"]);
     assert!(text.contains("conclave_requests_total{"), "{text}");
+}
+
+#[tokio::test]
+async fn monitoring_that_was_set_up_for_vault_gets_its_format() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start(folder.path(), &[("CONCLAVE_UNAUTHENTICATED_METRICS_ACCESS", "true")]).await;
+    for accepted in ["application/openmetrics-text;version=1.0.0,*/*;q=0.1", "a/b, prometheus/telemetry"] {
+        has(&server.accepting(accepted).await, &["vault_core_unsealed 0"]);
+    }
+
+    // Telegraf parses the time by Go's layout, and these values as integers.
+    let mut metrics = Value::Null;
+    eventually("an interval with the request ends", async || {
+        server.put("sys/mounts/a", "", json!({})).await;
+        metrics = serde_json::from_str(&server.accepting("application/json").await).unwrap();
+        metrics["Samples"][0]["Count"] != 0
+    })
+    .await;
+    assert_eq!(metrics["Samples"][0]["Name"], "vault.core.handle_request");
+    jiff::civil::DateTime::strptime("%F %T +0000 UTC", metrics["Timestamp"].as_str().unwrap()).unwrap();
+    for (list, fields) in [("Gauges", &["Value"][..]), ("Counters", &["Count", "Sum", "Min", "Max"])] {
+        for entry in metrics[list].as_array().unwrap() {
+            assert!(fields.iter().all(|field| entry[field].is_i64()), "{entry}");
+        }
+    }
+    let unsealed = json!({ "Name": "vault.core.unsealed", "Value": 0, "Labels": {} });
+    assert!(metrics["Gauges"].as_array().unwrap().contains(&unsealed), "{metrics}");
+
+    let for_others: Value = serde_json::from_str(&server.accepting("*/*").await).unwrap();
+    assert!(for_others["Gauges"].to_string().contains("conclave_request_seconds_sum"), "{for_others}");
+}
+
+#[tokio::test]
+async fn sealed_members_do_not_count_as_healthy() {
+    let cluster = Cluster::start(3);
+    let leader = cluster.leader().await;
+    let reports = async |lines: [&str; 2]| {
+        eventually(&format!("the leader reports {lines:?}"), async || {
+            let answer = cluster.call(leader, "GET", "sys/metrics", Value::Null).await.json();
+            let gauges = answer["Gauges"].as_array().cloned().unwrap_or_default();
+            let told =
+                Vec::from_iter(gauges.iter().map(|gauge| format!("{} {}", gauge["Name"], gauge["Value"])));
+            lines.iter().all(|line| told.iter().any(|one| one.replace('"', "") == *line))
+        })
+        .await;
+    };
+    reports(["vault.autopilot.healthy 1", "vault.autopilot.failure_tolerance 1"]).await;
+
+    cluster.call((leader + 1) % 3, "PUT", "sys/seal", json!({})).await.expect(204);
+    reports(["vault.autopilot.healthy 0", "vault.autopilot.failure_tolerance 0"]).await;
+    reports(["conclave_members_reachable 3", "conclave_raft_failure_tolerance 1"]).await;
 }

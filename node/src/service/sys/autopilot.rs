@@ -220,7 +220,7 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
 
 /// Returns how many nodes may be lost, whichever they are. In the middle of a membership change, every set of
 /// voters needs its majority.
-fn failure_tolerance(quorum_sets: &[BTreeSet<u64>], healthy: &BTreeSet<u64>) -> usize {
+pub fn failure_tolerance(quorum_sets: &[BTreeSet<u64>], healthy: &BTreeSet<u64>) -> usize {
     let spare = |set: &BTreeSet<u64>| set.intersection(healthy).count().saturating_sub(set.len() / 2 + 1);
     quorum_sets.iter().map(spare).min().unwrap_or(0)
 }

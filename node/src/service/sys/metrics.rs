@@ -5,44 +5,90 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use conclave_schema::{Encode as _, Request, Response};
+use conclave_schema::{Either, Encode as _, Request, Response};
+use hyper::header::ACCEPT;
 
 use crate::failure::Failure;
+use crate::metrics::vault_counters::{self, INTERVAL, Summary};
 use crate::service::Service;
-use crate::service::answer::Answer;
+use crate::service::answer::{Answer, JSON};
 use crate::service::call::Call;
 use crate::service::route::Route;
 use crate::{gauges, metrics};
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+/// The media types by which scrapers ask for Prometheus text. Vault knows the first two.
+const PROMETHEUS_TYPES: [&str; 3] = ["application/openmetrics-text", "prometheus/telemetry", "version=0.0.4"];
 
 #[derive(Request)]
 pub struct MetricsQuery {
-    /// Answer in Prometheus's text format instead of JSON.
+    /// Answer in Prometheus's text format instead of JSON. Default: as the header `Accept` asks.
     #[api(choice = "prometheus")]
     format: String,
 }
 
 #[derive(Default, Response)]
 pub struct Metrics {
+    /// The time of the values, such as `2030-01-02 15:04:05 +0000 UTC`.
+    #[api(rename = "Timestamp")]
+    timestamp: String,
     #[api(rename = "Gauges")]
     gauges: Vec<MetricSample>,
+    /// Vault's counters, for the last ten seconds.
     #[api(rename = "Counters")]
-    counters: Vec<MetricSample>,
+    counters: Vec<MetricSummary>,
+    /// Vault's timers in milliseconds, for the last ten seconds.
     #[api(rename = "Samples")]
-    samples: Vec<MetricSample>,
+    samples: Vec<MetricSummary>,
+    /// The gauges that may have fractions, if the request has `Accept: application/json`.
     #[api(rename = "Points")]
     points: Vec<MetricSample>,
 }
+
+/// A number that is written without a fraction if it has none, because Telegraf parses some as integers.
+type Number = Either<i64, f64>;
 
 #[derive(Response)]
 struct MetricSample {
     #[api(rename = "Name")]
     name: String,
     #[api(rename = "Value")]
-    value: f64,
+    value: Number,
     #[api(rename = "Labels")]
     labels: BTreeMap<String, String>,
+}
+
+#[derive(Response)]
+struct MetricSummary {
+    #[api(rename = "Name")]
+    name: String,
+    #[api(rename = "Count")]
+    count: u64,
+    /// The sum for each second.
+    #[api(rename = "Rate")]
+    rate: f64,
+    #[api(rename = "Sum")]
+    sum: Number,
+    #[api(rename = "Min")]
+    min: Number,
+    #[api(rename = "Max")]
+    max: Number,
+    #[api(rename = "Mean")]
+    mean: f64,
+    #[api(rename = "Stddev")]
+    deviation: f64,
+    #[api(rename = "Labels")]
+    labels: BTreeMap<String, String>,
+}
+
+/// Which of the metrics a client gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    All,
+    /// All but those that name clients.
+    WithoutCallers,
+    /// Only the node's health.
+    Public,
 }
 
 /// Answers a request for the metrics that has passed the rate limits, and audits it unless the metrics need
@@ -53,7 +99,7 @@ pub async fn answer(
     call: &mut Call,
 ) -> Answer {
     if call.opens_metrics || service.node().config.unauthenticated_metrics_access {
-        return render_answer(service, call, without_callers)
+        return render_answer(service, call, Extent::WithoutCallers)
             .unwrap_or_else(|failure| Answer::failure(&failure));
     }
 
@@ -64,8 +110,7 @@ pub async fn answer(
     }
 
     // This node could not check or record the caller, so it serves only its health metrics.
-    let filter = |text: &str| metrics::public_only(text);
-    render_answer(service, call, filter).unwrap_or_else(|failure| Answer::failure(&failure))
+    render_answer(service, call, Extent::Public).unwrap_or_else(|failure| Answer::failure(&failure))
 }
 
 fn without_callers(text: &str) -> String {
@@ -77,29 +122,94 @@ fn without_callers(text: &str) -> String {
 /// # Errors
 /// There is no such format.
 pub fn all(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    render_answer(service, call, str::to_owned)
+    render_answer(service, call, Extent::All)
 }
 
-/// Renders the metrics as Prometheus text, or as JSON for clients that name no format.
-fn render_answer(service: &Service, call: &Call, filter: impl Fn(&str) -> String) -> Result<Answer, Failure> {
+/// Renders the metrics in the format that the query names, or else in the one that `Accept` asks for.
+fn render_answer(service: &Service, call: &Call, extent: Extent) -> Result<Answer, Failure> {
+    let accepted = call.headers.sent.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let accepted = Vec::from_iter(accepted).join(",");
+    let is_prometheus = match MetricsQuery::parse(&call.query.first_fields())?.format.as_str() {
+        "prometheus" => true,
+        "" => PROMETHEUS_TYPES.iter().any(|media_type| accepted.contains(media_type)),
+        _ => return Err(Failure::invalid("the query parameter 'format' must be 'prometheus' or absent")),
+    };
+
     let node = service.node();
     gauges::observe(node);
-    let text = node.prometheus.as_ref().map(metrics::render);
-    let text = filter(&text.unwrap_or_default());
-    match MetricsQuery::parse(&call.query.first_fields())?.format.as_str() {
-        "prometheus" => Ok(Answer {
-            content_type: PROMETHEUS.into(),
-            ..Answer::new(200, metrics::with_vault_names(text))
-        }),
-        "" => Ok(Answer::bare(200, &samples_in(&text).view())),
-        _ => Err(Failure::invalid("the query parameter 'format' must be 'prometheus' or absent")),
+    let text = node.prometheus.as_ref().map(metrics::render).unwrap_or_default();
+    let text = match extent {
+        Extent::All => text,
+        Extent::WithoutCallers => without_callers(&text),
+        Extent::Public => metrics::public_only(&text),
+    };
+
+    let is_public_only = extent == Extent::Public;
+    if is_prometheus {
+        let text = metrics::with_vault_names(text, is_public_only);
+        return Ok(Answer { content_type: PROMETHEUS.into(), ..Answer::new(200, text) });
+    }
+
+    let mut json = to_json(&text, is_public_only);
+    // Telegraf sends this header, and refuses the whole response if one gauge has a fraction. Other clients
+    // find all values among the gauges, as they did in earlier releases.
+    if accepted == JSON {
+        (json.gauges, json.points) = std::mem::take(&mut json.gauges).into_iter().partition(is_always_whole);
+    }
+    Ok(Answer::bare(200, &json.view()))
+}
+
+/// Converts Prometheus text into Vault's JSON form, and adds the metrics with Vault's names.
+fn to_json(text: &str, is_public_only: bool) -> Metrics {
+    let now = jiff::Timestamp::from_nanosecond(conclave_runtime::clock::wall_clock_ns()).unwrap_or_default();
+    let timestamp = now.strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string();
+    let mut json = Metrics { timestamp, gauges: samples_in(text), ..Metrics::default() };
+
+    for (name, _, value) in metrics::vault_gauges(text) {
+        json.gauges.push(MetricSample {
+            name: name.to_owned(),
+            value: number(value),
+            labels: BTreeMap::new(),
+        });
+    }
+    for (counter, quota, series) in vault_counters::all(is_public_only) {
+        let list = if counter.is_timer() { &mut json.samples } else { &mut json.counters };
+        list.push(summary(counter.name(), quota, &series.last));
+    }
+    json
+}
+
+fn summary(name: &str, quota: String, values: &Summary) -> MetricSummary {
+    let mut labels = BTreeMap::new();
+    if !quota.is_empty() {
+        labels.insert("name".to_owned(), quota);
+    }
+    MetricSummary {
+        name: name.to_owned(),
+        count: values.count,
+        rate: values.sum / INTERVAL.as_secs_f64(),
+        sum: number(values.sum),
+        min: number(values.min),
+        max: number(values.max),
+        mean: values.mean(),
+        deviation: values.deviation(),
+        labels,
     }
 }
 
-/// Converts Prometheus text into Vault's JSON form. All samples are listed as gauges.
-fn samples_in(text: &str) -> Metrics {
-    let gauges: Vec<_> = text
-        .lines()
+fn number(value: f64) -> Number {
+    value.to_string().parse().map_or(Either::Right(value), Either::Left)
+}
+
+/// Whether a sample is a whole number, and is not a time or a quantile, which may have a fraction next time.
+fn is_always_whole(sample: &MetricSample) -> bool {
+    let is_time = sample.name.trim_end_matches("_sum").ends_with("_seconds");
+    matches!(sample.value, Either::Left(_)) && !is_time && !sample.labels.contains_key("quantile")
+}
+
+/// Parses the samples of Prometheus text.
+fn samples_in(text: &str) -> Vec<MetricSample> {
+    text.lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| {
             let (sample, value) = line.rsplit_once(' ')?;
@@ -112,10 +222,9 @@ fn samples_in(text: &str) -> Metrics {
                     Some((name.to_owned(), value.trim_matches('"').to_owned()))
                 })
                 .collect();
-            Some(MetricSample { name: name.to_owned(), value: value.parse().ok()?, labels })
+            Some(MetricSample { name: name.to_owned(), value: number(value.parse().ok()?), labels })
         })
-        .collect();
-    Metrics { gauges, ..Metrics::default() }
+        .collect()
 }
 
 #[cfg(test)]
@@ -126,8 +235,8 @@ mod tests {
 
     #[test]
     fn prometheus_text_becomes_json_samples() {
-        let json =
-            samples_in("# HELP x\nx_total{operation=\"secret_read\",status=\"2xx\"} 3\ny 1.5\n").to_json();
+        let json = to_json("# HELP x\nx_total{operation=\"secret_read\",status=\"2xx\"} 3\ny 1.5\n", false)
+            .to_json();
         assert_eq!(json["Gauges"][0]["Labels"]["status"], "2xx");
         assert_eq!(json["Gauges"][1], json!({ "Name": "y", "Value": 1.5, "Labels": {} }));
     }
