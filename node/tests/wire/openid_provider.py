@@ -57,6 +57,10 @@ def library(client, discovery, method):
         equal((claims["sub"], claims["name"], claims["groups"]), (entity, "ann", ["ops"]), "who has logged in")
         info = session.get(discovery["userinfo_endpoint"]).json()
         equal((info["sub"], info["name"]), (entity, "ann"), "what else may be known")
+        for url, scheme in ((discovery["userinfo_endpoint"], 'Bearer error="invalid_token"'), (endpoint, "Basic")):
+            form = {"grant_type": "authorization_code", "code": "c", "redirect_uri": CALLBACK, "client_id": "unknown"}
+            refused = session.post(url, data=form, withhold_token=True)
+            equal((refused.status_code, refused.headers["WWW-Authenticate"].split(",")[0]), (401, scheme), f"the challenge of {url}")
 
 
 def own_logins(client, issuer):

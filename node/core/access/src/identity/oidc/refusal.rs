@@ -85,7 +85,20 @@ impl Refusal {
             Code::AccessDenied => 403,
             _ => 400,
         };
-        self.reply(status, None)
+        let mut plan = self.reply(status, None);
+        plan.reply.headers.extend(self.challenge().map(|value| ("www-authenticate".to_owned(), value)));
+        plan
+    }
+
+    /// Returns the `WWW-Authenticate` challenge that a 401 must have (RFC 6749, 5.2, and RFC 6750, 3).
+    fn challenge(&self) -> Option<String> {
+        match self.code {
+            Code::InvalidClient => Some("Basic".to_owned()),
+            Code::InvalidToken => {
+                Some(format!("Bearer error={:?},error_description={:?}", self.code.name(), self.message))
+            }
+            _ => None,
+        }
     }
 
     /// Builds the error response of the authorization endpoint, which repeats the client's `state`.
