@@ -215,10 +215,7 @@ impl Pool {
             self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         match self.connect_in_time(system, Login::Trial).await {
             Ok(_) | Err(LoginError { verdict: Verdict::Accepted, .. }) => Ok(()),
-            Err(error) => Err(ChangeError {
-                is_login_refused: error.verdict == Verdict::Refused,
-                ..error.message.into()
-            }),
+            Err(error) => Err(login_failure(error)),
         }
     }
 
@@ -229,7 +226,7 @@ impl Pool {
         let mut idle = match idle.filter(|idle| self.is_usable(idle)) {
             // Only a new login proves that the settings work.
             Some(idle) if !matches!(task, Task::LogIn) => idle,
-            _ => self.connect().await?,
+            _ => self.connect().await.map_err(login_failure)?,
         };
 
         match task {
@@ -258,7 +255,7 @@ impl Pool {
         let idle = self.idle.lock().pop().filter(|idle| self.is_usable(idle));
         let mut idle = match idle {
             Some(idle) => idle,
-            None => self.connect().await?,
+            None => self.connect().await.map_err(|error| error.message)?,
         };
 
         let users = idle.session.users().await?;
@@ -273,8 +270,8 @@ impl Pool {
         is_young && idle.used.elapsed() < IDLE_MAX && idle.session.is_open()
     }
 
-    async fn connect(&self) -> Result<Idle, String> {
-        let session = self.connect_in_time(&self.system, Login::Own).await.map_err(|error| error.message)?;
+    async fn connect(&self) -> Result<Idle, LoginError> {
+        let session = self.connect_in_time(&self.system, Login::Own).await?;
         Ok(Idle { session, opened: Instant::now(), used: Instant::now() })
     }
 
@@ -302,6 +299,10 @@ impl Pool {
         *self.down.lock() = connected.as_ref().err().filter(holds_for_all).map(down);
         connected
     }
+}
+
+fn login_failure(error: LoginError) -> ChangeError {
+    ChangeError { is_login_refused: error.verdict == Verdict::Refused, ..error.message.into() }
 }
 
 /// Logs in, within [`CONNECT_MAX`].

@@ -53,7 +53,10 @@ pub fn rotate(
     let memo: Memo = memo::decode(changed)?;
     if let Err(message) = &changed.result {
         let what = match memo.is_login {
-            true => "the new password does not log in, so the old one is kept",
+            true if changed.is_login_refused => "the new password does not log in, so the old one is kept",
+            true => {
+                "the new password is set but could not be tried, so the old one is kept beside it: rotate again"
+            }
             false => "failed to update user",
         };
         return Err(Error::Upstream(format!("{what}: {message}")));

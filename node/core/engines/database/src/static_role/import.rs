@@ -79,6 +79,7 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
         let account = |password| Account { username: role.username.clone(), password };
         role.current = Some(account(imported.password));
         role.rotation.next = Some(imported.next_password).filter(|next| !next.is_empty()).map(account);
+        role.rotation.fallback = None;
         role.rotated_ms = Vec::from_iter(last_ms);
         role.skips_import_rotation = given.skip_import_rotation.get()? == Some(true);
         next_ms = imported.next_vault_rotation;

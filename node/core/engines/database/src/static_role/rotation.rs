@@ -8,6 +8,9 @@
 //!
 //! Each step can be repeated, even by the next leader, because it sets the same password again. A rotation to
 //! another password begins only when no earlier attempt can still take effect.
+//!
+//! A database that is busy may set the password, and then have no connection left to verify it. The old password
+//! is then most likely dead, so the new one is served. The old one is kept until a check has a verdict.
 
 use conclave_credentials::consumers::{Consumers, Report};
 use conclave_credentials::{followers, memo, password, records};
@@ -45,6 +48,9 @@ pub struct State {
     /// The user who is no longer served to callers, and the time until which that user can log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     previous: Option<Previous>,
+    /// The account that was served before, as long as no login has shown which of the two passwords works.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<Account>,
     /// Number of attempts that may still take effect.
     #[serde(default)]
     attempts: u32,
@@ -81,6 +87,8 @@ enum Work {
     TryOld,
     /// Logs in with the current password (`verification.rs`).
     Verify,
+    /// Logs in with [`State::fallback`], after the current password was refused.
+    TryFallback,
     /// Gives the user who is no longer in use a password that nobody knows.
     Retire,
 }
@@ -157,6 +165,9 @@ fn change(
         Work::Try => connection.trial(&account, found.revision)?,
         Work::TryOld | Work::Verify => {
             connection.trial(role.current.as_ref().unwrap_or(&account), found.revision)?
+        }
+        Work::TryFallback => {
+            connection.trial(role.rotation.fallback.as_ref().unwrap_or(&account), found.revision)?
         }
         Work::Set | Work::Retire => {
             let encoded = role.credential.encode_secret(ctx, connection, &account.password)?;
@@ -274,7 +285,7 @@ pub fn finish(
     let is_new = found.value.current.is_none();
 
     let (step, result) = advance(ctx, mount.uuid(), name, found, changed)?;
-    let reply = Reply { warnings: records::hold_warnings(ctx, mount)?, ..Reply::no_content() };
+    let mut reply = Reply { warnings: records::hold_warnings(ctx, mount)?, ..Reply::no_content() };
     Ok(match (step, result) {
         (Step::Blocked(intent, effect), _) => PlanOutcome::Blocked(intent, effect),
         (Step::Commit(_), Err(message)) if is_new => {
@@ -288,7 +299,17 @@ pub fn finish(
             );
             PlanOutcome::Denied(txn, Error::Upstream(message))
         }
-        (Step::Commit(txn), Ok(())) => Plan { txn, reply }.into(),
+        (Step::Commit(txn), Ok(())) => {
+            if let Err(message) = &changed.result
+                && is_undecided(changed)
+            {
+                reply.warnings.push(format!(
+                    "the database has accepted the new password, and it is served. A login with it is tried again \
+                     soon, because that was not possible now: {message}"
+                ));
+            }
+            Plan { txn, reply }.into()
+        }
         (Step::Settled, _) => Plan { txn: Txn::default(), reply }.into(),
     })
 }
@@ -302,13 +323,24 @@ fn next_work(role: &StaticRole, work: Work, changed: &ChangeResult) -> Option<Wo
         Work::Try if changed.is_login_refused && has_one_user && !role.verification.is_required => {
             Some(Work::TryOld)
         }
+        Work::Verify if changed.is_login_refused && role.rotation.fallback.is_some() => {
+            Some(Work::TryFallback)
+        }
         _ => None,
     }
 }
 
-/// Returns the result of the whole rotation, given the result of its last step.
-fn outcome(work: Work, changed: &ChangeResult) -> Result<(), String> {
+/// Whether a trial login has ended without a verdict on the password, as when the database is busy.
+fn is_undecided(changed: &ChangeResult) -> bool {
+    changed.result.is_err() && !changed.is_login_refused
+}
+
+/// Returns the result of the whole rotation, given the result of its last step for `account`.
+fn outcome(role: &StaticRole, work: Work, account: &Account, changed: &ChangeResult) -> Result<(), String> {
+    // If two users take turns, the password in service is untouched, so the rotation can wait for a verdict.
+    let can_wait = role.current.as_ref().is_some_and(|current| current.username != account.username);
     match (work, &changed.result) {
+        (Work::Try | Work::TryOld, _) if is_undecided(changed) && !can_wait => Ok(()),
         (Work::Try, Err(message)) if changed.is_login_refused => Err(format!(
             "the database has accepted the new password, but the user cannot log in with it: {message}. If the user may not log \
              in from the cluster's nodes, set verify_password=false"
@@ -339,7 +371,9 @@ fn advance(
         Work::Set | Work::Try | Work::TryOld => {
             role.rotation.next.as_ref().filter(is_same).map(|next| &next.username)
         }
-        Work::Verify => role.current.as_ref().filter(is_same).map(|current| &current.username),
+        Work::Verify | Work::TryFallback => {
+            role.current.as_ref().filter(is_same).map(|current| &current.username)
+        }
     };
     if concerned != Some(&account.username) {
         // Another attempt has already completed this work.
@@ -352,13 +386,18 @@ fn advance(
         return Ok((Step::change(Txn::default(), change(ctx, &connection, role, next, account)?), Ok(())));
     }
 
+    if work == Work::TryFallback {
+        return Ok((Step::Commit(judge_fallback(ctx, mount_uuid, name, found, changed)?), Ok(())));
+    }
+
     let mut txn = Txn::default();
-    let result = outcome(work, changed);
+    let result = outcome(role, work, &account, changed);
     role.verification.is_doubted = false;
     // Only a refused login counts against the password. An unreachable database proves nothing.
     match &changed.result {
         Ok(()) if work != Work::Retire => {
             role.verification.is_required |= work != Work::Set;
+            role.rotation.fallback = None;
             role.verification.clear_failure(ctx.barrier, &mut txn, mount_uuid, name);
         }
         Err(message) if changed.is_login_refused && matches!(work, Work::TryOld | Work::Verify) => {
@@ -381,6 +420,10 @@ fn advance(
             if work == Work::Retire {
                 role.rotation.previous = None;
             } else {
+                if is_undecided(changed) {
+                    keep_fallback(role, ctx.now_ms);
+                    role.verification.clear_failure(ctx.barrier, &mut txn, mount_uuid, name);
+                }
                 complete(ctx, role, account)?;
                 followers::wake(ctx, &mut txn, mount_uuid, name)?;
             }
@@ -389,6 +432,46 @@ fn advance(
     };
     static_role::put(ctx, &mut txn, mount_uuid, name, found, due_ms)?;
     Ok((Step::Commit(txn), result))
+}
+
+/// Keeps the password in service as the fallback, before a password that could not be tried replaces it.
+fn keep_fallback(role: &mut StaticRole, now_ms: u64) {
+    // An older fallback stays, because it is the one that works if the role's statements change nothing.
+    if role.rotation.fallback.is_none() {
+        role.rotation.fallback = role.current.clone().filter(|current| !current.password.is_empty());
+    }
+    role.verification.plan_soon(now_ms);
+}
+
+/// Applies the result of a login with the fallback, after the current password was refused. If the fallback
+/// works, the last rotation has changed nothing: the fallback is served again, and the rotation is resumed.
+fn judge_fallback(
+    ctx: &mut Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+    mut found: Stored<StaticRole>,
+    changed: &ChangeResult,
+) -> Result<Txn, Error> {
+    let mut txn = Txn::default();
+    let role = &mut found.value;
+    match &changed.result {
+        Err(_) if is_undecided(changed) => {}
+        Err(message) => {
+            role.rotation.fallback = None;
+            role.verification.note_refusal(ctx.now_ms, message);
+        }
+        Ok(()) => {
+            if let Some(fallback) = role.rotation.fallback.take() {
+                let refused = role.current.replace(fallback);
+                role.rotation.next = role.rotation.next.take().or(refused);
+                role.note_rotation(ctx.now_ms);
+                followers::wake(ctx, &mut txn, mount_uuid, name)?;
+            }
+        }
+    }
+
+    verification::put(ctx, &mut txn, mount_uuid, name, found)?;
+    Ok(txn)
 }
 
 /// Completes a rotation: callers get the new password from now on, and the next rotation is planned.

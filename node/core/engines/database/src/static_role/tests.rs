@@ -23,6 +23,8 @@ pub struct Fake {
     ignores: bool,
     /// Its users may not log in from the cluster's nodes.
     keeps_out: bool,
+    /// It has no connection left for anybody but the cluster's own user.
+    is_busy: bool,
 }
 
 impl Fake {
@@ -35,6 +37,9 @@ impl Fake {
             let part = |quote| statement.split(quote).nth(1).unwrap().to_owned();
             assert!(statement.starts_with("ALTER ROLE"), "{}", statement.as_str());
             self.passwords.insert(part('"'), part('\''));
+        }
+        if change.is_trial && self.is_busy {
+            return told(Err("too many connections"));
         }
         if change.is_trial
             && (self.keeps_out || !self.lets_in(&change.system.username, &change.system.password))
@@ -320,6 +325,51 @@ fn a_password_that_does_not_log_in_is_told_to_nobody() {
     assert!(send(&mut harness, &mut fake, &other("")).error.contains("verify_password=false"));
     assert_eq!(harness.send("GET db/static-roles/app-2").status, 404);
     assert_eq!(send(&mut harness, &mut fake, &other(r#", "verify_password": false"#)).status, 204);
+}
+
+#[test]
+fn a_busy_database_leaves_no_dead_password_in_service() {
+    for settings in ["", r#", "alternate_username": "green""#] {
+        let (mut harness, mut fake) = with_role(&format!(r#""rotation_period": "1h"{settings}"#));
+        let first = told(&mut harness);
+        fake.is_busy = true;
+        let answer = send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}");
+        assert!((answer.error + &answer.warnings.concat()).contains("too many connections"));
+
+        for is_busy in [true, true, false] {
+            let now = told(&mut harness);
+            assert!(fake.lets_in(&now.0, &now.1), "{settings}");
+            fake.is_busy = is_busy;
+            harness.now_ms += 60_000;
+            settle(&mut harness, &mut fake);
+        }
+        let now = told(&mut harness);
+        assert!(now != first && fake.lets_in(&now.0, &now.1), "{settings}");
+        assert_eq!(failing(&mut harness, Work::Password).count, 0);
+
+        let uuid = mount_uuid(&mut harness);
+        let role = super::load(&harness.context(), &uuid, "app-s").unwrap().unwrap().value;
+        assert!(role.rotation.fallback.is_none(), "the old password is forgotten after a verdict");
+    }
+}
+
+#[test]
+fn the_old_password_comes_back_if_a_rotation_without_a_verdict_has_changed_nothing() {
+    let (mut harness, mut fake) = with_role(r#""rotation_period": "1h""#);
+    let first = told(&mut harness);
+    (fake.is_busy, fake.ignores) = (true, true);
+    for _ in 0..2 {
+        assert_eq!(send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}").status, 204);
+        harness.now_ms += 5_000;
+        settle(&mut harness, &mut fake);
+    }
+
+    fake.is_busy = false;
+    harness.now_ms += 5_000;
+    settle(&mut harness, &mut fake);
+    assert_eq!(told(&mut harness), first);
+    let failure = harness.send("GET db/static-roles/app-s").data["failure"].to_string();
+    assert!(failure.contains("cannot log in with it"), "{failure}");
 }
 
 #[test]

@@ -81,6 +81,11 @@ impl Verification {
         self.next_ms = if self.next_ms > now_ms { self.next_ms.min(next_ms) } else { next_ms };
     }
 
+    /// Plans the next check after the shortest pause, for a password that could not be tried yet.
+    pub fn plan_soon(&mut self, now_ms: u64) {
+        self.next_ms = now_ms + PERIOD_S_MIN * MS_PER_S;
+    }
+
     pub fn note_refusal(&mut self, now_ms: u64, message: &str) {
         self.failure = Some(Failure::after(self.failure.take(), now_ms, message.to_owned()));
     }
@@ -143,6 +148,9 @@ pub fn put(
     mut found: Stored<StaticRole>,
 ) -> Result<(), Error> {
     found.value.verification.plan(ctx.now_ms);
+    if found.value.rotation.fallback.is_some() {
+        found.value.verification.plan_soon(ctx.now_ms);
+    }
     let due_ms = rotation::next_due_ms(&found.value);
     static_role::put(ctx, txn, mount_uuid, name, found, due_ms)
 }
