@@ -21,6 +21,7 @@ use conclave_kernel::crypto::{
     ClusterId, KEY_BYTES, NONCE_BYTES, RootKey, cipher, decrypt_in_place, derive_key, encrypt_in_place,
     random_key,
 };
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kms::{Kms, Wrapped};
 use conclave_proto::secret::Secret;
 use futures::StreamExt as _;
@@ -196,6 +197,14 @@ impl Seal {
         let Keys::Kms(kms) = &*self.keys else { return None };
         let end = kms.token_end().filter(|_| !planted::is(Bug::SealTokenEndUntold))?;
         Some(end.duration_since(SystemTime::now()).unwrap_or_default())
+    }
+
+    /// Describes the CA that the seal's settings name and do not use. Such settings are not refused, because a
+    /// node must start and unseal with the configuration of an earlier release.
+    pub fn ignored_ca(&self) -> Option<IgnoredCa> {
+        let Keys::Kms(kms) = &*self.keys else { return None };
+        let (setting, remedy) = kms.ignored_ca()?;
+        Some(IgnoredCa { setting, remedy, values: Default::default() })
     }
 
     /// Returns a warning if the KMS's token expires soon. The time is given coarsely, so that all nodes

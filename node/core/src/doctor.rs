@@ -1,6 +1,7 @@
 //! `sys/doctor`: finds problems in the replicated state before they hurt. The server adds what only its nodes
 //! know.
 
+mod ignored_cas;
 mod references;
 
 use std::collections::BTreeMap;
@@ -61,12 +62,13 @@ impl Examiner<'_> {
         self.review.acl.could(&Right::new(operation, path).with_sudo(place.root_protected))
     }
 
-    /// Collects the findings of the engines. Findings about objects that the caller may not list are only
+    /// Collects the findings of the mounts. Findings about objects that the caller may not list are only
     /// counted, under their codes, so that a scheduled job still fails.
-    fn of_engines(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
+    fn of_mounts(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
         let (mut shown, mut hidden) = (Vec::new(), BTreeMap::<String, usize>::new());
-        for mount in self.review.mounts.iter().filter(|mount| !mount.is_auth()) {
-            let findings = match self.types.engines.of(mount) {
+        for mount in self.review.mounts.iter() {
+            let mut findings = match self.types.engines.of(mount) {
+                _ if mount.is_auth() => Vec::new(),
                 Ok(engine) => engine.findings(ctx, self.review.mounts, mount)?,
                 Err(_) => {
                     let problem =
@@ -74,6 +76,7 @@ impl Examiner<'_> {
                     vec![Finding::new("incomplete", problem, "Upgrade this node, or ask another one")]
                 }
             };
+            findings.extend(ignored_cas::of_mount(ctx, self.types, mount)?);
 
             for finding in findings {
                 let is_shown = match finding.objects.as_slice() {
@@ -157,7 +160,7 @@ pub fn failing_rotations(
 /// Examines secrets, tokens and roles.
 pub fn examine_contents(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Vec<Finding>, Error> {
     let review = examiner.review;
-    let mut findings = examiner.of_engines(ctx)?;
+    let mut findings = examiner.of_mounts(ctx)?;
     findings.extend(examiner.missing_targets(ctx)?);
 
     let mut access = AccessFindings::default();
@@ -187,6 +190,10 @@ fn backups(ctx: &Context<'_>, configured: Option<&Schedule>) -> Result<Vec<Findi
 
     let mut findings = Vec::new();
     for (name, schedule) in all {
+        findings.extend(
+            schedule.ignored_ca().map(|ignored| ignored.finding(&format!("the backup schedule {name}"))),
+        );
+
         let status = status::load(ctx.view, ctx.barrier, name)?.0.unwrap_or_default();
         if let Some(problem) = backup_problem(&status, schedule.interval_s, ctx.now_ms) {
             let remedy = "Make a backup now. If that fails, the command says why";

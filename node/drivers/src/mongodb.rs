@@ -247,8 +247,8 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
         Ok::<_, String>(Some(path))
     };
 
-    // If the settings have certificates, no option in the URL can turn verification off.
-    let mut tls = if has_own { TlsOptions::default() } else { named };
+    // If a certificate is named, no option in the URL can turn verification off.
+    let mut tls = if has_own || settings.demands_verification { TlsOptions::default() } else { named };
     tls.ca_file_path = file(&authorities(&settings)?)?;
     tls.cert_key_file_path = file(&settings.certificate)?;
     options.tls = Some(Tls::Enabled(tls));

@@ -70,7 +70,8 @@ impl<'a> Dsn<'a> {
             hosts: hosts.split(',').map(host).collect::<Option<_>>().ok_or_else(wrong)?,
             database,
             tls: parameters
-                .split('&')
+                // As in Go, the last value counts.
+                .rsplit('&')
                 .find_map(|parameter| parameter.strip_prefix("tls="))
                 .unwrap_or_default(),
         })
@@ -105,7 +106,8 @@ impl MySql {
             .prefer_socket(false)
             .max_allowed_packet(Some(PACKET_BYTES_MAX));
 
-        let may_be_plain = dsn.tls == "preferred" && !has_own_tls(&system.tls);
+        let may_be_plain =
+            dsn.tls == "preferred" && !has_own_tls(&system.tls) && !system.tls.demands_verification;
         let connected = match tls_check(&system.tls, dsn.tls) {
             Some(check) => {
                 let name = if system.tls.server_name.is_empty() { host } else { &system.tls.server_name };
@@ -189,6 +191,7 @@ fn has_own_tls(settings: &TlsSettings) -> bool {
 /// Returns how the server's certificate is checked, or `None` if the connection is not encrypted.
 fn tls_check(settings: &TlsSettings, mode: &str) -> Option<Check> {
     match mode {
+        _ if settings.demands_verification => Some(Check::Name),
         "" | "false" if !has_own_tls(settings) => None,
         "skip-verify" | "preferred" => Some(Check::Nothing),
         _ if settings.skips_verification => Some(Check::Nothing),
@@ -263,7 +266,7 @@ mod tests {
         let (own, other) = (("db", 3_306), ("10.0.0.1", 3_307));
         assert_eq!(dsn("u:p@x@tcp(db:3306)/"), Ok((Some(("u", "p@x")), vec![own], "", "")));
         assert_eq!(
-            dsn("u@tcp(db, 10.0.0.1:3307)/app?a=b&tls=true"),
+            dsn("u@tcp(db, 10.0.0.1:3307)/app?tls=false&a=b&tls=true"),
             Ok((Some(("u", "")), vec![own, other], "app", "true"))
         );
         assert_eq!(dsn("tcp([::1]:3307)/"), Ok((None, vec![("::1", 3_307)], "", "")));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use conclave_kernel::external_change::{ExternalSystem, ExternalUser, NewPassword, RevokedUser, USERS_MAX};
 use futures::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Cmd, ErrorKind, RedisConnectionInfo, RedisError, Value};
+use redis::{AsyncConnectionConfig, Cmd, RedisConnectionInfo, RedisError, Value};
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -24,6 +24,9 @@ use crate::trust::{Check, client_config, explain};
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The code of a command that the cluster's user may not use.
 const NOT_PERMITTED: &str = "NOPERM";
+/// The code of a refused login. The library's kind of error does not tell it from "max number of clients
+/// reached".
+const WRONG_PASSWORD: &str = "WRONGPASS";
 
 pub struct Redis {
     connection: MultiplexedConnection,
@@ -41,9 +44,10 @@ impl Redis {
         let connected = Bounded::connect((host, port)).await;
         let (stream, allowance) = connected.map_err(|error| error.to_string())?;
 
-        let (connection, driver) = if system.tls.is_on {
+        let (connection, driver) = if system.tls.is_on || system.tls.demands_verification {
             let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-            let check = if system.tls.skips_verification { Check::Nothing } else { Check::Name };
+            let is_skipped = system.tls.skips_verification && !system.tls.demands_verification;
+            let check = if is_skipped { Check::Nothing } else { Check::Name };
             let connector = TlsConnector::from(Arc::new(client_config(&system.tls, check)?));
             let stream = connector.connect(name, stream).await;
             let stream = stream.map_err(|error| explain(&error).unwrap_or_else(|| error.to_string()))?;
@@ -130,11 +134,7 @@ async fn log_in(
     let opened = MultiplexedConnection::new_with_config(&login, stream, config).await;
     let (connection, driver) = opened.map_err(|error| LoginError {
         message: explain(&error).unwrap_or_else(|| error.to_string()),
-        verdict: if error.kind() == ErrorKind::AuthenticationFailed {
-            Verdict::Refused
-        } else {
-            Verdict::Unknown
-        },
+        verdict: if error.code() == Some(WRONG_PASSWORD) { Verdict::Refused } else { Verdict::Unknown },
     })?;
     Ok((connection, Box::pin(driver)))
 }

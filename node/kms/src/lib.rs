@@ -116,6 +116,12 @@ impl Kms {
         }
     }
 
+    /// Returns the setting that names a CA and the remedy, if the service is not verified in spite of that CA.
+    pub fn ignored_ca(&self) -> Option<(&'static str, &'static str)> {
+        let Service::Transit(service) = &*self.service else { return None };
+        service.ignored_ca()
+    }
+
     /// Returns warnings about settings that have no effect or are unsafe.
     pub fn warnings(&self) -> &[String] {
         &self.warnings

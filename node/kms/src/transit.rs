@@ -103,6 +103,15 @@ impl Transit {
         })
     }
 
+    /// Returns the setting that names a CA and the remedy, if the server is not verified in spite of that CA.
+    pub fn ignored_ca(&self) -> Option<(&'static str, &'static str)> {
+        let (setting, _) = self.tls.authorities.as_ref()?;
+        if self.address.scheme() != "https" {
+            return Some((setting, "use an address with https://"));
+        }
+        self.tls.skip_verify.then_some((setting, "remove tls_skip_verify"))
+    }
+
     pub fn key_name(&self) -> String {
         let namespace = self.namespace.as_ref().map(|name| format!("{}/", name.trim_matches('/')));
         format!("{}{}/{}", namespace.unwrap_or_default(), self.mount_path, self.key_name)

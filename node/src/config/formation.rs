@@ -83,6 +83,10 @@ pub fn read(blocks: Blocks, warnings: &mut Vec<String>) -> Result<Formation, Con
         if formation.listed.len() == LISTED_MAX {
             return Err(block.error("", format!("at most {LISTED_MAX} nodes can be listed")));
         }
+        if target.tls.authorities.is_some() && target.url().starts_with("http://") {
+            let warning = "it has no effect, because leader_api_addr begins with http://";
+            warnings.push(block.error("leader_ca_cert", warning).to_string());
+        }
         formation.listed.push(target);
         block.finish(warnings);
     }

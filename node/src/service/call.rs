@@ -180,6 +180,7 @@ impl Call {
     ) -> Request<'r> {
         Request {
             is_head: self.head,
+            is_import: self.headers.is_import,
             full_path: &self.path,
             from: self.client.map(|client| client.ip()),
             certificates: self.certificates.as_deref(),

@@ -27,6 +27,7 @@ mod founding;
 mod full_disk;
 mod harness;
 mod identity;
+mod ignored_cas;
 mod joining;
 mod jwt_logins;
 mod kubernetes_logins;

@@ -78,6 +78,11 @@ fn access_to_a_database_ends_with_its_lease_and_passwords_are_tried() {
 }
 
 #[test]
+fn a_full_database_leaves_no_dead_password_in_service_and_a_named_ca_binds() {
+    External.run(&["strained_databases.py postgresql mariadb redis"]);
+}
+
+#[test]
 fn a_restored_copy_changes_nothing_outside_until_it_is_activated() {
     External.run(&["rehearsal.py"]);
 }

@@ -118,7 +118,7 @@ def failures(cluster: Cluster, proxy: Proxy) -> None:
     eventually(lambda: not has_leases("kubernetes/creds/made"), "the lease stays")
     send("POST", "kubernetes/config", {"kubernetes_ca_cert": Path(CA_CERT).read_text()})
     refusal("POST", "kubernetes/creds/made", {}, 502, "not trusted")
-    send("POST", "kubernetes/config", {**cluster.config, "kubernetes_host": proxy.url})
+    send("POST", "kubernetes/config", {**cluster.config, "kubernetes_host": proxy.url, "kubernetes_ca_cert": ""})
     made = send("POST", "kubernetes/creds/made", {})
     proxy.instead = lambda _: (404, "no such page")
     refusal("POST", "sys/leases/revoke", {"lease_id": made["lease_id"]}, 502, "status 404")

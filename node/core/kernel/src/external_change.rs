@@ -71,6 +71,9 @@ pub struct TlsSettings {
     /// The name to expect in the system's certificate. If empty, the name of the host is expected.
     pub server_name: String,
     pub skips_verification: bool,
+    /// Whether the connection must be encrypted and the certificate verified, whatever the URL and the other
+    /// fields say.
+    pub demands_verification: bool,
 }
 
 /// A change in another system.

@@ -23,6 +23,7 @@ pub mod fields;
 pub mod finding;
 pub mod format;
 pub mod hold;
+pub mod ignored_ca;
 pub mod import;
 pub mod job_queue;
 pub mod json_text;

@@ -10,6 +10,7 @@ use zeroize::Zeroizing;
 
 use crate::error::Error;
 use crate::external_call::{ExternalRequest, Task, holds_authorities, is_secret, is_url};
+use crate::ignored_ca::IgnoredCa;
 
 /// The prefix of a signing key. The key's bytes follow in Base64.
 const KEY_PREFIX: &str = "whsec_";
@@ -27,6 +28,11 @@ pub struct Receiver<'a> {
 }
 
 impl Receiver<'_> {
+    /// Describes `ca_cert` if the URL has no TLS.
+    pub fn ignored_ca(&self) -> Option<IgnoredCa> {
+        IgnoredCa::of_url("ca_cert", self.authorities, self.url)
+    }
+
     /// Builds the signed request that posts `body` as the message `id`. A retry must use the same ID.
     ///
     /// # Errors

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conclave_api::system::WebhookKey;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::format::OUTBOX;
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::{Barrier, Context, Error, Reply, View, stored, webhook};
 use conclave_proto::log::Txn;
 use conclave_schema::Request;
@@ -111,6 +112,7 @@ impl Webhook {
             Some(address) => Some(console_origin(address)?),
         };
 
+        let ignored_before = before.as_ref().and_then(|before| before.receiver().ignored_ca());
         let (secret_key, made) = match (request.secret_key, before) {
             (Some(key), _) if !key.is_empty() => {
                 webhook::key_bytes(&key)?;
@@ -119,12 +121,15 @@ impl Webhook {
             (None, Some(before)) => (before.secret_key, false),
             _ => (webhook::make_key(ctx.rng), true),
         };
-        let reply = if made {
+        let mut reply = if made {
             Reply::of(&WebhookKey { secret_key: secret_key.clone() })
         } else {
             Reply::no_content()
         };
-        Ok((Self { url, authorities, secret_key, console_url }, reply))
+
+        let webhook = Self { url, authorities, secret_key, console_url };
+        reply.warnings.extend(IgnoredCa::check(webhook.receiver().ignored_ca(), ignored_before)?);
+        Ok((webhook, reply))
     }
 
     pub(super) fn host(&self) -> String {

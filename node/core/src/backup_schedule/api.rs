@@ -2,6 +2,7 @@
 
 use conclave_api::cluster::backup::BackupScheduleStatus;
 use conclave_kernel::fields::unknown_warning;
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, hold};
 use conclave_proto::log::Txn;
@@ -118,6 +119,7 @@ fn write(
     let warnings = unknown_warning(body.keys().map(String::as_str), &known);
     let mut reply =
         if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } };
+    reply.warnings.extend(IgnoredCa::check(schedule.ignored_ca(), before.and_then(Schedule::ignored_ca))?);
     if before.is_none() && !body.contains_key("retain") {
         reply.warnings.push(ONE_RETAINED.to_owned());
     }

@@ -6,6 +6,7 @@ use std::net::Ipv6Addr;
 
 use conclave_kernel::Error;
 use conclave_kernel::external_call::holds_authorities;
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_schema::Either;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -121,6 +122,14 @@ impl Schedule {
             (Destination::S3(_), prefix) => check_prefix(&prefix)?,
         };
         Ok(Self { interval_s, retain, path_prefix, file_prefix, place })
+    }
+
+    /// Describes the CA of a store that is reached without TLS.
+    pub fn ignored_ca(&self) -> Option<IgnoredCa> {
+        let Destination::S3(s3) = &self.place else { return None };
+        let ignored =
+            IgnoredCa::of_url("aws_s3_ca_certificate", &s3.authorities, s3.base_url().ok()?.as_str())?;
+        Some(IgnoredCa { remedy: "set aws_s3_disable_tls=false", ..ignored })
     }
 
     pub(super) fn described(&self) -> BackupSchedule {

@@ -96,7 +96,11 @@ impl Settings {
         if authorities == "system" {
             (mode, authorities) = ("verify-full", "");
         }
-        let (mode, check) = tls_mode(mode, config.get_ssl_negotiation() == SslNegotiation::Direct)?;
+        let (mut mode, check) = tls_mode(mode, config.get_ssl_negotiation() == SslNegotiation::Direct)?;
+        // Every mode checks the certificate if there is a CA, so it remains to insist on encryption.
+        if system.tls.demands_verification {
+            mode = SslMode::Require;
+        }
         config.ssl_mode(mode);
         let tls = match mode {
             SslMode::Disable => system.tls.clone(),

@@ -349,6 +349,10 @@ pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
     }));
     let ending = cluster.seal.configured.iter().filter_map(Seal::token_warning);
     findings.extend(ending.map(|problem| Finding::new("seal-token", problem, TOKEN_REMEDY)));
+    for seal in cluster.seal.configured.iter() {
+        findings
+            .extend(seal.ignored_ca().map(|ignored| ignored.finding(&format!("the seal {}", seal.name()))));
+    }
 
     if config.shares() == 0 {
         let problem = "The cluster has no recovery keys: if its seals are lost, so are all secrets and backups. \

@@ -3,6 +3,7 @@
 pub mod import;
 pub mod object;
 pub mod request;
+pub mod tls;
 
 use std::sync::Arc;
 
@@ -112,6 +113,10 @@ pub struct Connection {
     /// When the password was written or rotated, in Unix milliseconds, or 0 if unknown.
     #[serde(default)]
     password_ms: u64,
+    /// Whether a named CA demands verified TLS, whatever the other settings say. False in the records of earlier
+    /// releases, whose servers may have no TLS.
+    #[serde(default)]
+    enforces_ca: bool,
 }
 
 #[derive(Response)]
@@ -312,11 +317,13 @@ impl Connection {
                 certificate,
                 server_name: details.text("tls_server_name"),
                 skips_verification: details.is_on("tls_skip_verify")? || details.is_on("insecure_tls")?,
+                demands_verification: false,
             },
             connections_max: usize::try_from(connections).unwrap_or(1),
             lifetime_s: u64::try_from(lifetime_s).unwrap_or_default(),
         };
         dialect.complete(details, &mut system);
+        system.tls.demands_verification = self.enforces_ca && tls::demand(&system).is_some();
         Ok(Arc::new(system))
     }
 
@@ -407,7 +414,9 @@ pub fn write(
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let before = before.map(|before| before.value);
-    let connection = configured(ctx, name, before, request.body)?;
+    let ignored = before.as_ref().and_then(Connection::ignored_ca);
+    let mut connection = configured(ctx, name, before, request.body)?;
+    connection.enforce_ca_unless(ignored.as_ref());
 
     // The test login must not share the connection pool of the stored settings. The next revision is not
     // known yet, but it is greater than this one.
@@ -443,6 +452,10 @@ pub fn write(
                 .to_owned(),
         );
     }
+    reply.warnings.extend(connection.ignored_ca().map(|ignored| ignored.warning()));
+    if tls::parameter(&system, "gssencmode") == "require" {
+        reply.warnings.push("gssencmode has no effect: encrypt the connection with sslmode".to_owned());
+    }
     if revision == 0 {
         reply.warnings.extend(connection.restart_warning()?);
         reply.warnings.extend(connection.sessions_warning()?);
@@ -476,6 +489,7 @@ fn configured(
             next_password: String::new(),
             is_password_given: false,
             password_ms: 0,
+            enforces_ca: true,
         },
     };
     let dialect = connection.dialect()?;

@@ -207,6 +207,7 @@ const CONNECTION_RECORDS: RecordType = RecordType::engine(
     Class::KeyMaterial(&connection::object::OBJECT, connection::object::merge),
 )
 .with_references(connection::object::references)
+.with_ignored_ca(connection::tls::find_ignored_ca)
 .even_if_exact();
 const ROLE_RECORDS: RecordType =
     RecordType::engine(&[role::AREA], "database roles", Class::Configuration(&records::ROLE, Merge::Backup))

@@ -7,6 +7,7 @@ use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::external_call::holds_authorities;
 use conclave_kernel::external_change::{ExternalChange, ExternalSystem, Protocol, TlsSettings};
 use conclave_kernel::hold::Hold;
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::lease::secret;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
@@ -93,6 +94,10 @@ impl Config {
         ExternalChange { statements, ..ExternalChange::login(Arc::new(system)) }
     }
 
+    fn ignored_ca(&self) -> Option<IgnoredCa> {
+        IgnoredCa::of_url("kubernetes_ca_cert", &self.settings.kubernetes_ca_cert, &self.url())
+    }
+
     fn check(&self) -> Result<(), Error> {
         let is_plain = |url: Url| {
             let has_more = url.query().or(url.fragment()).is_some() || url.authority().contains('@');
@@ -119,6 +124,15 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 
 /// Changes the settings that the request contains.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+    configure(ctx, mount, body, false)
+}
+
+fn configure(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    body: &Map<String, Value>,
+    is_import: bool,
+) -> Result<Plan, Error> {
     let found = connection::load::<Config>(ctx, mount.uuid())?;
     let (revision, before) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
 
@@ -138,6 +152,10 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
 
     let mut reply = Reply { warnings: move_warnings(ctx, mount, &before, &config)?, ..Reply::no_content() };
     reply.show_warnings();
+    // Imported settings work at the other server, so they are accepted like stored ones.
+    let accepted = if is_import { &config } else { &before };
+    reply.warnings.extend(IgnoredCa::check(config.ignored_ca(), accepted.ignored_ca())?);
+
     let mut txn = mount.guarded_txn(ctx);
     connection::put(ctx, &mut txn, mount.uuid(), revision, &config)?;
     Ok(Plan { txn, reply })
@@ -171,7 +189,7 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 }
 
 fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let mut txn = write(ctx, mount, body)?.txn;
+    let mut txn = configure(ctx, mount, body, true)?.txn;
     Hold::add_imported(ctx, &mut txn, mount.uuid())?;
     Ok(txn)
 }
@@ -180,6 +198,11 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let whole: Config = source.parse()?;
     let object = Object::new("connection", PATH.to_owned(), &whole, &whole.settings);
     Ok(vec![object.with_password(&Config { token: Zeroizing::default(), ..whole })])
+}
+
+/// Returns the ignored CA of stored settings, for `doctor`.
+pub fn find_ignored_ca(source: &Source<'_>) -> Result<Option<(String, IgnoredCa)>, Error> {
+    Ok(source.parse::<Config>()?.ignored_ca().map(|ignored| (PATH.to_owned(), ignored)))
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {

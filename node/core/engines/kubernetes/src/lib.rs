@@ -87,6 +87,7 @@ const CONNECTION_RECORDS: RecordType = connection::record_type(
     "Kubernetes connections",
     Class::Configuration(&config::OBJECT, Merge::With(config::merge)),
 )
+.with_ignored_ca(config::find_ignored_ca)
 .even_if_exact();
 const ROLE_RECORDS: RecordType = RecordType::engine(
     &["roles"],

@@ -7,6 +7,7 @@ use conclave_credentials::{connection, records, username};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, ExternalSystem, Protocol, TlsSettings};
 use conclave_kernel::hold::Hold;
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, base62};
@@ -108,6 +109,10 @@ impl Connection {
         })
     }
 
+    fn ignored_ca(&self) -> Option<IgnoredCa> {
+        IgnoredCa::of_url("tls_ca", &self.tls_ca, &self.uri)
+    }
+
     fn username_template(&self) -> &str {
         if self.username_template.is_empty() { USERNAME_TEMPLATE } else { &self.username_template }
     }
@@ -153,7 +158,11 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let connection = Connection::new(given)?;
     username::check(ctx, connection.username_template())?;
 
-    let revision = connection::load::<Connection>(ctx, mount.uuid())?.map_or(0, |before| before.revision);
+    let before = connection::load::<Connection>(ctx, mount.uuid())?;
+    let revision = before.as_ref().map_or(0, |before| before.revision);
+    let warning =
+        IgnoredCa::check(connection.ignored_ca(), before.and_then(|before| before.value.ignored_ca()))?;
+
     if verifies {
         match request.changed() {
             None => {
@@ -171,7 +180,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 
     let mut txn = mount.guarded_txn(ctx);
     connection::put(ctx, &mut txn, mount.uuid(), revision, &connection)?;
-    Ok(Plan { txn, reply: Reply::no_content() }.into())
+    Ok(Plan { txn, reply: Reply { warnings: Vec::from_iter(warning), ..Reply::no_content() } }.into())
 }
 
 fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
@@ -209,6 +218,11 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         (connection.username, connection.password) = (present.username, present.password);
     }
     earlier.put(ctx, &connection)
+}
+
+/// Returns the ignored CA of a stored connection, for `doctor`.
+pub fn find_ignored_ca(source: &Source<'_>) -> Result<Option<(String, IgnoredCa)>, Error> {
+    Ok(source.parse::<Connection>()?.ignored_ca().map(|ignored| (PATH.to_owned(), ignored)))
 }
 
 pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>) -> records::References {

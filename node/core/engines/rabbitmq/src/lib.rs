@@ -98,6 +98,7 @@ const CONNECTION_RECORDS: RecordType = conclave_credentials::connection::record_
     Class::Configuration(&connection::OBJECT, Merge::With(connection::merge)),
 )
 .with_references(connection::references)
+.with_ignored_ca(connection::find_ignored_ca)
 .even_if_exact();
 const LIFETIME_RECORDS: RecordType = RecordType::engine(
     &["config", lifetime::NAME],

@@ -9,6 +9,7 @@ use super::Engines;
 use crate::context::Context;
 use crate::crypto::{Barrier, Kind, Owner, parent_key};
 use crate::error::Error;
+use crate::ignored_ca::IgnoredCa;
 use crate::mount::{Mount, MountTable};
 use crate::object::{ObjectType, Source};
 use crate::plan::Requester;
@@ -27,6 +28,7 @@ pub struct RecordType {
     pub name: &'static str,
     pub class: Class,
     pub references: Option<ReferencesFn>,
+    pub ignored_ca: Option<IgnoredCaFn>,
     pub restore_warnings: Option<RestoreWarningsFn>,
     pub gate_rule: Option<GateRule>,
     /// Whether even an exact restore merges these records. Set for records that mirror the state of another
@@ -37,6 +39,9 @@ pub struct RecordType {
 /// Returns the references that a record depends on, each with the API path of the object that has the
 /// reference.
 pub type ReferencesFn = fn(&Context<'_>, &MountTable, &Source<'_>) -> Result<Vec<(String, Reference)>, Error>;
+
+/// Returns the CA that a record of a mount names and does not use, with the record's API path below the mount.
+pub type IgnoredCaFn = fn(&Source<'_>) -> Result<Option<(String, IgnoredCa)>, Error>;
 
 /// Returns warnings about access that a restore opens by rolling these records back. Called once, after the
 /// merge: `ctx.view` is the restored state, and the other view is the present state.
@@ -107,6 +112,7 @@ impl RecordType {
             name,
             class,
             references: None,
+            ignored_ca: None,
             restore_warnings: None,
             gate_rule: None,
             is_always_merged: false,
@@ -121,6 +127,11 @@ impl RecordType {
     #[must_use]
     pub const fn with_references(self, references: ReferencesFn) -> Self {
         Self { references: Some(references), ..self }
+    }
+
+    #[must_use]
+    pub const fn with_ignored_ca(self, find: IgnoredCaFn) -> Self {
+        Self { ignored_ca: Some(find), ..self }
     }
 
     #[must_use]

@@ -21,6 +21,8 @@ pub struct Request<'a> {
     pub operation: Operation,
     /// Whether this is a HEAD request: a read whose response is sent without its body.
     pub is_head: bool,
+    /// Whether the request copies settings that are in use at another server.
+    pub is_import: bool,
     /// The decoded path below the mount, without a leading slash. The path of a list may end in one slash.
     pub path: &'a str,
     /// The path including the mount.
@@ -56,6 +58,7 @@ impl<'a> Request<'a> {
         Self {
             operation,
             is_head: false,
+            is_import: false,
             path,
             full_path: path,
             pattern: "",

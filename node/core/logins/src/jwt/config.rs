@@ -4,6 +4,7 @@
 use conclave_access::method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_url};
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, format, stored};
@@ -278,6 +279,8 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let given = ConfigRequest::parse(request.body)?;
     let skip = given.skip_jwks_validation;
     let config = Config::of(given, found.as_ref().map(|found| &found.value), &mut warnings)?;
+    let ignored_before = found.as_ref().and_then(|found| found.value.ignored_ca());
+    let ca_warning = IgnoredCa::check_request(request, config.ignored_ca(), ignored_before)?;
 
     match provider::check(&config, request.responses()) {
         Ok(()) => {}
@@ -293,7 +296,10 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         }
     }
 
-    Ok(put(ctx, mount, found.map_or(0, |found| found.revision), &config, warnings)?)
+    let mut plan = put(ctx, mount, found.map_or(0, |found| found.revision), &config, warnings)?;
+    // This warning is added last, because it must not change the status 204.
+    plan.reply.warnings.extend(ca_warning);
+    Ok(plan)
 }
 
 /// Writes the first settings of a new mount, which trust a well-known issuer. The issuer is not contacted
@@ -325,6 +331,18 @@ impl Config {
     /// Returns the CAs for TLS to the OpenID Connect provider, in PEM; empty: the system's.
     pub fn authorities(&self) -> &str {
         if let Signer::Discovered { ca_pem, .. } = &self.signer { ca_pem } else { "" }
+    }
+
+    /// Describes the first CA that is named for a URL without TLS.
+    pub fn ignored_ca(&self) -> Option<IgnoredCa> {
+        match &self.signer {
+            Signer::Given { .. } => None,
+            Signer::Published { url, ca_pem } => IgnoredCa::of_url("jwks_ca_pem", ca_pem, url),
+            Signer::Pairs { pairs } => pairs
+                .iter()
+                .find_map(|pair| IgnoredCa::of_url("jwks_ca_pem", pair.authorities(), &pair.jwks_url)),
+            Signer::Discovered { url, ca_pem } => IgnoredCa::of_url("oidc_discovery_ca_pem", ca_pem, url),
+        }
     }
 
     pub fn is_form_post(&self) -> bool {

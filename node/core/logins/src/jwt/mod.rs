@@ -114,7 +114,10 @@ fn kind(mount: &Mount) -> Result<Method, Error> {
 
 const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::JwtConfig, objects::SETTINGS, Class::Configuration(&config::OBJECT, config::MERGE))
-        .with_references(default_role),
+        .with_references(default_role)
+        .with_ignored_ca(|source| {
+            Ok(source.parse::<config::Config>()?.ignored_ca().map(|ignored| ("config".to_owned(), ignored)))
+        }),
     RecordType::new(
         Kind::JwtRole,
         objects::ROLES,

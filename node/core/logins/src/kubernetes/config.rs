@@ -2,6 +2,7 @@
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{Halt, holds_authorities, is_secret, is_url};
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, format, stored};
@@ -167,8 +168,12 @@ fn show(config: &Config) -> ConfigResponse {
 
 /// Replaces the settings. Missing ones must be available from the pod that this node runs in.
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
-    let revision = load(ctx, mount)?.map_or(0, |found| found.revision);
+    let found = load(ctx, mount)?;
+    let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut config = Config::of(ConfigRequest::parse(request.body)?)?;
+    let ignored_before = found.and_then(|found| found.value.ignored_ca());
+    let ca_warning = IgnoredCa::check_request(request, config.ignored_ca(), ignored_before)?;
+
     // Annotations stay off until the storage format is new enough, because a login at a node of an earlier
     // release would remove the metadata again.
     config.uses_annotations &= ctx.view.format() >= format::HISTORY;
@@ -182,7 +187,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let key = key(ctx.barrier, mount.uuid());
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, mount.uuid(), &config, 0)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(Plan { txn, reply: Reply { warnings: Vec::from_iter(ca_warning), ..Reply::no_content() } })
 }
 
 /// Returns the URL for `host`, which may have a port. The scheme defaults to `https`.
@@ -212,6 +217,16 @@ impl Config {
     /// Returns the URL of the API server, without a trailing slash.
     pub fn api_server(&self) -> String {
         url_of(&self.host)
+    }
+
+    /// Describes `kubernetes_ca_cert` if the API server is reached by plain HTTP over a network. Loopback is
+    /// exempt, because outside a pod the setting is required even for a local proxy.
+    pub fn ignored_ca(&self) -> Option<IgnoredCa> {
+        let url = self.api_server();
+        if Url::parse(&url).is_ok_and(|url| is_secret(&url)) {
+            return None;
+        }
+        IgnoredCa::of_url("kubernetes_ca_cert", &self.ca_cert, &url)
     }
 
     /// Validates a request, and converts it into settings.

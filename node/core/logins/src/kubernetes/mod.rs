@@ -70,7 +70,10 @@ const RECORD_TYPES: &[RecordType] = &[
         Kind::KubernetesConfig,
         objects::SETTINGS,
         Class::Configuration(&config::OBJECT, config::MERGE),
-    ),
+    )
+    .with_ignored_ca(|source| {
+        Ok(source.parse::<config::Config>()?.ignored_ca().map(|ignored| ("config".to_owned(), ignored)))
+    }),
     RecordType::new(Kind::KubernetesRole, objects::ROLES, Class::Configuration(&ROLE, Merge::Backup))
         .with_references(objects::role_references),
 ];

@@ -7,6 +7,7 @@ use conclave_access::params::{TokenParams, TokenSettings};
 use conclave_access::token::Method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::holds_authorities;
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
@@ -156,10 +157,12 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let given = ConfigRequest::parse(body)?;
     let rotates = given.rotation_period > 0
         || given.rotation_schedule.as_ref().is_some_and(|schedule| !schedule.is_empty());
+    let ignored_before = config.ignored_ca();
     config.apply(given);
     OldNames::default().apply(&mut config.params, body, &["policies"])?;
     config.settings.complete();
     config.check()?;
+    let ca_warning = IgnoredCa::check_request(request, config.ignored_ca(), ignored_before)?;
 
     let mut warnings = config.params.warnings(mount);
     for (applies, warning) in [
@@ -175,7 +178,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 
     let mut reply = named::done(warnings);
     // This warning is added after `done`, because it must not change the status 204.
-    reply.warnings.extend(config.settings.exposure_warning().map(str::to_owned));
+    reply.warnings.extend(ca_warning.or_else(|| config.settings.exposure_warning().map(str::to_owned)));
     Ok(Plan { txn: named::put(ctx, mount, CONFIG, revision, &config)?, reply })
 }
 
@@ -322,6 +325,25 @@ impl Config {
     fn shares_account_with(&self, other: &Self) -> bool {
         self.settings.binddn == other.settings.binddn
             && self.settings.urls().any(|url| other.settings.urls().any(|own| own == url))
+    }
+
+    /// Describes `certificate` if a server of the directory is reached without verification in spite of it.
+    pub fn ignored_ca(&self) -> Option<IgnoredCa> {
+        let settings = &self.settings;
+        let remedy = if settings.certificate.is_empty() {
+            return None;
+        } else if settings.insecure_tls {
+            "set insecure_tls=false"
+        } else if !settings.starttls && settings.urls().any(|url| !url.starts_with("ldaps:")) {
+            "set starttls=true, or use only ldaps://"
+        } else {
+            return None;
+        };
+        Some(IgnoredCa {
+            setting: "certificate",
+            remedy,
+            values: [settings.url.clone(), settings.certificate.clone()],
+        })
     }
 
     /// Whether the mount has an account of its own in the directory.

@@ -149,6 +149,9 @@ const RECORD_TYPES: &[RecordType] = &[
     )
     .with_references(|_, table, source| {
         Ok(mapping::policies_at(CONFIG, &source.parse::<Config>()?.params.policies, table, source))
+    })
+    .with_ignored_ca(|source| {
+        Ok(source.parse::<Config>()?.ignored_ca().map(|ignored| (CONFIG.to_owned(), ignored)))
     }),
     RecordType::new(Kind::MappedUser, MAPPINGS, Class::Configuration(&USER, Merge::Backup))
         .with_references(|_, table, source| mapping::references(USERS, table, source)),

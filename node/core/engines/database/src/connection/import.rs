@@ -9,7 +9,7 @@ use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 use super::request::Plugin;
-use super::{Connection, DETAILS, OTHER_LOGINS, check_key_file, configured, load};
+use super::{Connection, DETAILS, OTHER_LOGINS, check_key_file, configured, load, tls};
 use crate::CONNECTION_RECORDS;
 use crate::dialect::{self, Details};
 
@@ -41,6 +41,7 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     let mut connection = configured(ctx, name, emptied, &settings)?;
     connection.next_password = lenient::text(body, "next_password")?.unwrap_or_default();
     (connection.is_password_given, connection.password_ms) = (false, 0);
+    connection.enforces_ca = tls::is_enforced_by_vault(&*connection.system(0)?);
 
     // A repeated import must not lose a password that this cluster has set, or has begun to set.
     if let Some(present) = present.filter(|present| present.username() == connection.username()) {

@@ -15,11 +15,11 @@ pub const OBJECT: ObjectType = ObjectType { patterns: &["config/{name}"], read: 
 const URL: &str = "connection_url";
 
 impl Connection {
-    fn path(&self) -> String {
+    pub(super) fn path(&self) -> String {
         format!("{AREA}/{}", self.name)
     }
 
-    fn address(&self) -> [String; 3] {
+    pub(super) fn address(&self) -> [String; 3] {
         let url = ConnectionUrl::parse(&self.details.text(URL)).without_passwords();
         [url, self.details.text("host"), self.details.text("port")]
     }

@@ -2,6 +2,7 @@
 
 use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
 use conclave_credentials::schedule::Schedule;
+use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::{Context, Error, format, webhook};
 use conclave_schema::{Request, Response};
 use serde::{Deserialize, Serialize};
@@ -122,6 +123,10 @@ pub struct Settings {
 }
 
 impl Address {
+    fn ignored_ca(&self) -> Option<IgnoredCa> {
+        IgnoredCa::of_url("ca_cert", &self.authorities, &self.url)
+    }
+
     /// Updates the address from a request, like [`Settings::configure`]. Returns the signing key if it was
     /// generated here.
     pub fn configure(
@@ -129,6 +134,7 @@ impl Address {
         ctx: &mut Context<'_>,
         request: AddressRequest,
     ) -> Result<Option<Zeroizing<String>>, Error> {
+        let ignored_before = self.ignored_ca();
         if let Some(url) = request.url {
             self.url = webhook::checked_url(url)?;
         }
@@ -138,6 +144,7 @@ impl Address {
         if let Some(authorities) = request.ca_cert {
             self.authorities = webhook::checked_authorities(authorities)?;
         }
+        IgnoredCa::check(self.ignored_ca(), ignored_before)?;
 
         // An empty key asks for a new one.
         let needs_key = self.secret_key.is_empty() || request.secret_key.is_some();
