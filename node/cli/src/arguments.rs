@@ -11,6 +11,7 @@ use crate::command::access::Access;
 use crate::command::access_key::AccessKey;
 use crate::command::audit::Audit;
 use crate::command::auth::Auth;
+use crate::command::common::one_node::NodeFlag;
 use crate::command::diagnostics::debug::Debug;
 use crate::command::diagnostics::doctor::Doctor;
 use crate::command::diagnostics::monitor::Monitor;
@@ -182,8 +183,8 @@ pub enum Command {
     JoinToken(JoinToken),
     /// Join the addressed node, which must be new, to a cluster
     Join(Join),
-    /// Remove the addressed node from its cluster
-    Leave,
+    /// Remove the addressed node from its cluster; `operator raft remove-peer NAME` removes any node
+    Leave(NodeFlag),
     /// Read any path of the API
     Read(Read),
     /// Write to any path of the API

@@ -15,6 +15,9 @@ use crate::session::Session;
 /// What the server expects next, as `METHOD path body`, and its answer.
 type Step = (&'static str, u16, &'static str);
 
+/// A command for one node first asks which node answers. This server has no name, like Vault.
+const NAMELESS: Step = ("GET sys/seal-status", 200, "{}");
+
 /// How a command ended: its exit code, and what it printed, or why it failed.
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
@@ -400,11 +403,11 @@ fn a_sealed_node_is_shown_and_has_its_exit_code() {
 fn init_and_unseal_are_sent_once() {
     let init =
         (r#"PUT sys/init {"secret_shares":5,"secret_threshold":3}"#, 503, r#"{"errors":["no leader"]}"#);
-    let outcome = run("operator init", &[init]);
+    let outcome = run("operator init", &[NAMELESS, init]);
     assert_eq!(outcome.code, 2);
     assert!(outcome.text.contains("no leader"), "{}", outcome.text);
     let unseal = (r#"PUT sys/unseal {"key":"k"}"#, 200, r#"{"sealed":false,"t":2,"n":3}"#);
-    assert_eq!(run("operator unseal -field=sealed k", &[unseal]).text, "false");
+    assert_eq!(run("operator unseal -field=sealed k", &[NAMELESS, unseal]).text, "false");
 }
 
 #[test]
@@ -432,7 +435,7 @@ fn a_join_token_comes_with_the_line_to_type() {
         200,
         r#"{"joined":true}"#,
     );
-    assert_eq!(run("join --addr https://m:8200/ --token cj1.x", &[join]).code, 0);
+    assert_eq!(run("join --addr https://m:8200/ --token cj1.x", &[NAMELESS, join]).code, 0);
 }
 
 #[test]

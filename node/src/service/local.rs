@@ -1,8 +1,11 @@
-//! Checks the caller of a request that this node answers about itself, outside the replicated state.
+//! Checks a request that this node answers about itself, outside the replicated state: its caller, and that
+//! this node is meant.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_proto::wire::HEADER_NODE;
+use hyper::header::HeaderName;
 use tokio::time::Instant;
 
 use super::call::Call;
@@ -11,7 +14,21 @@ use super::{Service, plan};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 
+const NODE: HeaderName = HeaderName::from_static(HEADER_NODE);
+
 impl Service {
+    /// Refuses a request that names another node, because a load balancer may pass it to any node.
+    pub(super) fn check_addressee(&self, call: &Call) -> Result<(), Failure> {
+        let own = self.node_name();
+        match call.headers.sent.get(NODE) {
+            Some(named) if named != own => Err(Failure::invalid(format!(
+                "this request is meant for another node, but has reached {own}, which did nothing: send it to that \
+                 node's own address ('conclave members' lists them), and not to a load balancer"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Checks the caller's token like [`Service::authorized`], except that a node that is cut off uses its
     /// own state.
     pub(super) async fn authorize_allowing_stale(&self, call: &Call) -> Result<(), Failure> {

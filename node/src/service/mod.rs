@@ -314,6 +314,8 @@ impl Service {
     /// Passes a request to the middleware, the handler, or the read or write path that its route and endpoint
     /// call for.
     async fn dispatch(self: &Arc<Self>, route: &'static Route, call: &Call) -> Result<Answer, Failure> {
+        self.check_addressee(call)?;
+
         // Here and below, the rarer paths are boxed, so that the future of a plain read stays small.
         if let Handler::WhenSealed(handler) = route.handler {
             return handler(self, call).await;

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use reqwest::Client;
 use serde_json::{Value, json};
 
+use super::doctor::Shell;
 use super::harness::{Cluster, eventually, free_port};
 use super::suite::{Suite, installed};
 
@@ -89,6 +90,11 @@ async fn goes_on_without_a_node(file: &str, run: impl Fn(&Path, &str) -> Command
         assert_eq!(write(&balancer, &cluster, number).await, Some(200));
     }
     assert_eq!(asked(&cluster), 3, "{file}: each node has its part");
+
+    let shell = Shell::at(&cluster, 0, &cluster.root_token);
+    let refusal = shell.run(&format!("conclave leave -tls-skip-verify -address={}", balancer.url), 1);
+    assert!(refusal.contains("is a load balancer"), "{file}: {refusal}");
+
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
     for number in 0..30 {

@@ -43,6 +43,7 @@ mod majority;
 mod membership;
 mod metrics;
 mod moved;
+mod one_node;
 mod operating;
 mod outage;
 mod parts;

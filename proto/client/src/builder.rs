@@ -298,8 +298,10 @@ impl Builder {
             _ => None,
         };
 
+        let connector = connector(verify, identity.as_ref(), local);
         Ok(Client {
-            http: http_client(verify, identity.as_ref(), local)?,
+            http: connector()?,
+            connector,
             headers: headers(self.token.as_ref(), self.stale, self.wrap_ttl.as_deref(), &self.codes)?,
             addresses: addresses.into(),
             preferred: Preference::new(),
@@ -321,24 +323,29 @@ fn unusable(setting: &'static str) -> impl Fn(conclave_tls::Error) -> Error {
     move |error| Error::Configuration(format!("{setting} cannot be used: {error}"))
 }
 
-fn http_client(verify: Verify, identity: Option<&Identity>, local: bool) -> Result<reqwest::Client, Error> {
+/// Makes HTTP clients that have the same settings, and share no connection.
+pub(crate) type Connector = Arc<dyn Fn() -> Result<reqwest::Client, Error> + Send + Sync>;
+
+fn connector(verify: Verify, identity: Option<&Identity>, local: bool) -> Connector {
     // Install the process-wide TLS provider. Programs that link this library may rely on it for their own
     // connections.
     conclave_tls::install();
     let mut tls = conclave_tls::client_config(verify, identity);
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
 
-    let mut builder = reqwest::Client::builder()
-        .user_agent(concat!("conclave-client/", env!("CARGO_PKG_VERSION")))
-        // A redirect would send the token to another host.
-        .redirect(reqwest::redirect::Policy::none())
-        .connect_timeout(CONNECT_TIMEOUT)
-        .use_preconfigured_tls(tls);
-    if local {
-        // As in Go's clients: a server on this host is never behind a proxy.
-        builder = builder.no_proxy();
-    }
-    builder.build().map_err(|error| Error::Configuration(format!("cannot set up HTTP: {error}")))
+    Arc::new(move || {
+        let mut builder = reqwest::Client::builder()
+            .user_agent(concat!("conclave-client/", env!("CARGO_PKG_VERSION")))
+            // A redirect would send the token to another host.
+            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .use_preconfigured_tls(tls.clone());
+        if local {
+            // As in Go's clients: a server on this host is never behind a proxy.
+            builder = builder.no_proxy();
+        }
+        builder.build().map_err(|error| Error::Configuration(format!("cannot set up HTTP: {error}")))
+    })
 }
 
 /// Builds the headers that the client sends with every request.

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use crate::address::{Address, EncodedPath};
 use crate::answer::{Answer, access_ttl};
 use crate::attempt::{Attempt, Failure};
+use crate::builder::Connector;
 use crate::error::{Error, NodeFailure, Outcome};
 use crate::intercept::{Interceptor, Outgoing};
 use crate::offline::OfflineCache;
@@ -33,6 +34,7 @@ const LINEARIZABLE: &str = "linearizable";
 #[derive(Clone)]
 pub struct Client {
     pub(crate) http: reqwest::Client,
+    pub(crate) connector: Connector,
     pub(crate) headers: HeaderMap,
     pub(crate) addresses: Arc<[Address]>,
     pub(crate) preferred: Arc<Preference>,
@@ -68,10 +70,20 @@ impl Client {
         self.addresses.iter().map(Address::as_str).collect()
     }
 
-    /// A copy of this client with the first node only, for requests that concern one node, such as to unseal it.
+    /// A copy of this client with the first address only.
     #[must_use]
     pub fn first_node(&self) -> Self {
         Self { addresses: self.addresses[..1].into(), preferred: Preference::new(), ..self.clone() }
+    }
+
+    /// A copy of this client for this one address, which opens connections of its own. Behind a load balancer,
+    /// these may reach another node.
+    ///
+    /// # Errors
+    /// [`Error::Configuration`]: the address is invalid.
+    pub fn connect_to(&self, address: &str) -> Result<Self, Error> {
+        let addresses = Arc::from([Address::parse(address)?]);
+        Ok(Self { http: (self.connector)()?, addresses, preferred: Preference::new(), ..self.clone() })
     }
 
     /// A copy of this client with another token.

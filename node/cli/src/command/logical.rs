@@ -10,9 +10,11 @@ use serde_json::{Map, Value};
 use super::trimmed;
 use crate::command::common::change;
 use crate::command::common::lock_out::Guard;
+use crate::command::common::one_node::{self, OneNode, Suggestion};
 use crate::input;
 use crate::output::{Report, table};
 use crate::session::Session;
+use crate::terminal::quoted;
 
 #[derive(Args)]
 pub struct Read {
@@ -91,11 +93,29 @@ pub async fn read(args: Read, client: &Client) -> Result<Report, Failure> {
         }
         failure
     })?;
+    if one_node::describes_one_node(path) {
+        return Ok(one_node::name_source(report(&answer), client, &answer));
+    }
     Ok(report(&answer))
 }
 
-pub async fn write(args: Write, client: &Client) -> Result<Report, Failure> {
-    send(args, client, Request::put).await
+pub async fn write(args: Write, session: &Session) -> Result<Report, Failure> {
+    let path = trimmed(&args.path);
+    if !one_node::changes_one_node(path) {
+        return send(args, &session.client_allowing_stale()?, Request::put).await;
+    }
+
+    // The data of the other paths may be key shares or tokens, which an error message must not repeat.
+    let data = match args.data.as_slice() {
+        [] => "-force".to_owned(),
+        words if path.starts_with(one_node::LOGGERS) => {
+            words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+        }
+        _ => "DATA".to_owned(),
+    };
+    let command = format!("write {} {data}", quoted(path));
+    let node = OneNode::find(session, None, Suggestion::AtAddress(&command)).await?;
+    send(args, node.client(), Request::put).await
 }
 
 pub async fn patch(args: Write, client: &Client) -> Result<Report, Failure> {
@@ -122,14 +142,21 @@ async fn send(
     Ok(if is_bare { change::written(&answer, path) } else { report(&answer) })
 }
 
-pub async fn delete(args: Delete, client: &Client) -> Result<Report, Failure> {
+pub async fn delete(args: Delete, session: &Session) -> Result<Report, Failure> {
     let path = trimmed(&args.path);
+    let client = if one_node::changes_one_node(path) {
+        let command = format!("delete {}", quoted(path));
+        OneNode::find(session, None, Suggestion::AtAddress(&command)).await?.client().clone()
+    } else {
+        session.client()?
+    };
+
     let mut request = crate::command::common::deletion::request(path, args.purge);
     for (name, value) in input::pairs(&args.parameters)? {
         request = request.query(name, value);
     }
 
-    let answer = args.guard.send(client, request).await?;
+    let answer = args.guard.send(&client, request).await?;
     if !change::changed_nothing(&answer) {
         return Ok(change::done(&answer, &format!("Success! Data deleted (if it existed) at: {path}")));
     }

@@ -292,7 +292,7 @@ async fn lost_member(
     let Some(member) = cluster.find_member(&request.name) else { return Ok(None) };
     if cluster.status_of(member.node_id, Instant::now() + patience::ANSWER).await.is_some() {
         return Err(Failure::invalid(
-            "the node to be replaced is still running: stop it, or remove it with 'conclave leave'",
+            "the node to be replaced is still running: stop it, or remove it with 'conclave operator raft remove-peer'",
         )
         .into());
     }

@@ -15,6 +15,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode as _;
+use futures::future::join_all;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
@@ -25,8 +26,10 @@ use crate::certificates::authorities::{self, Authorities, Replacement};
 use crate::cluster::Cluster;
 use crate::cluster::contacts::Contact;
 use crate::discovery::MemberAddress;
+use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::health::Problem;
+use crate::raft::membership::guard::STATUS_TIMEOUT;
 use crate::raft::{Member, MembershipError, Role};
 use crate::service::Service;
 use crate::service::answer::Answer;
@@ -113,8 +116,46 @@ pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, 
         // As in Vault, removing a node that is not a member succeeds.
         return Ok(Answer::unchanged(call));
     };
+
+    // A warning needs a body, which Vault's clients do not expect here.
+    let mut warning = None;
+    if call.headers.all_warnings && member.role != Role::Learner {
+        warning = tolerance_warning(cluster, &member).await;
+    }
     remove(cluster, &member).await?;
-    Ok(Answer::no_content())
+
+    Ok(match warning {
+        Some(warning) => {
+            Answer::of(Reply { warnings: vec![warning], ..Reply::empty(200) }, Shape::Envelope, None)
+        }
+        None => Answer::no_content(),
+    })
+}
+
+/// Returns a warning if the cluster tolerates no failure once the voter `leaving` is gone. The other voters are
+/// asked now, because the last contact with them may be seconds old.
+async fn tolerance_warning(cluster: &Cluster, leaving: &Member) -> Option<String> {
+    let mut voters = cluster.members();
+    voters.retain(|member| member.role != Role::Learner && member.node_id != leaving.node_id);
+
+    let deadline = Instant::now() + STATUS_TIMEOUT;
+    let statuses = join_all(voters.iter().map(|voter| cluster.status_of(voter.node_id, deadline))).await;
+    let answering = voters.iter().zip(statuses).filter(|(_, status)| status.is_some());
+    let living: Vec<_> = answering.map(|(voter, _)| voter.node.name.as_str()).collect();
+    if living.len() > voters.len() / 2 + 1 {
+        return None;
+    }
+
+    let remedy = if living.len() < voters.len() {
+        "Start or remove the voters that do not respond: conclave members"
+    } else {
+        "Add a node: conclave join-token"
+    };
+    Some(format!(
+        "Without {}, the cluster tolerates no further failure: it stops if {} does. {remedy}",
+        leaving.node.name,
+        living.join(" or ")
+    ))
 }
 
 /// Removes a member and takes back its admission. The caller holds [`Cluster::admitting`].
@@ -146,7 +187,11 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         path: "sys/storage/raft/remove-peer".to_owned(),
         uri: "/v1/sys/storage/raft/remove-peer".to_owned(),
         query: conclave_kernel::query::Query::default(),
-        headers: crate::service::CallHeaders { token: call.headers.token.clone(), ..Default::default() },
+        headers: crate::service::CallHeaders {
+            token: call.headers.token.clone(),
+            all_warnings: call.headers.all_warnings,
+            ..Default::default()
+        },
         body: RemovePeerRequest { server_id: own.name.clone() }.to_body().to_string().into(),
         unread: Default::default(),
         client: call.client,
@@ -160,7 +205,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
     };
 
     let answer = Box::pin(service.answer(&mut request)).await;
-    if answer.status != 204 {
+    if !matches!(answer.status, 200 | 204) {
         return Ok(answer);
     }
 

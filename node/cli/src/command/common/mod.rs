@@ -4,5 +4,6 @@ pub mod change;
 pub mod deletion;
 pub mod folders;
 pub mod lock_out;
+pub mod one_node;
 pub mod pages;
 pub mod referrers;

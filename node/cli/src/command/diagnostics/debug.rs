@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
-use conclave_client::{Client, Error, Request};
+use conclave_client::{Error, Request};
 use conclave_toolkit::failure::Failure;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -21,7 +21,9 @@ use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
 
 use super::monitor;
+use crate::command::common::one_node::{OneNode, Suggestion};
 use crate::output::Report;
+use crate::session::Session;
 
 const DURATION_MIN: Duration = Duration::from_secs(1);
 
@@ -86,8 +88,9 @@ fn duration(text: &str) -> Result<Duration, String> {
     parsed.ok_or_else(|| "it must be a duration of at least a second, such as 30s or 2m".to_owned())
 }
 
-pub async fn run(args: Debug, client: &Client, version: &str) -> Result<Report, Failure> {
-    let client = client.first_node();
+pub async fn run(args: Debug, session: &Session, version: &str) -> Result<Report, Failure> {
+    let node = OneNode::find(session, None, Suggestion::AtAddress("debug")).await?;
+    let client = node.client();
     let began = Timestamp::now();
     let health = client.send(Request::get(HEALTH).any_status()).await?;
 
@@ -102,8 +105,8 @@ pub async fn run(args: Debug, client: &Client, version: &str) -> Result<Report, 
 
     let all = Target::value_variants().iter().copied().filter(|target| *target != Target::Pprof);
     let targets = if args.target.is_empty() { all.collect() } else { args.target.clone() };
-    eprintln!("Watching {} for {} s", client.addresses().concat(), args.duration.as_secs());
-    let capture = Capture { client: &client, args: &args, folder: &folder, errors: RefCell::default() };
+    eprintln!("Watching {node} for {} s", args.duration.as_secs());
+    let capture = Capture { node: &node, args: &args, folder: &folder, errors: RefCell::default() };
     let files = capture.run(&targets).await.map_err(|error| unwritten(&folder, error))?;
     let errors = capture.errors.take();
 
@@ -148,7 +151,7 @@ fn places(output: &str, compress: bool) -> (PathBuf, Option<PathBuf>) {
 }
 
 struct Capture<'a> {
-    client: &'a Client,
+    node: &'a OneNode,
     args: &'a Debug,
     folder: &'a Path,
     /// The errors of the targets that could not be captured, each reason once.
@@ -173,7 +176,7 @@ impl Capture<'_> {
             if let Some(log) = &mut log {
                 self.failed(
                     Target::Log,
-                    monitor::follow(self.client, "trace", &self.args.log_format, log).await,
+                    monitor::follow(self.node, "trace", &self.args.log_format, log).await,
                 );
             }
         };
@@ -223,7 +226,7 @@ impl Capture<'_> {
         for (field, path) in paths {
             let request =
                 if *path == HEALTH { Request::get(*path).any_status() } else { Request::get(*path) };
-            let answer = self.client.send(request).await?;
+            let answer = self.node.client().send(request).await?;
             match *field {
                 "" => sample.extend(crate::command::kv::object(answer.data()).clone()),
                 _ => drop(sample.insert((*field).to_owned(), answer.data().clone())),

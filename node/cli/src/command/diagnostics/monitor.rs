@@ -4,12 +4,15 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use conclave_api::cluster::node::MonitorQuery;
-use conclave_client::{Client, Error};
+use conclave_client::Error;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use tokio::io::AsyncWrite;
 
+use crate::command::common::one_node::{OneNode, Suggestion};
 use crate::output::{Report, value};
+use crate::session::Session;
+use crate::terminal::quoted;
 
 const RIGHTS: &str = "The token's policies must allow \"read\" and \"sudo\" at sys/monitor.";
 /// A stream that breaks after at least this long is assumed to have hit a limit for idle or long connections,
@@ -27,17 +30,19 @@ pub struct Monitor {
     log_format: String,
 }
 
-pub async fn run(args: Monitor, client: &Client) -> Result<Report, Failure> {
-    match follow(client, &args.log_level, &args.log_format, &mut tokio::io::stdout()).await {
+pub async fn run(args: Monitor, session: &Session) -> Result<Report, Failure> {
+    let command = format!("monitor -log-level={}", quoted(&args.log_level));
+    let node = OneNode::find(session, None, Suggestion::AtAddress(&command)).await?;
+    match follow(&node, &args.log_level, &args.log_format, &mut tokio::io::stdout()).await {
         // The reader of the output has gone.
         Error::File(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Report::silent()),
         error => Err(Failure::with_permission_hint(error, RIGHTS)),
     }
 }
 
-/// Writes the first node's log to `sink` until an error occurs, and returns the error.
+/// Writes the node's log to `sink` until an error occurs, and returns the error.
 pub async fn follow(
-    client: &Client,
+    node: &OneNode,
     level: &str,
     format: &str,
     sink: &mut (impl AsyncWrite + Unpin),
@@ -47,7 +52,7 @@ pub async fn follow(
         object(&fields).iter().map(|(name, field)| (name.clone(), value::plain(field))).collect();
     loop {
         let began = Instant::now();
-        match client.download_with_query("sys/monitor", &query, sink).await {
+        match node.client().download_with_query("sys/monitor", &query, sink).await {
             Err(error) if matches!(error, Error::File(_)) || began.elapsed() < STREAM_LONG => return error,
             // If the node has ended the stream, the next request learns why.
             _ => tokio::time::sleep(REOPEN_PAUSE).await,

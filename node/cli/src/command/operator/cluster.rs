@@ -4,14 +4,18 @@ use clap::Args;
 use conclave_api::cluster::join::{JoinTokenRequest, NewJoinToken, RaftJoinRequest, RaftJoinResult};
 use conclave_api::cluster::members::{ClusterMember, ClusterMembers, HaNode, HaStatus};
 use conclave_api::cluster::node::InstalledVersion;
-use conclave_client::{Client, Method, Request, UNTRUSTED};
+use conclave_client::{Client, Request, UNTRUSTED};
 use conclave_schema::list::KeysWithInfo;
 use conclave_schema::{Deferred, Encode, Response as _};
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
-use crate::command::{send_to_node, trimmed};
+use crate::command::common::change;
+use crate::command::common::one_node::{NodeFlag, OneNode, Suggestion, name_source};
+use crate::command::trimmed;
 use crate::output::{Report, table, value};
+use crate::session::Session;
+use crate::terminal::quoted;
 
 #[derive(Args)]
 pub struct JoinToken {
@@ -78,7 +82,8 @@ pub async fn version_history(client: &Client) -> Result<Report, Failure> {
         [version.clone(), value::plain(&time.to_json())]
     };
     let rows: Vec<_> = history.keys.iter().map(row).collect();
-    Ok(Report::answer(&answer, table::columns(["Version", "Installation Time"], &rows)))
+    let report = Report::answer(&answer, table::columns(["Version", "Installation Time"], &rows));
+    Ok(name_source(report, client, &answer))
 }
 
 /// Formats a value as in Vault's tables.
@@ -155,7 +160,7 @@ pub async fn join_token(args: JoinToken, client: &Client) -> Result<Report, Fail
     Ok(Report::answer(&answer, table))
 }
 
-pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
+pub async fn join(args: Join, session: &Session) -> Result<Report, Failure> {
     let token = match args.token.as_str() {
         "-" => crate::input::line(std::io::stdin().lock())?,
         _ => args.token,
@@ -167,8 +172,13 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         ..RaftJoinRequest::default()
     };
 
-    let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", request.to_body()).await;
-    let answer = answer.map_err(|failure| {
+    let non_voter = if args.non_voter { " -non-voter" } else { "" };
+    let command = format!("join -addr={} -token=TOKEN{non_voter}", quoted(&args.addr));
+    let joining = async {
+        let node = OneNode::find_new(session, Suggestion::AtAddress(&command)).await?;
+        node.send(Request::put("sys/storage/raft/join", request.to_body())).await
+    };
+    let answer = joining.await.map_err(|failure| {
         let reason = failure.to_string();
         if !reason.contains(UNTRUSTED) {
             return failure;
@@ -181,6 +191,7 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         ))
     })?;
 
+    let answer = answer.into_body();
     let data = answer.get("data").filter(|data| data.is_object()).unwrap_or(&answer);
     if RaftJoinResult::from_json(data)?.joined == Some(false) {
         return Err(Failure::refused("the node did not join the cluster: see its log for the cause"));
@@ -188,10 +199,13 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
     Ok(Report::done(format!("Success! The node is a member of the cluster of {}", args.addr)))
 }
 
-pub async fn leave(client: &Client) -> Result<Report, Failure> {
-    send_to_node(client, Method::Post, "sys/cluster/leave", json!({})).await?;
-    let address = client.addresses().first().copied().unwrap_or_default().to_owned();
-    Ok(Report::done(format!("Success! The node {address} left its cluster")))
+pub async fn leave(flag: NodeFlag, session: &Session) -> Result<Report, Failure> {
+    let node = OneNode::find(session, flag.node.as_deref(), Suggestion::RemovePeer).await?;
+    let answer = node.send(Request::post("sys/cluster/leave", json!({}))).await?;
+
+    let mut report = Report::done(format!("Success! The node {node} left its cluster"));
+    change::warnings(&answer).for_each(|warning| report.warn(warning));
+    Ok(report)
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use conclave_api::cluster::init::{
     CheckShareRequest, CheckedShare, InitRequest, InitResult, InitStatus, UnsealRequest,
 };
 use conclave_api::cluster::seals::EncryptionKeyStatus;
-use conclave_client::{Client, Method, Request};
+use conclave_client::{Client, Request};
 use conclave_schema::{Encode as _, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
@@ -39,10 +39,11 @@ use self::seals::Seals;
 use self::site::SiteCommand;
 use self::snapshot::Snapshot;
 use self::static_seal::StaticSeal;
-use super::send_to_node;
+use super::common::one_node::{NodeFlag, OneNode, Suggestion, name_source};
 use crate::local::Local;
 use crate::output::{Format, Report, table, value};
 use crate::session::Session;
+use crate::terminal::quoted;
 
 /// Exit code of `init --status` for a node that is not initialised.
 const CODE_NOT_INITIALIZED: u8 = 2;
@@ -56,7 +57,7 @@ pub enum Operator {
     /// Check that an unseal or recovery key is a current one, without using it (exit code 2: it is not)
     CheckShare(CheckShare),
     /// Seal the addressed node
-    Seal,
+    Seal(NodeFlag),
     /// Show the seal status and the leader of the addressed node
     Status,
     /// List the cluster's nodes as Vault does; `conclave members` says more
@@ -158,6 +159,31 @@ pub struct Init {
     status: bool,
 }
 
+impl Init {
+    /// Returns the command with these flags, for a refusal to suggest.
+    fn command_line(&self) -> String {
+        let number = |number: Option<u32>| number.map(|number| number.to_string()).unwrap_or_default();
+        let flags = [
+            ("key-shares", self.key_shares.to_string()),
+            ("key-threshold", self.key_threshold.to_string()),
+            ("recovery-shares", number(self.recovery_shares)),
+            ("recovery-threshold", number(self.recovery_threshold)),
+            ("pgp-keys", self.pgp_keys.join(",")),
+            ("recovery-pgp-keys", self.recovery_pgp_keys.join(",")),
+            ("root-token-pgp-key", self.root_token_pgp_key.clone().unwrap_or_default()),
+        ];
+
+        let mut line = "operator init".to_owned();
+        for (name, value) in flags.iter().filter(|(_, value)| !value.is_empty()) {
+            line.push_str(&format!(" -{name}={}", quoted(value)));
+        }
+        if self.no_peer_unseal {
+            line.push_str(" -no-peer-unseal");
+        }
+        line
+    }
+}
+
 #[derive(Args)]
 pub struct Unseal {
     /// Discard the unseal keys provided so far
@@ -166,6 +192,8 @@ pub struct Unseal {
     /// Vault's flag for a change of the seal; the node answers what to do instead
     #[arg(long, hide = true)]
     migrate: bool,
+    #[command(flatten)]
+    target: NodeFlag,
     /// The unseal key; "-" reads it from standard input, and without it the command prompts for it,
     /// which keeps it out of the shell's history
     key: Option<String>,
@@ -180,12 +208,14 @@ pub struct CheckShare {
 pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result<Report, Failure> {
     let client = || session.client();
     match operator {
-        Operator::Init(args) => init(args, &client()?).await,
-        Operator::Unseal(args) => unseal(args, &client()?).await,
+        Operator::Init(args) => init(args, session).await,
+        Operator::Unseal(args) => unseal(args, session).await,
         Operator::CheckShare(args) => check_share(args, &client()?).await,
-        Operator::Seal => {
-            send_to_node(&client()?, Method::Put, "sys/seal", json!({})).await?;
-            Ok(Report::done("Success! The node is sealed."))
+        Operator::Seal(flag) => {
+            let node =
+                OneNode::find(session, flag.node.as_deref(), Suggestion::AtAddress("operator seal")).await?;
+            node.send(Request::put("sys/seal", json!({}))).await?;
+            Ok(Report::done(format!("Success! The node is sealed: {node}")))
         }
         Operator::Status => status::run(&client()?).await,
         Operator::Members => cluster::ha_status(&client()?).await,
@@ -193,13 +223,14 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
             Err(Failure::usage("the server checks its configuration: conclave server -check"))
         }
         Operator::StepDown => {
-            send_to_node(&client()?, Method::Put, "sys/step-down", json!({})).await?;
+            // Any node passes this on to the leader.
+            client()?.send(Request::put("sys/step-down", json!({})).once()).await?;
             Ok(Report::done("Success! The leader stepped down."))
         }
         Operator::GenerateRoot(args) => generate_root::run(args, &client()?).await,
         Operator::Rekey(args) => rekey::run(args, &client()?).await,
         Operator::Seals(command) => seals::run(command, &client()?).await,
-        Operator::StaticSeal(args) => static_seal::run(args, &client()?).await,
+        Operator::StaticSeal(args) => static_seal::run(args, session).await,
         Operator::Activate(args) => activate::run(args, &client()?).await,
         Operator::Rotate => rotate(&client()?).await,
         Operator::RotateRoot(args) => seals::rotate_root(&client()?, args).await,
@@ -218,18 +249,21 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
     }
 }
 
-async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
+async fn init(args: Init, session: &Session) -> Result<Report, Failure> {
     if args.status {
+        let client = session.client()?;
         let answer = client.first_node().send(Request::get("sys/init")).await;
         let answer = answer.map_err(|error| Failure::from(error).into_local())?;
-        return Ok(match InitStatus::from_json(answer.data())?.initialized {
+        let report = match InitStatus::from_json(answer.data())?.initialized {
             true => Report::new("The node is initialized\n", answer.data()),
             false => {
                 Report::new("The node is not initialized\n", answer.data()).with_code(CODE_NOT_INITIALIZED)
             }
-        });
+        };
+        return Ok(name_source(report, &client, &answer));
     }
 
+    let command = args.command_line();
     let root_token_pgp_key = args.root_token_pgp_key.as_deref();
     let mut request = InitRequest {
         peer_unseal: args.no_peer_unseal.then_some(false),
@@ -250,7 +284,8 @@ async fn init(args: Init, client: &Client) -> Result<Report, Failure> {
 
     let is_encrypted =
         root_token_pgp_key.is_some() || !args.pgp_keys.is_empty() || !args.recovery_pgp_keys.is_empty();
-    let answer = send_to_node(client, Method::Put, "sys/init", request.to_body()).await?;
+    let node = OneNode::find(session, None, Suggestion::AtAddress(&command)).await?;
+    let answer = node.send(Request::put("sys/init", request.to_body())).await?.into_body();
     Ok(initialized(InitResult::from_json(&answer)?, shares, threshold, is_encrypted))
 }
 
@@ -315,13 +350,17 @@ fn initialized(made: InitResult, shares: u32, threshold: u32, is_encrypted: bool
     Report::new(text, &output.to_json())
 }
 
-async fn unseal(args: Unseal, client: &Client) -> Result<Report, Failure> {
+async fn unseal(args: Unseal, session: &Session) -> Result<Report, Failure> {
+    // The node is found first, so that nobody types a key in vain.
+    let command = if args.reset { "operator unseal -reset" } else { "operator unseal" };
+    let node = OneNode::find(session, args.target.node.as_deref(), Suggestion::AtAddress(command)).await?;
+
     let request = if args.reset {
         UnsealRequest { reset: true, ..UnsealRequest::default() }
     } else {
         UnsealRequest { key: quorum::key(args.key)?.into(), reset: false, migrate: args.migrate }
     };
-    let answer = send_to_node(client, Method::Put, "sys/unseal", request.to_body()).await?;
+    let answer = node.send(Request::put("sys/unseal", request.to_body())).await?.into_body();
     Ok(Report::new(status::render(&answer)?, &answer))
 }
 

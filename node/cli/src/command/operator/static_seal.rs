@@ -8,7 +8,9 @@ use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
 use super::quorum;
+use crate::command::common::one_node::{OneNode, Suggestion};
 use crate::output::Report;
+use crate::session::Session;
 
 const INIT: &str = "sys/static-seal/init";
 const TITLES: [(&str, &str); 7] = [
@@ -44,12 +46,19 @@ pub struct StaticSeal {
     key: Option<String>,
 }
 
-pub async fn run(args: StaticSeal, client: &Client) -> Result<Report, Failure> {
+pub async fn run(args: StaticSeal, session: &Session) -> Result<Report, Failure> {
+    let client = if args.add {
+        // The key file to add is that of the addressed node, so no other node may answer.
+        let node = OneNode::find(session, None, Suggestion::AtAddress("operator static-seal -add")).await?;
+        node.client().clone()
+    } else {
+        session.client()?
+    };
+
     if args.add || args.remove {
         let action = if args.add { "add" } else { "remove" }.to_owned();
         let body = StaticSealRequest { action, credential: quorum::credential(args.key) }.to_body();
-        // The key file to add is that of the addressed node, so no other node may answer.
-        let answer = client.first_node().send(Request::put(INIT, body)).await?.into_body();
+        let answer = client.send(Request::put(INIT, body)).await?.into_body();
         return Ok(report(&answer));
     }
     if args.status {
@@ -63,7 +72,7 @@ pub async fn run(args: StaticSeal, client: &Client) -> Result<Report, Failure> {
     // Without one of the flags above, the command submits a key share.
     let nonce = match args.nonce {
         Some(nonce) => nonce,
-        None => running(client).await?,
+        None => running(&client).await?,
     };
     let body = quorum::submission(args.key, nonce)?;
     let answer = client.send(Request::put("sys/static-seal/update", body)).await?.into_body();

@@ -8,19 +8,20 @@ use conclave_toolkit::json::object;
 use serde_json::Value;
 
 use super::activate::held_work;
+use crate::command::common::one_node::name_source;
 use crate::output::{Report, table, value};
 
 /// Exit code for a node that is running, but sealed or not initialised.
 const CODE_SEALED: u8 = 2;
 
 pub async fn run(client: &Client) -> Result<Report, Failure> {
-    let client = client.first_node();
-    let seal = client.send(Request::get("sys/seal-status")).await;
+    let first = client.first_node();
+    let seal = first.send(Request::get("sys/seal-status")).await;
     let seal = seal.map_err(|error| Failure::from(error).into_local())?;
     let mut status = object(seal.data()).clone();
 
     // A sealed node does not report the leader.
-    let leader = client.send(Request::get("sys/leader").any_status()).await?;
+    let leader = first.send(Request::get("sys/leader").any_status()).await?;
     if leader.status() == 200 {
         status.extend(object(leader.data()).clone());
     }
@@ -29,7 +30,7 @@ pub async fn run(client: &Client) -> Result<Report, Failure> {
     let status = Value::Object(status);
     let mut report = Report::new(render(&status)?, &status).with_code(code);
     seal.warnings().into_iter().for_each(|warning| report.warn(warning));
-    Ok(report)
+    Ok(name_source(report, client, &seal))
 }
 
 /// Formats the status as a table, with the leader if the response contains it. Servers differ in the fields

@@ -3,14 +3,16 @@
 
 use clap::Args;
 use conclave_api::cluster::join::{BarredNodes, RaftJoinRequest, RaftJoinResult};
-use conclave_client::{Client, Method, Request};
+use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use crate::command::common::change;
-use crate::command::send_to_node;
+use crate::command::common::one_node::{OneNode, Suggestion};
 use crate::output::{Report, table};
+use crate::session::Session;
+use crate::terminal::quoted;
 
 #[derive(Args)]
 pub struct Join {
@@ -33,13 +35,29 @@ pub struct Join {
     non_voter: bool,
 }
 
+impl Join {
+    /// Returns the command with these flags, for a refusal to suggest. It shows no certificate and no key.
+    fn command_line(&self) -> String {
+        let flags = [
+            (" -leader-ca-cert=@FILE", self.leader_ca_cert.is_some()),
+            (" -leader-client-cert=@FILE", self.leader_client_cert.is_some()),
+            (" -leader-client-key=@FILE", self.leader_client_key.is_some()),
+            (" -retry", self.retry),
+            (" -non-voter", self.non_voter),
+        ];
+        let given: String = flags.iter().filter(|(_, is_given)| *is_given).map(|(flag, _)| *flag).collect();
+        format!("operator raft join{given} {}", quoted(&self.url))
+    }
+}
+
 #[derive(Args)]
 pub struct Name {
     /// The node's name
     name: String,
 }
 
-pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
+pub async fn join(args: Join, session: &Session) -> Result<Report, Failure> {
+    let command = args.command_line();
     let request = RaftJoinRequest {
         leader_api_addr: args.url,
         leader_ca_cert: pem(args.leader_ca_cert)?.unwrap_or_default(),
@@ -49,7 +67,8 @@ pub async fn join(args: Join, client: &Client) -> Result<Report, Failure> {
         non_voter: args.non_voter.into(),
         ..RaftJoinRequest::default()
     };
-    let answer = send_to_node(client, Method::Put, "sys/storage/raft/join", request.to_body()).await?;
+    let node = OneNode::find_new(session, Suggestion::AtAddress(&command)).await?;
+    let answer = node.send(Request::put("sys/storage/raft/join", request.to_body())).await?.into_body();
 
     let has_joined = RaftJoinResult::from_json(&answer)?.joined == Some(true);
     let text = table::columns(["Key", "Value"], &[["Joined".to_owned(), has_joined.to_string()]]);

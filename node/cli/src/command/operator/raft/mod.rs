@@ -58,7 +58,7 @@ pub struct Server {
 
 pub async fn run(raft: Raft, session: &Session, local: &Local) -> Result<Report, Failure> {
     match raft {
-        Raft::Join(args) => join::join(args, &session.client_of_new_node()?).await,
+        Raft::Join(args) => join::join(args, session).await,
         Raft::Bar(args) => join::bar(&args, &session.client()?).await,
         Raft::Unbar(args) => join::unbar(&args, &session.client()?).await,
         Raft::ListBarred => join::list_barred(&session.client()?).await,
