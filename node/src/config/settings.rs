@@ -162,7 +162,7 @@ pub(super) struct Settings {
     /// Join token, from `conclave join-token` on a member.
     #[arg(long, env = "CONCLAVE_JOIN_TOKEN", hide_env_values = true)]
     pub join_token: Option<String>,
-    /// File with a 32-byte key that unseals the node automatically (static seal).
+    /// File with a 32-byte key that unseals the node automatically, as the seal named static. Unlike a `seal "static"` block, it admits no new node without `retry_join`.
     #[arg(long, env = "CONCLAVE_SEAL_KEY_FILE")]
     pub seal_key_file: Option<PathBuf>,
     /// Let unsealed members unseal this node when it restarts, and let this node unseal them [default: true].

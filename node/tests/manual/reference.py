@@ -57,6 +57,16 @@ Flags take one dash or two: `-format=json` is `--format json`. Every command tak
 The token comes from `CONCLAVE_TOKEN`, `VAULT_TOKEN` or `BAO_TOKEN`, or else from `~/.vault-token`, where `conclave login` stores it.
 The flags of `conclave server` are in the [configuration reference](configuration.md)."""
 
+RARELY_NEEDED = (
+    "request_wait_ms",
+    "heartbeat_ms",
+    "election_timeout_min_ms",
+    "election_timeout_max_ms",
+    "snapshot_after_entries",
+    "entries_kept",
+    "block_cache_mib",
+)
+
 CONFIGURATION_INTRODUCTION = """\
 `conclave server --config FILE` (or `CONCLAVE_CONFIG`) reads a TOML file, such as [this sample](../operating/operating.md#a-sample-configuration-with-tls).
 Each setting is also a flag and a variable. A flag wins over a variable, and a variable over the file. An unknown key is an error.
@@ -253,7 +263,8 @@ def settings_table(keys: list[str], flag_prefix: str, flags: dict[str, str]) -> 
 
 def configuration_page() -> str:
     flags = {name.split()[0]: text for name, text in parse_help("server").sections["Options"].items()}
-    server = settings_table([key for key in file_keys("") if key not in ("audit", "backup")], "--", flags)
+    server = settings_table([key for key in file_keys("") if key not in ("audit", "backup", *RARELY_NEEDED)], "--", flags)
+    rarely_needed = settings_table(list(RARELY_NEEDED), "--", flags)
     backup = settings_table(file_keys("[backup]"), "--backup-", flags)
     if list(flags) != ["--config", "--check", "--format"]:
         sys.exit(f"flags of the server without a key in the file: {list(flags)}")
@@ -273,6 +284,11 @@ def configuration_page() -> str:
         "## Audit devices",
         "Each section `[[audit]]` is an [audit device](../operating/audit-log.md#devices-in-the-configuration-file). It has no flags.\n"
         f"Its keys are {', '.join(audit_keys)}.",
+        "## Rarely needed",
+        "Leave these unset. A node adapts its timeouts to its links and disks, and limits its log by its size. A timeout that you set is fixed:\n"
+        "[an election](../internals/consensus.md#timing) then begins after the longer election timeout plus a random time between the two, and requests\n"
+        "fail if that outlasts their wait.",
+        rarely_needed,
     )
 
 
