@@ -153,7 +153,7 @@ groups:
           description: "Reads, logins and deletions go on. conclave doctor names what grows."
 
       - alert: ConclaveDataAtRisk
-        expr: max by (job, code) (conclave_warning{code=~"diverged|files-deleted|node-copy|clock-jump|lost-writes"}) == 1
+        expr: max by (job, code) (conclave_warning{code=~"audit-dropped|diverged|files-deleted|node-copy|clock-jump|lost-writes"}) == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: a node's data is at risk ({{ $labels.code }})"

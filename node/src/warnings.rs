@@ -1,6 +1,8 @@
 //! Accidents that a node survives, but that still need an operator. `sys/health` and a metric tell anybody
 //! that there is one. `doctor` gives the names and the remedy.
 
+use std::time::Duration;
+
 use conclave_core::doctor::{Finding, quoted};
 use conclave_kernel::time::time_text;
 
@@ -16,6 +18,8 @@ use crate::node::Node;
 const LOGINS_MAX: f64 = 3_000.0;
 /// How far the cluster's time may be ahead of the clocks.
 const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
+/// How long an early deletion of audit files is reported.
+const AUDIT_DROPPED_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub struct Warning {
     /// The warning's code, which its findings have too.
@@ -35,11 +39,16 @@ impl Warning {
     }
 }
 
-pub const ALL: [Warning; 9] = [
+pub const ALL: [Warning; 10] = [
     Warning {
         code: "no-space",
         summary: "the cluster refuses some writes for lack of disk space",
         find: of_shortage,
+    },
+    Warning {
+        code: "audit-dropped",
+        summary: "this node has deleted audit records early, for lack of disk space",
+        find: of_dropped_audit_files,
     },
     Warning {
         code: "diverged",
@@ -93,6 +102,21 @@ fn of_shortage(_: &Node, cluster: &Cluster) -> Vec<Finding> {
             .with_command("conclave trash list")
             .with_command("conclave trash purge PATH"),
     ]
+}
+
+fn of_dropped_audit_files(node: &Node, _: &Cluster) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for log in node.audit().limited_logs() {
+        if log.gave_way_at.is_some_and(|at| at.elapsed() < AUDIT_DROPPED_TIME) {
+            let problem = format!(
+                "The audit device {} has deleted its oldest files early within the last day, because its disk was nearly full",
+                log.device
+            );
+            findings
+                .push(finding(problem, "Enlarge the disk or free some space, or lower the device's limits"));
+        }
+    }
+    findings
 }
 
 /// Describes the size of the data and its heaviest writers, for the end of a finding's message.

@@ -61,9 +61,16 @@ pub fn open(settings: Settings) {
         LogFile { path, rotation, begun: Instant::now(), has_failed: false }
     });
 
+    let oversized = file.as_ref().and_then(LogFile::oversized);
+
     let mut log = LOG.lock();
     *log = Log { is_json, file };
     log.keep("info", "The agent starts");
+    drop(log);
+
+    if let Some(warning) = oversized {
+        write("warn", &warning);
+    }
 }
 
 pub fn write(level: &str, message: &str) {
@@ -109,6 +116,21 @@ struct LogFile {
 }
 
 impl LogFile {
+    /// Returns a warning if the limits of the rotation allow more than the size of the log's disk.
+    fn oversized(&self) -> Option<String> {
+        let files = (self.rotation.files_max? as u64).saturating_add(1);
+        let allowed = self.rotation.bytes_max.saturating_mul(files);
+        let disk = rustix::fs::statvfs(std::path::absolute(&self.path).ok()?.parent()?).ok()?;
+        let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+        if size == 0 || allowed <= size {
+            return None;
+        }
+        Some(format!(
+            "The log files may take {allowed} bytes, but their disk has only {size}: lower log_rotate_bytes or \
+             log_rotate_max_files"
+        ))
+    }
+
     fn append(&mut self, line: &str) -> io::Result<()> {
         let open = |path: &Path| OpenOptions::new().create(true).append(true).mode(MODE).open(path);
         let mut file = open(&self.path)?;

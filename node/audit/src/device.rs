@@ -3,10 +3,10 @@
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use conclave_core::audit::{Chain, Head, LogHead, members};
 use conclave_faults::{Bug, planted};
@@ -20,6 +20,7 @@ use super::heads::HeadFile;
 use super::http::HttpSink;
 use super::queue::Queue;
 use super::records::Records;
+use super::room::Room;
 use super::sink::Sink;
 use super::socket::SocketSink;
 use super::syslog::SyslogSink;
@@ -27,10 +28,33 @@ use super::timers::Timers;
 use super::writer::{State, Writer};
 use crate::settings::{DeviceSettings, Filter, Settings, Target};
 
+/// An audit log in files of which only a number is kept.
+#[derive(Clone)]
+pub struct LimitedLog {
+    pub device: String,
+    /// The current file.
+    pub path: PathBuf,
+    /// The size that the settings allow all files together, or `None` if they rotate only by age.
+    pub bytes_max: Option<u64>,
+    /// When files were last deleted early, for lack of disk space.
+    pub gave_way_at: Option<Instant>,
+}
+
+impl LimitedLog {
+    fn of(settings: &DeviceSettings, folder: &Path) -> Option<Self> {
+        let Target::File { name, rotation, .. } = &settings.target else { return None };
+        let files = (rotation.files_max? as u64).saturating_add(1);
+        let bytes_max = rotation.bytes.map(|bytes| bytes.saturating_mul(files));
+        Some(Self { device: settings.name.clone(), path: folder.join(name), bytes_max, gave_way_at: None })
+    }
+}
+
 pub struct Device {
     name: Arc<str>,
     type_name: &'static str,
     file_name: Option<String>,
+    limited_log: Option<LimitedLog>,
+    is_on_data_disk: bool,
     required: bool,
     filter: Option<Filter>,
     /// The longest time that a request waits for this device.
@@ -56,19 +80,32 @@ impl Device {
             heads.map_err(|error| fault(writable_folder(folder).err().map_or(error, io::Error::other)))?;
 
         let opened = open_sink(settings, folder, node, &heads).map_err(fault)?;
-        let mut device = Self::start(settings, node, heads, opened).map_err(fault)?;
+        let mut device = Self::start(settings, folder, node, heads, opened).map_err(fault)?;
+        device.is_on_data_disk = is_on_one_file_system(folder, &all.data_dir);
 
         // `offer_as_only` explains these conditions.
         device.may_write_in_place = matches!(settings.target, Target::File { sync: false, .. })
-            && is_on_one_file_system(folder, &all.data_dir)
+            && device.is_on_data_disk
             && Handle::current().metrics().num_workers() > 1;
         Ok(device)
     }
 
-    fn start(settings: &DeviceSettings, node: &str, heads: HeadFile, opened: Opened) -> io::Result<Self> {
+    fn start(
+        settings: &DeviceSettings,
+        folder: &Path,
+        node: &str,
+        heads: HeadFile,
+        opened: Opened,
+    ) -> io::Result<Self> {
         let (sink, head, is_file) = opened;
         let head = head.filter(|_| !planted::is(Bug::TrailBegunAnew));
         let chain = Chain::resume(node, &settings.name, head.as_ref());
+
+        // A rotation saves the head, and must be possible on a full disk. So its file takes its space now.
+        let limited_log = LimitedLog::of(settings, folder);
+        if limited_log.is_some() {
+            let _repeated_at_rotation = heads.write(&chain.head());
+        }
 
         let name = settings.name.clone();
         let state = Arc::new(State::new(&name, chain.head()));
@@ -80,6 +117,7 @@ impl Device {
             lines: Vec::new(),
             heads,
             is_file,
+            room: limited_log.as_ref().map(|log| Room::new(log.path.clone())),
             queue: Arc::clone(&queue),
             state: Arc::clone(&state),
         };
@@ -92,6 +130,8 @@ impl Device {
                 Target::File { name, .. } => Some(name.clone()),
                 _ => None,
             },
+            limited_log,
+            is_on_data_disk: false,
             required: settings.required,
             filter: settings.filter.clone(),
             limit: settings.limit,
@@ -116,6 +156,20 @@ impl Device {
     /// file.
     pub fn file_name(&self) -> Option<&str> {
         self.file_name.as_deref()
+    }
+
+    pub fn limited_log(&self) -> Option<LimitedLog> {
+        Some(LimitedLog { gave_way_at: *self.state.gave_way_at.lock(), ..self.limited_log.clone()? })
+    }
+
+    /// See [`super::AuditLog::give_way`].
+    pub fn give_way(&self, data_reserve: u64) {
+        if self.is_on_data_disk {
+            self.state.data_reserve.store(data_reserve, Ordering::Relaxed);
+        }
+        if self.limited_log.is_some() {
+            self.queue.measure();
+        }
     }
 
     pub fn is_required(&self) -> bool {
@@ -325,7 +379,8 @@ mod tests {
             target: Target::Socket { endpoint: Endpoint::Tcp("nowhere:1".to_owned()) },
         };
         let heads = HeadFile::open(folder.path(), "a").unwrap();
-        let device = Device::start(&settings, "n1", heads, (Box::new(sink), None, false)).unwrap();
+        let device =
+            Device::start(&settings, folder.path(), "n1", heads, (Box::new(sink), None, false)).unwrap();
         (folder, device)
     }
 

@@ -200,7 +200,11 @@ impl Sink for FileSink {
         let Rotation { bytes, age, .. } = self.rotation;
         let is_old = |(age, begun_ns): (Duration, i128)| wall_clock_ns() - begun_ns >= age.as_nanos() as i128;
         (bytes.is_some_and(|bytes| self.length >= bytes) || age.zip(self.begun_ns).is_some_and(is_old))
-            && self.length > 0
+            && self.can_rotate()
+    }
+
+    fn can_rotate(&self) -> bool {
+        self.length > 0
             && !self.lost
             && self.torn_at.is_none()
             && self.rotation_failed_at.is_none_or(|at| at.elapsed() >= ROTATION_RETRY_PAUSE)

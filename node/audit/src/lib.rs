@@ -17,6 +17,7 @@ mod http;
 mod lines;
 mod queue;
 mod records;
+mod room;
 mod rotation;
 pub mod search;
 pub mod settings;
@@ -42,12 +43,15 @@ use conclave_core::audit::{
 use conclave_kernel::{Barrier, Operation};
 use conclave_runtime::clock::wall_clock_ns;
 use device::Device;
+pub use device::LimitedLog;
 pub use file::writable_folder;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 pub use queue::idle::before_sleep;
 pub use records::Records;
+pub use room::reserve_bytes;
+pub use rotation::bytes_of_log;
 use tokio::sync::oneshot;
 
 use crate::settings::{DeviceSettings, Settings, SettingsError, check_device};
@@ -298,6 +302,19 @@ impl AuditLog {
             folder.filtered.extend(device.has_filter().then(|| device.name().to_owned()));
         });
         folder
+    }
+
+    /// Returns the logs of which only a number of files is kept. Does not use the disk.
+    pub fn limited_logs(&self) -> Vec<LimitedLog> {
+        let mut logs = Vec::new();
+        self.each(|device| logs.extend(device.limited_log()));
+        logs
+    }
+
+    /// Tells the limited logs to delete their oldest files if their disks are short of space, and does not wait
+    /// for that. On the disk of the node's data, they leave `data_reserve` bytes free.
+    pub fn give_way(&self, data_reserve: u64) {
+        self.each(|device| device.give_way(data_reserve));
     }
 
     /// Tells every device to reopen its target, as is needed after an external rotation.

@@ -102,6 +102,7 @@ struct Waiting {
     /// Empty groups, whose memory is reused.
     spare: Vec<Group>,
     reopen: bool,
+    measure: bool,
     closed: bool,
     /// Whether the thread should check the queue now. The code that sets this flag wakes the thread.
     due: bool,
@@ -118,6 +119,8 @@ pub(super) struct Work {
     pub(super) group: Group,
     /// Reopen the sink before writing the group.
     pub(super) reopen: bool,
+    /// Measure the disk, and give way if it is short of space.
+    pub(super) measure: bool,
 }
 
 impl Queue {
@@ -182,6 +185,13 @@ impl Queue {
         self.wake(waiting);
     }
 
+    /// Tells the device's thread to measure its disk.
+    pub(super) fn measure(&self) {
+        let mut waiting = self.waiting.lock();
+        waiting.measure = true;
+        self.wake(waiting);
+    }
+
     /// Closes the queue. The device's thread ends once it has written the queued records.
     pub(super) fn close(&self) {
         let mut waiting = self.waiting.lock();
@@ -226,7 +236,7 @@ impl Queue {
         let group = self.begin_group(&mut waiting);
         waiting.is_watching = std::mem::take(&mut waiting.left_in_place);
         waiting.due = waiting.closed || waiting.jobs > 0;
-        Some(Work { group, reopen })
+        Some(Work { group, reopen, measure: std::mem::take(&mut waiting.measure) })
     }
 
     /// Takes the next group to be written in place. The group is empty if nothing is queued.

@@ -16,8 +16,8 @@ const SUFFIX: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// Rotated files that are to be deleted.
 pub struct Surplus {
     files: Vec<PathBuf>,
-    /// The number of the oldest line that is kept, or `None` if it cannot be read.
-    pub first_kept: Option<u64>,
+    /// The oldest file that is kept, or `None` if only the log's current file is kept, and that is empty.
+    oldest_kept: Option<PathBuf>,
 }
 
 impl Surplus {
@@ -26,21 +26,39 @@ impl Surplus {
     pub fn of(path: &Path, files_max: usize) -> io::Result<Option<Self>> {
         let mut files: Vec<_> = rotated(path)?.into_iter().map(|(_, file)| file).collect();
         let kept = files.split_off(files.len().saturating_sub(files_max));
-        let first = kept.first().and_then(|oldest| Stamp::first_in(lines::open(oldest).ok()?).ok()?);
-        Ok((!files.is_empty()).then(|| Self { files, first_kept: first.map(|first| first.number) }))
+        let current = Some(path.to_owned()).filter(|current| length(current) > 0);
+        let oldest_kept = kept.into_iter().next().or(current);
+        Ok((!files.is_empty()).then_some(Self { files, oldest_kept }))
+    }
+
+    /// Returns the number of the oldest line that is kept, or `None` if it cannot be read. If no line is
+    /// kept, this is `next_number`.
+    pub fn first_kept(&self, next_number: u64) -> Option<u64> {
+        let Some(oldest) = &self.oldest_kept else { return Some(next_number) };
+        Some(Stamp::first_in(lines::open(oldest).ok()?).ok()??.number)
+    }
+
+    /// Deletes the files, and returns how many bytes they had. A file that cannot be deleted does not keep
+    /// the others.
+    pub fn delete_now(self) -> io::Result<u64> {
+        let mut bytes = 0;
+        let mut outcome = Ok(());
+        for file in self.files {
+            bytes += length(&file);
+            match fs::remove_file(file) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => outcome = Err(error),
+                _ => {}
+            }
+        }
+        outcome.map(|()| bytes)
     }
 
     /// Deletes the files on a separate thread, because freeing a large file takes long, and requests wait for
     /// the caller.
     pub fn delete(self) {
         let delete = move || {
-            for file in self.files {
-                match fs::remove_file(file) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        tracing::error!(%error, "an old audit file cannot be deleted");
-                    }
-                    _ => {}
-                }
+            if let Err(error) = self.delete_now() {
+                tracing::error!(%error, "an old audit file cannot be deleted");
             }
         };
         if let Err(error) = thread::Builder::new().name("audit-delete".to_owned()).spawn(delete) {
@@ -57,6 +75,21 @@ pub fn next_path(path: &Path, now: Timestamp) -> io::Result<PathBuf> {
     let mut next = path.as_os_str().to_owned();
     next.push(format!("-{}", now.max(earliest.unwrap_or(now)).strftime(SUFFIX)));
     Ok(next.into())
+}
+
+/// Returns the length of a file, or 0 if it is gone.
+pub fn length(file: &Path) -> u64 {
+    fs::symlink_metadata(file).map_or(0, |status| status.len())
+}
+
+/// Returns the lengths of the rotated files of the log at `path`, oldest first.
+pub fn rotated_lengths(path: &Path) -> io::Result<Vec<u64>> {
+    Ok(rotated(path)?.iter().map(|(_, file)| length(file)).collect())
+}
+
+/// Returns how many bytes the log at `path` takes with its rotated files, as far as they can be listed.
+pub fn bytes_of_log(path: &Path) -> u64 {
+    length(path) + rotated_lengths(path).unwrap_or_default().iter().sum::<u64>()
 }
 
 /// Lists the rotated files of the log at `path`, oldest first, including those that an operator has

@@ -18,7 +18,7 @@ use serde::Deserialize;
 
 pub use self::filter::Filter;
 pub use self::headers::DeviceHeaders;
-pub use self::rotation::Rotation;
+pub use self::rotation::{BYTES_MIN as ROTATE_BYTES_MIN, Rotation};
 pub use self::syslog::SyslogSender;
 
 /// How long a request waits for a device by default, in milliseconds.

@@ -42,6 +42,11 @@ pub trait Sink: Send {
         Ok(())
     }
 
+    /// Whether [`Sink::rotate`] may be called now.
+    fn can_rotate(&self) -> bool {
+        false
+    }
+
     /// Whether [`Sink::rotate`] should be called before more lines are written.
     fn is_rotation_due(&self) -> bool {
         false

@@ -3,11 +3,11 @@
 //! [`super::device::Device::offer_as_only`] says when it is safe.
 
 use std::io;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use conclave_core::audit::{Chain, Head, write_retention};
+use conclave_core::audit::{Chain, Head, Retention};
 use conclave_runtime::clock::wall_clock_ns;
 use conclave_runtime::yielding::yield_now;
 use metrics::{Counter, Histogram, counter, histogram};
@@ -17,6 +17,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::heads::HeadFile;
 use super::queue::{GROUP_BYTES, Group, Queue, WATCH};
+use super::room::{Room, Step};
+use super::rotation::Surplus;
 use super::sink::Sink;
 
 /// Pauses before lines that a device did not accept are written again.
@@ -26,6 +28,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const SETTLE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of writes whose requests have not been notified yet: beyond it, the device's thread waits.
 const WRITTEN_MAX: usize = 64;
+/// At most, a log deletes its rotated files, rotates its current file, and deletes that too.
+const GIVING_WAY_STEPS_MAX: usize = 3;
 
 /// The device's state, as its writer reports it.
 pub(super) struct State {
@@ -37,6 +41,10 @@ pub(super) struct State {
     pub(super) fault: Mutex<Option<String>>,
     /// Whether a record has been shortened for this device, so that the warning is logged only once.
     pub(super) has_shortened: AtomicBool,
+    /// The free bytes that the node's data needs on the device's disk. 0 if the data is on another disk.
+    pub(super) data_reserve: AtomicU64,
+    /// When files were last deleted for lack of disk space.
+    pub(super) gave_way_at: Mutex<Option<Instant>>,
 }
 
 impl State {
@@ -48,6 +56,8 @@ impl State {
             seconds: histogram!("conclave_audit_seconds", "device" => name.to_owned()),
             fault: Mutex::default(),
             has_shortened: AtomicBool::new(false),
+            data_reserve: AtomicU64::new(0),
+            gave_way_at: Mutex::default(),
         }
     }
 }
@@ -64,6 +74,8 @@ pub(super) struct Writer {
     /// Whether the sink is a file. A file's head is read from its own lines, so it need not be saved after
     /// each write.
     pub(super) is_file: bool,
+    /// `None` unless the sink is a file whose old records may be deleted.
+    pub(super) room: Option<Room>,
     pub(super) queue: Arc<Queue>,
     pub(super) state: Arc<State>,
 }
@@ -109,6 +121,9 @@ fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc:
         if !group.is_empty() && writer.sink.is_rotation_due() {
             writer.rotate();
         }
+        if work.measure || writer.is_measurement_due() {
+            writer.give_way();
+        }
 
         let written = writer.write(&mut group);
         queue.done(group);
@@ -153,8 +168,9 @@ async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mps
                 // them all.
                 yield_now().await;
                 let Some(writer) = writer.upgrade() else { continue };
-                // A rotation waits for the disk, so it is left to the device's thread.
-                let written = writer.try_lock().filter(|writer| !writer.sink.is_rotation_due()).map(|mut writer| writer.write_in_place());
+                // A rotation or a measurement waits for the disk, so it is left to the device's thread.
+                let only_writes = |writer: &Writer| !writer.sink.is_rotation_due() && !writer.is_measurement_due();
+                let written = writer.try_lock().filter(|writer| only_writes(writer)).map(|mut writer| writer.write_in_place());
                 match written {
                     Some(written) => written.notify(),
                     None => queue.wake_for_jobs(),
@@ -187,9 +203,19 @@ impl Writer {
         if group.is_empty() {
             return WriteOutcome::default();
         }
+
+        let mut taken = self.write_group(group);
+        // Something else may have filled the disk since it was measured.
+        if !taken && self.sink.undoes() && self.give_way() {
+            taken = self.write_group(group);
+        }
+        WriteOutcome { waits: group.clear(), taken }
+    }
+
+    fn write_group(&mut self, group: &Group) -> bool {
         let before = self.chain.clone();
         self.chain.link(group.requests(), &mut self.lines);
-        WriteOutcome { waits: group.clear(), taken: self.write_lines(before) }
+        self.write_lines(before)
     }
 
     /// Writes the lines that were linked since the chain was `before`. Returns whether the device took them.
@@ -198,6 +224,9 @@ impl Writer {
         let count = self.chain.number() - before.number();
         let began = Instant::now();
         let written = self.write_with_retries(&lines, count);
+        if let Some(room) = &mut self.room {
+            room.note_written(lines.len() as u64);
+        }
 
         let state = &self.state;
         state.seconds.record(began.elapsed().as_secs_f64());
@@ -234,15 +263,74 @@ impl Writer {
         };
 
         // Record the deletion in the log before any file is deleted.
-        if let Some(first_kept) = surplus.first_kept {
-            let (before, mut record) = (self.chain.clone(), Vec::new());
-            write_retention(first_kept, wall_clock_ns(), &mut record);
-            self.chain.link([[record.as_slice()]], &mut self.lines);
-            if !self.write_lines(before) {
-                return;
+        let first_kept = surplus.first_kept(self.chain.number() + 1);
+        if first_kept.is_none_or(|first_kept| self.record(Retention { first_kept, lacks_space: false })) {
+            surplus.delete();
+        }
+    }
+
+    /// Writes the record of a deletion. Returns whether the device took it.
+    fn record(&mut self, retention: Retention) -> bool {
+        let (before, mut record) = (self.chain.clone(), Vec::new());
+        retention.write(wall_clock_ns(), &mut record);
+        self.chain.link([[record.as_slice()]], &mut self.lines);
+        self.write_lines(before)
+    }
+
+    fn is_measurement_due(&self) -> bool {
+        self.room.as_ref().is_some_and(Room::is_measurement_due)
+    }
+
+    /// Deletes the oldest files while the disk is short of space, as far as [`Room`] allows. Returns whether
+    /// any file was deleted.
+    fn give_way(&mut self) -> bool {
+        let mut has_deleted = false;
+        for _ in 0..GIVING_WAY_STEPS_MAX {
+            let Some(room) = &mut self.room else { break };
+            // A disk that cannot be measured is no reason to delete records, and `doctor` reports it.
+            match room.next_step(self.state.data_reserve.load(Ordering::Relaxed)) {
+                Ok(Some(Step::Rotate)) if self.sink.can_rotate() => self.rotate(),
+                Ok(Some(Step::Delete { surplus, is_disk_full })) => {
+                    if !self.delete_early(surplus, is_disk_full) {
+                        break;
+                    }
+                    has_deleted = true;
+                }
+                _ => break,
             }
         }
-        surplus.delete();
+        has_deleted
+    }
+
+    /// Deletes files for lack of disk space, and records that in the log. Returns whether they are gone.
+    fn delete_early(&mut self, surplus: Surplus, is_disk_full: bool) -> bool {
+        let first_kept = surplus.first_kept(self.chain.number() + 1);
+        let mut unrecorded = first_kept.map(|first_kept| Retention { first_kept, lacks_space: true });
+
+        // The record comes first, unless only the deletion can make room for it.
+        if unrecorded.is_some_and(|retention| self.record(retention)) {
+            unrecorded = None;
+        }
+        if unrecorded.is_some() && !is_disk_full {
+            return false;
+        }
+
+        let Some(room) = &mut self.room else { return false };
+        if let Err(error) = room.delete(surplus) {
+            tracing::error!(device = self.name, %error, "an old audit file cannot be deleted");
+            return false;
+        }
+        if let Some(retention) = unrecorded {
+            self.record(retention);
+        }
+
+        *self.state.gave_way_at.lock() = Some(Instant::now());
+        tracing::warn!(
+            device = self.name,
+            first_kept,
+            "deleted the oldest audit files early, for lack of disk space"
+        );
+        true
     }
 
     /// Writes the lines, and retries while the device may accept them later, so that a collector that

@@ -55,6 +55,16 @@ impl Shortage {
     }
 }
 
+/// Returns how many bytes audit files and backups may still take on a member's data disk. Half a margin more
+/// than the writers' is left, so that audit files give way before any write is refused. Returns `None` if the
+/// member reports a lack of inodes instead of its bytes.
+pub fn spare_bytes(disk: &DiskSpace) -> Option<i64> {
+    if disk.headroom_bytes == NO_INODES {
+        return None;
+    }
+    Some(disk.headroom_bytes.saturating_sub(disk.margin_bytes / 2 * 3))
+}
+
 pub struct SpaceLimits {
     own: Mutex<Option<DiskSpace>>,
     /// The applied index and the log's appended bytes at each measurement, the newest first.

@@ -8,7 +8,7 @@ use conclave_proto::peer::DiskSpace;
 use conclave_storage::reclaim;
 
 use crate::cluster::pace::tick;
-use crate::cluster::space::NO_INODES;
+use crate::cluster::space::{NO_INODES, spare_bytes};
 use crate::disk::{MIB, Supply, Unit};
 use crate::node::{Node, ballast};
 
@@ -80,6 +80,9 @@ fn check_data_disk(node: &Node) -> io::Result<()> {
             applied_index: cluster.reader.applied_index(),
         };
         node.disk.trend(Unit::Bytes).note_headroom(own.headroom_bytes - own.margin_bytes);
+        if let Some(spare) = spare_bytes(&own) {
+            node.audit().give_way(space.bytes.free.saturating_add_signed(spare.saturating_neg()));
+        }
 
         // Free bytes are of no use without inodes. If both are short, the bytes are reported as the cause.
         if let Some(inodes) = space.inodes {

@@ -78,7 +78,7 @@ impl Shell {
     }
 
     /// Types the commands of a finding, with `choice` for the word in capitals. Returns the finding.
-    async fn cure(&self, code: &str, choice: &Path) -> Value {
+    pub async fn cure(&self, code: &str, choice: &Path) -> Value {
         let (finding, choice) = (self.finding(code).await, choice.to_str().unwrap());
         for command in finding["commands"].as_array().unwrap() {
             self.run(&command.as_str().unwrap().replace("FOLDER", choice).replace("FILE", choice), 0);

@@ -2,6 +2,8 @@
 //! so does the node once there is space (I12). When all disks fill, the cluster refuses growth, and serves all else.
 //! A disk is also full if it has no inodes.
 
+mod allowances;
+
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use conclave_api::system::SearchedNode;
+use conclave_core::audit::Retention;
 use conclave_runtime::clock::wall_clock_ns;
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +86,8 @@ impl Folder {
         // which is the next newer file.
         let mut logs = BTreeMap::<_, (usize, Option<Stamp>)>::new();
         let mut pauses = Pauses::default();
+        // For each log that was cut for lack of disk space: the number of the oldest line that was kept.
+        let mut cut_at = BTreeMap::<usize, u64>::new();
         for file in self.files(&mut coverage) {
             let unused = logs.len();
             let (log, next) = logs.entry(file.first.log.clone()).or_insert((unused, None));
@@ -106,6 +109,10 @@ impl Folder {
                 let mut visit = |line: &[u8]| {
                     if is_unfiltered {
                         pauses.add(device, line);
+                    }
+                    if let Some(Retention { first_kept, lacks_space: true }) = Retention::parse(line) {
+                        let known = cut_at.entry(*log).or_default();
+                        *known = first_kept.max(*known);
                     }
                     visit(*log, line);
                 };
@@ -129,6 +136,11 @@ impl Folder {
             }
         }
 
+        for (log, oldest) in logs.into_values() {
+            if let Some((oldest, first_kept)) = oldest.zip(cut_at.get(&log)) {
+                coverage.add_cut(&oldest, *first_kept);
+            }
+        }
         pauses.messages(since_ns).into_iter().for_each(|message| coverage.gap(message));
         coverage
     }
@@ -227,6 +239,15 @@ impl Coverage {
                 "the records between {:.0} and {:.0} are not in its audit folder",
                 last.time, next.time
             ));
+        }
+    }
+
+    /// Reports a gap if the searched period begins with the record `oldest` only because the lines before
+    /// `first_kept` were deleted for lack of disk space.
+    fn add_cut(&mut self, oldest: &Stamp, first_kept: u64) {
+        let is_cut = (2..=first_kept).contains(&oldest.number);
+        if is_cut && self.from_ns == Some(nanoseconds(oldest.time)) {
+            self.gap(format!("the records before {:.0} were deleted for lack of disk space", oldest.time));
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use conclave_proto::duration;
 
 /// The smallest `rotate_bytes`. A smaller number is refused, because it was probably meant as megabytes.
-const BYTES_MIN: u64 = 64 * 1024;
+pub const BYTES_MIN: u64 = 64 * 1024;
 
 /// The limits of an audit file. `None` means no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -123,7 +123,7 @@ operator unseal -address=https://n1.example:8200
 operator snapshot save backup.snap
 operator snapshot verify backup.snap
 operator snapshot restore -only=secret/shop -to=secret/shop-then backup.snap
-audit enable file file_path=audit.jsonl rotate_bytes=1073741824 rotate_max_files=10
+audit enable file file_path=audit.jsonl rotate_bytes=100000000 rotate_max_files=10
 audit query -since=24h secret/shop/db
 status -address=https://n2.example:8200
 join-token -ttl=10m

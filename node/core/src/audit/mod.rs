@@ -34,7 +34,7 @@ pub use json::members;
 pub use memory::Memory;
 pub use path::without_tokens;
 pub use record::{AuditedRequest, AuditedResponse, MountPoint, Record, operation_name};
-pub use retention::{RETENTION, write_retention};
+pub use retention::{RETENTION, Retention};
 pub use shorten::shortened;
 pub use table::{DeviceTable, Enabled, devices, devices_key, in_use, plan_disable, plan_enable};
 pub use verify::{Finding, LinePosition, Verdict, Verifier};

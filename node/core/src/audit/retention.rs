@@ -6,23 +6,46 @@ use super::write::{member, time};
 
 /// The `type` of the record.
 pub const RETENTION: &str = "retention";
+/// The `reason` of a deletion that came before the log had reached its configured size.
+pub(super) const DISK_SPACE: &str = "disk-space";
 
-/// Appends the record. `first_kept`: the number of the oldest line that stays.
-pub fn write_retention(first_kept: u64, time_ns: i128, out: &mut Vec<u8>) {
-    out.extend_from_slice(b"{\"time\":");
-    time(time_ns, out);
-    member("type", RETENTION, out);
-    member("first_kept", &first_kept, out);
-    out.push(b'}');
+/// A deletion of the oldest files of an audit log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retention {
+    /// The number of the oldest line that stays.
+    pub first_kept: u64,
+    /// Whether the files are deleted early, for lack of disk space.
+    pub lacks_space: bool,
 }
 
-/// Returns the `first_kept` that [`write_retention`] was given, if `line` is such a record.
-pub(super) fn first_kept(line: &[u8]) -> Option<u64> {
-    // The type is the second member: the rest of other lines is not parsed.
-    let [kind] = members(line, ["type"]);
-    if kind?.strip_prefix(b"\"")?.strip_suffix(b"\"")? != RETENTION.as_bytes() {
-        return None;
+impl Retention {
+    /// Appends the record.
+    pub fn write(self, time_ns: i128, out: &mut Vec<u8>) {
+        out.extend_from_slice(b"{\"time\":");
+        time(time_ns, out);
+        member("type", RETENTION, out);
+        member("first_kept", &self.first_kept, out);
+        if self.lacks_space {
+            member("reason", DISK_SPACE, out);
+        }
+        out.push(b'}');
     }
-    let [number] = members(line, ["first_kept"]);
-    serde_json::from_slice(number?).ok()
+
+    /// Parses a line of an audit log. Returns `None` if the line is another kind of record.
+    pub fn parse(line: &[u8]) -> Option<Self> {
+        // The type is the second member: the rest of other lines is not parsed.
+        let [kind] = members(line, ["type"]);
+        if !is_text(kind, RETENTION) {
+            return None;
+        }
+        let [number, reason] = members(line, ["first_kept", "reason"]);
+        Some(Self {
+            first_kept: serde_json::from_slice(number?).ok()?,
+            lacks_space: is_text(reason, DISK_SPACE),
+        })
+    }
+}
+
+fn is_text(json: Option<&[u8]>, text: &str) -> bool {
+    json.and_then(|json| json.strip_prefix(b"\"")?.strip_suffix(b"\"")) == Some(text.as_bytes())
 }

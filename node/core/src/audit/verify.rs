@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 
 use super::chain::{self, HASH_BYTES, Hasher, Hashes, Head, Link};
-use super::retention;
+use super::retention::{DISK_SPACE, RETENTION, Retention};
 
 /// Maximum number of findings that are reported. Further ones are only counted.
 const FINDINGS_MAX: usize = 100;
@@ -38,6 +38,9 @@ pub struct Verdict {
     pub lines: u64,
     /// Number of the first line.
     pub first: Option<u64>,
+    /// Why the node has deleted the lines before the first one, if it has: `retention` or `disk-space`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_for: Option<&'static str>,
     pub head: Option<Head>,
     /// The number of noted heads that were compared with a line.
     pub anchors_met: usize,
@@ -62,8 +65,8 @@ pub struct Verifier {
     last: Option<LastHashedLine>,
     together: UnhashedLines,
     end: LinePosition,
-    /// The number of the oldest line that retention has kept, according to the log's own records.
-    first_kept: u64,
+    /// The deletion of old files that reaches furthest, according to the log's own records.
+    retention: Option<Retention>,
     /// The position of the finding that lines are missing before the first one.
     missing_begin: Option<usize>,
     verdict: Verdict,
@@ -109,11 +112,12 @@ impl Verifier {
             last: None,
             together: UnhashedLines::new(),
             end: LinePosition { file: 1, line: 0 },
-            first_kept: 0,
+            retention: None,
             missing_begin: None,
             verdict: Verdict {
                 lines: 0,
                 first: None,
+                deleted_for: None,
                 head: None,
                 anchors_met: 0,
                 findings: Vec::new(),
@@ -137,7 +141,11 @@ impl Verifier {
             self.together.unreadable += 1;
             return;
         };
-        self.first_kept = self.first_kept.max(retention::first_kept(line).unwrap_or(0));
+        if let Some(deletion) = Retention::parse(line)
+            && self.retention.is_none_or(|known| known.first_kept <= deletion.first_kept)
+        {
+            self.retention = Some(deletion);
+        }
 
         // A line without hashes is covered by those of a later line.
         let mut together = std::mem::replace(&mut self.together, UnhashedLines::new());
@@ -252,11 +260,12 @@ impl Verifier {
 
     pub fn end(mut self) -> Verdict {
         // Missing lines at the beginning are no finding if retention has deleted them.
-        let begins_as_kept = self.verdict.first.is_some_and(|first| first <= self.first_kept);
-        if let Some(position) =
-            self.missing_begin.filter(|at| begins_as_kept && *at < self.verdict.findings.len())
+        if let Some(retention) = self.retention
+            && self.verdict.first.is_some_and(|first| first <= retention.first_kept)
+            && let Some(position) = self.missing_begin.filter(|at| *at < self.verdict.findings.len())
         {
             self.verdict.findings.remove(position);
+            self.verdict.deleted_for = Some(if retention.lacks_space { DISK_SPACE } else { RETENTION });
         }
 
         if let Some(first) = self.together.first {

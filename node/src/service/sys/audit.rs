@@ -12,10 +12,12 @@ use conclave_core::audit::{self, Enabled};
 use conclave_kernel::{Context, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
 use conclave_schema::{Invalid, Request, Response};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use super::doctor::allowances;
 use crate::audit::settings::options::remove_idle;
 use crate::audit::{AuditLog, probe};
 use crate::cluster::Cluster;
@@ -102,7 +104,7 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     let name = name_in(call);
     let audit_log = service.node().audit();
     let mut enabled = Enabled::from_request(name, call.json()?, &mut rand::rng())?;
-    let warnings = remove_idle(&mut enabled, false);
+    let mut warnings = remove_idle(&mut enabled, false);
 
     if audit_log.is_configured(name) {
         return Err(audit::in_use(name).into());
@@ -121,7 +123,13 @@ pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     let changed = change(cluster, |ctx| audit::plan_enable(ctx, &enabled).map(Some)).await;
     // If the device was not enabled after all, this closes it.
     adopt(service, cluster).await?;
-    changed.map(|_| match warnings.is_empty() {
+    changed?;
+
+    // A warning needs a body, which would change the status for clients that have not asked for it.
+    if call.headers.all_warnings {
+        warnings.extend(run_blocking(|| allowances::warning_for(service.node(), cluster, &enabled)));
+    }
+    Ok(match warnings.is_empty() {
         true => Answer::no_content(),
         false => Answer::of(Reply { warnings, ..Reply::empty(200) }, Shape::Envelope, None),
     })

@@ -1,5 +1,6 @@
 //! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_core::doctor`]).
 
+pub mod allowances;
 mod node_keys;
 mod placement;
 mod resources;
@@ -21,9 +22,10 @@ use conclave_storage::types::Suffrage;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::allowances::with_rotation;
 use super::node_key::KeySettings;
 use super::recovery;
-use crate::audit::settings::{Stream, Target};
+use crate::audit::settings::Target;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -237,6 +239,7 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
         let mut findings = of_condition(&node, &cluster);
         findings.extend(of_seals);
         findings.extend(of_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
+        findings.extend(allowances::examine(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(of_certificates(&node));
         findings.extend(cluster.queues.heavy.list().iter().map(of_heavy_caller));
         Ok(json!(Findings { findings }))
@@ -269,7 +272,7 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     let mut findings: Vec<_> = health::problems(node).into_iter().map(not_serving).collect();
     findings.extend(resources::examine(node, cluster));
     findings.extend(crate::warnings::ALL.iter().flat_map(|warning| warning.findings(node, cluster)));
-    findings.extend(of_remote_audit(node));
+    findings.extend(of_remote_audit(node, cluster));
     findings.extend(node.config.max_storage_format.map(|max| of_kept_format(max, cluster.storage_format())));
 
     let offset_ms = cluster.contacts.clock_ahead_ms().unsigned_abs();
@@ -283,7 +286,7 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
 
 /// Reports a remote audit device that is the only required one. One working required device is enough for a
 /// request, so two collectors are not a single point of failure.
-fn of_remote_audit(node: &Node) -> Option<Finding> {
+fn of_remote_audit(node: &Node, cluster: &Cluster) -> Option<Finding> {
     let devices = node.audit().devices()?;
     let required: Vec<_> = devices.iter().filter(|(.., is_required)| *is_required).collect();
     let [(name, "socket" | "http" | "syslog", _)] = required.as_slice() else { return None };
@@ -291,7 +294,8 @@ fn of_remote_audit(node: &Node) -> Option<Finding> {
     let problem =
         format!("{name} is the only required audit device: without its collector, every request is refused");
     let options = BTreeMap::from([("file_path".to_owned(), "fallback.jsonl".to_owned())]);
-    let command = format!("conclave audit enable -path=fallback file {}", with_rotation(options));
+    let command =
+        format!("conclave audit enable -path=fallback file {}", with_rotation(node, cluster, options));
     Some(Finding::new("audit-collector", problem, "Add a file beside it").with_command(command))
 }
 
@@ -338,7 +342,7 @@ fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     if node.audit().devices().is_none() {
         let problem = "There is no audit device: nobody can tell who has read or changed a secret";
         let options = BTreeMap::from([("file_path".to_owned(), "audit.jsonl".to_owned())]);
-        let command = format!("conclave audit enable file {}", with_rotation(options));
+        let command = format!("conclave audit enable file {}", with_rotation(node, cluster, options));
         return Ok(vec![Finding::new("audit", problem, "Enable one").with_command(command)]);
     }
 
@@ -355,41 +359,13 @@ fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
         }
     }
 
-    for device in plan::audit_devices(cluster, None)?.unwrap_or_default().devices {
-        let path = device.options.get("file_path").or(device.options.get("path"));
-        let is_stream = path.is_some_and(|path| Stream::of_file_path(path).is_some());
-        if device.r#type == "file" && !is_stream && !is_set(&device.options, "rotate_max_files") {
-            let remedy = "Enable it again with rotation, which deletes the oldest records. It misses the requests between the two commands";
-            let name = quoted(&device.name);
-            let options = with_rotation(device.options);
-            let description = match device.description.as_str() {
-                "" => String::new(),
-                text => format!(" -description={}", quoted(text)),
-            };
-            findings.push(
-                unbounded(&device.name, remedy)
-                    .with_command(format!("conclave audit disable {name}"))
-                    .with_command(format!("conclave audit enable -path={name}{description} file {options}")),
-            );
-        }
+    let enabled = plan::audit_devices(cluster, None)?.unwrap_or_default().devices;
+    for device in enabled.iter().filter(|device| allowances::grows_without_limit(device)) {
+        let remedy = "Enable it again with rotation, which deletes the oldest records. It misses the requests between the two commands";
+        let commands = allowances::enable_again(node, cluster, device).into();
+        findings.push(Finding { commands, ..unbounded(&device.name, remedy) });
     }
     Ok(findings)
-}
-
-fn is_set(options: &BTreeMap<String, String>, name: &str) -> bool {
-    options.get(name).is_some_and(|number| number.parse::<u64>().is_ok_and(|number| number > 0))
-}
-
-/// Formats the options of a file device as command arguments, and adds rotation limits where they are not
-/// set.
-fn with_rotation(mut options: BTreeMap<String, String>) -> String {
-    for (name, suggested) in [("rotate_bytes", 1_u64 << 30), ("rotate_max_files", 10)] {
-        if !is_set(&options, name) {
-            options.insert(name.to_owned(), suggested.to_string());
-        }
-    }
-    let arguments: Vec<_> = options.iter().map(|(name, text)| quoted(&format!("{name}={text}"))).collect();
-    arguments.join(" ")
 }
 
 fn of_certificates(node: &Node) -> Vec<Finding> {

@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 
 use self::query::Query;
 use super::common::change;
+use super::common::one_node::name_source;
 use super::trimmed;
 use crate::input;
 use crate::local::{AuditVerify, Local};
@@ -22,8 +23,6 @@ use crate::session::Session;
 
 /// Exit code for an audit log that was changed, or could not be verified.
 const CODE_CHANGED: u8 = 2;
-/// The options that limit the files of a device, as `doctor` suggests them.
-const ROTATION: &str = "rotate_bytes=1073741824 rotate_max_files=10";
 const NO_DEVICE_LEFT: &str = "No audit device is left: requests are not recorded, and most alerts are off. \
     Enable one with 'conclave audit enable'";
 
@@ -108,22 +107,22 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
     }
     .to_body();
 
-    let answer = client.send(Request::put(format!("sys/audit/{path}"), body)).await?;
+    let answer = change::send(client, Request::put(format!("sys/audit/{path}"), body)).await?;
     let mut report =
         change::done(&answer, &format!("Success! Enabled the {} audit device at: {path}/", args.device));
 
     if args.device == "file" && grows_without_limit(&options) {
-        report.warn(format!(
+        report.warn(
             "This device's files grow until their disk is full, and then requests are refused. Unless logrotate or \
-             another tool deletes them, disable the device, and enable it again with {ROTATION}"
-        ));
+             another tool deletes them, set a limit: 'conclave doctor' prints the commands, with one that fits the disk",
+        );
     }
     if args.device != "file" && enabled_devices(client).await.is_some_and(|all| is_only_required(&all, &path))
     {
-        report.warn(format!(
+        report.warn(
             "This is the only required audit device: without its collector, every request is refused. Add a file \
-             beside it: conclave audit enable -path=fallback file file_path=fallback.jsonl {ROTATION}"
-        ));
+             beside it: 'conclave doctor' prints the command",
+        );
     }
     Ok(report)
 }
@@ -184,7 +183,7 @@ async fn list(client: &Client, detailed: bool) -> Result<Report, Failure> {
         false => short(&devices),
         true => in_detail(&devices),
     };
-    Ok(Report::new(shown, answer.data()))
+    Ok(name_source(Report::new(shown, answer.data()), client, &answer))
 }
 
 fn short(devices: &AuditDevices) -> String {
@@ -255,8 +254,20 @@ fn render(report: &Value) -> String {
     ];
     let mut shown = table::columns(["Key", "Value"], &rows.map(|(title, value)| [title.to_owned(), value]));
 
+    if let Some(reason) = report["deleted_for"].as_str() {
+        let why =
+            if reason == "disk-space" { "early, for lack of disk space" } else { "by rotate_max_files" };
+        shown.push_str(&format!(
+            "\nThe node has deleted the lines before number {} {why}.\n",
+            report["first"]
+        ));
+    }
+
     if report["whole"] == true {
-        shown.push_str("\nThe audit log is intact: no line was edited, deleted, inserted or moved.\n");
+        let scope = if report["deleted_for"].is_null() { "" } else { " from there on" };
+        shown.push_str(&format!(
+            "\nThe audit log is intact{scope}: no line was edited, deleted, inserted or moved.\n"
+        ));
         if report["anchors_met"] == 0 {
             shown.push_str("To detect lines cut off at the end, or a wholly rewritten log, add --anchors.\n");
         }
