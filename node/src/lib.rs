@@ -15,6 +15,7 @@
 //! cluster                           a member's replica: views, proposals, peers
 //! raft, seal, audit, backup         consensus; keys; the audit log; backup files and slots (`recover` is a tool on `raft`)
 //! config, certificates, member_api  settings; certificates and TLS; calls to a member's API
+//! jobs                              which periodic jobs keep failing
 //! fair                              queues for what is scarce, by caller
 //! auto_seal                         static keys and keys in a KMS
 //! envelope, failure, fault, heap, kubernetes, logging, metrics, registry, request_syntax, version
@@ -41,6 +42,7 @@ pub mod health;
 #[cfg(target_env = "gnu")]
 mod heap;
 pub mod http;
+pub mod jobs;
 mod kubernetes;
 mod limit;
 pub mod logging;

@@ -44,6 +44,7 @@ use crate::discovery;
 use crate::disk::Disk;
 use crate::fault::Faults;
 use crate::formation::FormationState;
+use crate::jobs::Jobs;
 use crate::raft::roster::epoch;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::roster::peer_book::{PEER_BOOK_FILE, PeerBook};
@@ -97,6 +98,7 @@ pub struct Node {
     pub entry: OwnEntry,
     /// Why this node cannot go on.
     pub faults: Faults,
+    pub jobs: Jobs,
     /// The disk of the data directory.
     pub disk: Disk,
     /// The disk of its audit files.
@@ -178,6 +180,7 @@ impl Node {
             rejoining: ArcSwapOption::from_pointee(loss.as_ref().map(|loss| loss.explain(NOT_ASKED_YET))),
             loss: parking_lot::Mutex::new(loss),
             faults: Faults::default(),
+            jobs: Jobs::default(),
             formation: FormationState::default(),
             has_moved: has_moved(&config, &entry.address(&config), own_id)?,
             entry,

@@ -25,6 +25,8 @@ pub(super) struct AdoptedFormat {
     /// The data directory. The lock is held while the directory is being marked.
     directory: Mutex<PathBuf>,
     first_inquiry: OnceCell<()>,
+    /// Why the last attempt to mark the directory has failed.
+    error: parking_lot::Mutex<Option<String>>,
 }
 
 impl AdoptedFormat {
@@ -36,6 +38,7 @@ impl AdoptedFormat {
             allowed: allowed.unwrap_or(NEWEST).min(NEWEST),
             directory: directory.to_owned().into(),
             first_inquiry: OnceCell::new(),
+            error: parking_lot::Mutex::default(),
         }
     }
 
@@ -54,6 +57,7 @@ impl AdoptedFormat {
         let directory = locked.clone();
         match blocking(move || format::adopt(&directory, number)).await {
             Ok(Ok(was_older)) => {
+                *self.error.lock() = None;
                 self.number.fetch_max(number, Ordering::Release);
                 if was_older && number == NEWEST {
                     tracing::info!(
@@ -62,9 +66,7 @@ impl AdoptedFormat {
                     );
                 }
             }
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "the data directory could not be marked with this release's format");
-            }
+            Ok(Err(error)) => *self.error.lock() = Some(error.to_string()),
             // The node is stopping.
             Err(_) => {}
         }
@@ -94,6 +96,11 @@ impl Cluster {
     pub async fn adopt_newest_format(&self) -> bool {
         let target = self.format.target();
         self.all_support_format(target).await && self.format.get() >= target
+    }
+
+    /// Returns why the data directory could not be marked with a newer format, if the last attempt has failed.
+    pub fn format_error(&self) -> Option<String> {
+        self.format.error.lock().clone()
     }
 
     pub fn storage_format(&self) -> u32 {

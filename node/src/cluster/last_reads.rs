@@ -54,7 +54,7 @@ impl LastReads {
 
 impl Cluster {
     /// Commits the gathered reads. If that fails or is cancelled, the remaining reads wait for the next call.
-    pub async fn commit_last_reads(&self) {
+    pub async fn commit_last_reads(&self) -> Result<(), Failure> {
         let mut reads = self.last_reads.uncommitted.lock().await;
         for gathered in self.last_reads.gathered.iter() {
             if reads.len() < PENDING_MAX {
@@ -62,7 +62,7 @@ impl Cluster {
             }
         }
         if reads.is_empty() || self.is_cut_off() || !self.all_support_format(trash::SINCE_FORMAT).await {
-            return;
+            return Ok(());
         }
 
         // Of two reads of a secret, a later hour must be written last.
@@ -70,15 +70,13 @@ impl Cluster {
         reads.dedup();
         while !reads.is_empty() {
             let first = reads.len().saturating_sub(BATCH);
-            match self.commit_batch(&reads[first..]).await {
-                Ok(true) => reads.truncate(first),
-                Ok(false) => return,
-                Err(failure) => {
-                    return tracing::debug!(%failure, "the last reads of secrets are committed later");
-                }
+            if !self.commit_batch(&reads[first..]).await? {
+                return Ok(());
             }
+            reads.truncate(first);
         }
         reads.shrink_to_fit();
+        Ok(())
     }
 
     /// Commits one batch of reads. Returns `false` if it conflicted because the mounts changed meanwhile.

@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use super::Cluster;
 use crate::backup::slot::{self, RestoreMarker};
 use crate::failure::Failure;
-use crate::metrics;
 use crate::registry::{METHODS, RECORD_TYPES};
 
 /// Records that one transaction deletes.
@@ -38,13 +37,13 @@ pub struct Sweep {
 
 impl Sweep {
     /// Deletes some records, if any are left.
-    pub async fn round(&mut self, cluster: &Cluster) {
-        if let Err(error) = self.try_round(cluster).await {
-            metrics::background_failure("clearing what a restore replaced", "error");
-            tracing::debug!(%error, "what a restore replaced is not cleared yet");
+    pub async fn round(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+        let outcome = self.try_round(cluster).await;
+        if outcome.is_err() {
             // The cursor has moved past records that were not deleted.
             self.from.clear();
         }
+        outcome
     }
 
     async fn try_round(&mut self, cluster: &Cluster) -> Result<(), Failure> {

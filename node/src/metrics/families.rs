@@ -25,10 +25,7 @@ const COUNTERS: &[(&str, &str)] = &[
         super::LOGINS_FAILED,
         "Failed logins, by login method; a wrong passcode of a second factor counts as mfa.",
     ),
-    (
-        super::BACKGROUND_FAILURES,
-        "Failed background work of the leader, which is retried, by kind of work and reason.",
-    ),
+    (super::BACKGROUND_FAILURES, "Failed background work, which is retried, by kind of work and reason."),
     (super::ALERTS, "Alerts about unusual requests, by rule. Counted by the leader."),
     (super::LEASES_REFUSED, "Leases refused by a quota, by the quota's name."),
     (super::BACKUP_FAILURES, "Failed backups, which are retried, by schedule."),

@@ -47,6 +47,8 @@ pub enum Question {
         time: Duration,
     },
     Doctor,
+    /// Asks for the member's periodic jobs that are not known to work.
+    Jobs,
     /// Passes a node's request to join on to the leader. The member that asks has checked its proof.
     Admit(Value),
     /// Asks whether the member can open the slots of a seal configuration, or just the slot `only`. `config`
@@ -160,6 +162,7 @@ impl Service {
                     .map_err(reason)
             }
             Question::Doctor => sys::doctor::examine_here(self).await,
+            Question::Jobs => Ok(json!(self.node.jobs.statuses(cluster.leader() == Some(cluster.node_id)))),
             Question::NextRootKey { config, wrapped } => {
                 sys::root_key::prepare_here(self, &config, &wrapped).await.map_err(reason)
             }

@@ -19,6 +19,7 @@ use crate::audit::{ClientActivity, Reads};
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::cluster::reported::{WAITING_MAX, WHAT};
+use crate::jobs::{Job, JobError};
 use crate::metrics;
 use crate::node::Node;
 use crate::registry::ENGINES;
@@ -35,7 +36,7 @@ const REPORTED_MAX: usize = 200_000;
 /// The approximate size limit of one message, which consists mostly of paths.
 const MESSAGE_BYTES: usize = 1024 * 1024;
 
-pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
+pub async fn run(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut reporter = Reporter::default();
     loop {
         tick(&cluster, PAUSE).await;
@@ -53,7 +54,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if reporter.waiting.len() < WAITING_MAX {
             reporter.waiting.extend(cluster.queues.heavy.take_activities());
         }
-        reporter.send(&cluster).await;
+        job.note(reporter.send(&cluster).await);
     }
 }
 
@@ -184,10 +185,11 @@ impl Reporter {
 
     /// Sends the waiting reports to the leader. Reports that may not have arrived are sent again, because
     /// counting a little twice is better than missing it.
-    async fn send(&mut self, cluster: &Cluster) {
-        let Some(leader) = cluster.leader().filter(|_| !self.waiting.is_empty()) else { return };
+    async fn send(&mut self, cluster: &Cluster) -> Result<(), JobError> {
+        let Some(leader) = cluster.leader().filter(|_| !self.waiting.is_empty()) else { return Ok(()) };
         if leader == cluster.node_id {
-            return cluster.reported.add(self.waiting.drain(..).collect());
+            cluster.reported.add(self.waiting.drain(..).collect());
+            return Ok(());
         }
 
         while !self.waiting.is_empty() {
@@ -201,13 +203,10 @@ impl Reporter {
             let count = activities.len();
 
             let request = ReportActivityRequest { activities };
-            if let Err(error) = cluster.peers.report_activity(leader, request, Instant::now() + TIMEOUT).await
-            {
-                tracing::debug!(%error, "the leader has not accepted what clients did here yet");
-                return;
-            }
+            cluster.peers.report_activity(leader, request, Instant::now() + TIMEOUT).await?;
             self.waiting.drain(..count);
         }
+        Ok(())
     }
 }
 

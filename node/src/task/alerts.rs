@@ -17,12 +17,14 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::activity::refresh;
-use super::background_job::commit;
+use super::background_job::try_commit;
 use super::leadership::unsealed_leader;
 use super::outbox::{WHAT, send_unqueued};
 use crate::audit::Records;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
+use crate::failure::Failure;
+use crate::jobs::{Job, JobError};
 use crate::metrics;
 use crate::node::Node;
 use crate::seal::Unsealed;
@@ -34,7 +36,7 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 /// The most messages that are being sent without the outbox. Further messages are dropped.
 const UNQUEUED_MAX: usize = 64;
 
-pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
+pub async fn run(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut unqueued = JoinSet::new();
     let (mut detector, mut settings, mut is_known_to_all) = (None, Settings::default(), false);
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
@@ -47,6 +49,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             continue;
         };
 
+        job.succeed_if_quiet();
         let has_queued = cluster.plan(&unsealed, |ctx| queue::is_empty(ctx)) != Ok(true);
         if detector.is_none() && cluster.reported.is_empty() && !has_queued {
             continue;
@@ -59,7 +62,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         }
 
         if detector.is_none() {
-            detector = load(&cluster, &unsealed).await;
+            detector = load(&cluster, &unsealed).await.map_err(|error| job.fail(error)).ok();
         }
         // Reports stay queued until the earlier alerts could be loaded.
         let Some(detector) = &mut detector else { continue };
@@ -68,11 +71,15 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         refresh(&cluster, &unsealed, &mut settings);
         if !activities.is_empty() {
             pace.stay_active();
-            run_blocking(|| cluster.plan(&unsealed, |ctx| detect(ctx, detector, &settings, &activities)));
+            run_blocking(|| {
+                cluster.plan(&unsealed, |ctx| detect(&job, ctx, detector, &settings, &activities))
+            });
         }
         if has_queued {
             let taken = cluster.plan(&unsealed, |ctx| detector.take_queued(ctx, &settings));
-            let _tried_again_in_the_next_round = commit(&cluster, taken, WHAT).await;
+            if let Err(error) = try_commit(&cluster, taken).await {
+                job.fail(error);
+            }
         }
 
         for alert in detector.take_raised() {
@@ -94,22 +101,31 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             }
         }
 
-        write(&cluster, &unsealed, detector).await;
-    }
-}
-
-fn detect(ctx: &Context<'_>, detector: &mut Detector, settings: &Settings, activities: &[Activity]) {
-    for activity in activities {
-        if let Err(error) = detector.observe(ctx, settings, activity) {
-            tracing::error!(%error, "what a client did cannot be judged");
+        if let Err(error) = write(&cluster, &unsealed, detector).await {
+            job.fail(error);
         }
     }
 }
 
-async fn load(cluster: &Cluster, unsealed: &Unsealed) -> Option<Detector> {
-    cluster.read_index.catch_up(Instant::now() + CATCH_UP).await.ok()?;
+fn detect(
+    job: &Job,
+    ctx: &Context<'_>,
+    detector: &mut Detector,
+    settings: &Settings,
+    activities: &[Activity],
+) {
+    for activity in activities {
+        if let Err(error) = detector.observe(ctx, settings, activity) {
+            job.fail(error);
+        }
+    }
+}
+
+async fn load(cluster: &Cluster, unsealed: &Unsealed) -> Result<Detector, JobError> {
+    let confirmed = cluster.read_index.catch_up(Instant::now() + CATCH_UP).await;
+    confirmed.map_err(|_| Failure::NoLeader { waited: CATCH_UP })?;
     let load = || cluster.view_now(|view, now_ms| Detector::load(view, &unsealed.barrier, now_ms));
-    run_blocking(load).inspect_err(|error| tracing::error!(%error, "the alerts cannot be read")).ok()
+    Ok(run_blocking(load)?)
 }
 
 fn publish(node: &Node, unsealed: &Unsealed, alert: &Alert) {
@@ -124,21 +140,15 @@ fn publish(node: &Node, unsealed: &Unsealed, alert: &Alert) {
     let _nobody_waits = devices.offer(record);
 }
 
-async fn write(cluster: &Cluster, unsealed: &Unsealed, detector: &mut Detector) {
-    let txn = match cluster.plan(unsealed, |ctx| detector.plan(ctx)) {
-        Ok(Some(txn)) => txn,
-        Ok(None) => return,
-        Err(error) => return tracing::error!(%error, "the alerts cannot be written"),
-    };
-
-    match cluster.propose(txn).await {
-        Ok(Outcome::Applied { revision }) => detector.committed(revision),
-        Ok(Outcome::Conflict { .. }) => {
-            if let Some(current) = load(cluster, unsealed).await {
-                let before = std::mem::replace(detector, current);
-                detector.replace(before);
-            }
+async fn write(cluster: &Cluster, unsealed: &Unsealed, detector: &mut Detector) -> Result<(), JobError> {
+    let Some(txn) = cluster.plan(unsealed, |ctx| detector.plan(ctx))? else { return Ok(()) };
+    match cluster.propose(txn).await? {
+        Outcome::Applied { revision } => detector.committed(revision),
+        Outcome::Conflict { .. } => {
+            let current = load(cluster, unsealed).await?;
+            let before = std::mem::replace(detector, current);
+            detector.replace(before);
         }
-        Err(error) => tracing::debug!(%error, "the alerts are not written yet"),
     }
+    Ok(())
 }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::audit::plan_anchors;
-use conclave_proto::txn::Outcome;
 use tokio::time::Instant;
 
+use super::background_job::commit;
 use crate::audit::AuditLog;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
+use crate::jobs::Job;
 use crate::service::{Service, plan};
 
 /// Interval at which heads are saved. Only the hash chain itself protects lines that were written since the
@@ -21,7 +22,7 @@ const NOTE_PAUSE: Duration = Duration::from_secs(60);
 /// heads.
 const POLL_PAUSE: Duration = Duration::from_secs(2);
 
-pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let audit_log = Arc::clone(service.node().audit());
     let mut due = Instant::now();
     loop {
@@ -33,7 +34,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
         }
         audit_log.probe_failing();
 
-        if due <= Instant::now() && note(&audit_log, &cluster).await {
+        if due <= Instant::now() && note(&job, &audit_log, &cluster).await {
             due = Instant::now() + NOTE_PAUSE;
         }
     }
@@ -41,27 +42,16 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
 
 /// Saves the heads of this node's audit logs in the replicated state. Returns `false` if that should be
 /// retried at the next poll.
-async fn note(audit_log: &AuditLog, cluster: &Cluster) -> bool {
+async fn note(job: &Job, audit_log: &AuditLog, cluster: &Cluster) -> bool {
     let Some(unsealed) = cluster.seal.unsealed() else { return false };
     if cluster.fence.is_fenced() || cluster.leader().is_none() {
         return false;
     }
 
     let standings = audit_log.standings();
-    match cluster.plan(&unsealed, |ctx| plan_anchors(ctx, &standings)) {
-        // Nothing has been recorded yet, or nothing new.
-        Ok(None) => standings.iter().any(|standing| standing.head.number > 0),
-        Ok(Some(txn)) => match cluster.propose(txn).await {
-            Ok(Outcome::Applied { .. }) => true,
-            Ok(Outcome::Conflict { .. }) => false,
-            Err(error) => {
-                tracing::debug!(%error, "the heads of the audit logs are not saved in the cluster yet");
-                false
-            }
-        },
-        Err(error) => {
-            tracing::error!(%error, "the heads of the audit logs cannot be saved in the cluster");
-            true
-        }
-    }
+    let planned = cluster.plan(&unsealed, |ctx| plan_anchors(ctx, &standings));
+    // The first records of an audit log are saved without a pause.
+    let is_up_to_date =
+        matches!(planned, Ok(None)) && standings.iter().any(|standing| standing.head.number > 0);
+    commit(cluster, planned, job).await == Ok(true) || is_up_to_date
 }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
+use crate::jobs::Job;
 use crate::raft::membership::guard::{STATUS_TIMEOUT, is_disk_full};
 use crate::raft::membership::placement::spare_for;
 use crate::raft::{Member, MembershipError, Role};
@@ -28,7 +29,7 @@ const GRACE: Duration = Duration::from_secs(600);
 /// over, and the request follows to the new leader, where it should find the work still to do, and report it.
 const REQUEST_HEAD_START: Duration = Duration::from_secs(2);
 
-pub async fn run(cluster: Arc<Cluster>) {
+pub async fn run(job: Job, cluster: Arc<Cluster>) {
     let (mut leads_since, mut healthy_since) = (None, BTreeMap::new());
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
@@ -45,11 +46,11 @@ pub async fn run(cluster: Arc<Cluster>) {
         }
 
         if let Err(error) = cluster.membership.complete().await {
-            tracing::debug!(%error, "a change of the membership is not completed yet");
+            job.fail(error);
         }
 
         let settings = Settings::of(&cluster).unwrap_or_else(|error| {
-            tracing::debug!(%error, "autopilot's settings cannot be read");
+            job.fail(error);
             Settings::unread()
         });
         cluster.membership.prefer_leaders(candidates_in(&cluster, &settings.leader_zone));
@@ -61,7 +62,7 @@ pub async fn run(cluster: Arc<Cluster>) {
                 if silent.min(led).as_secs() >= settings.spare_after_s
                     && let Err(error) = replace_by_spare(&cluster, &settings, &member).await
                 {
-                    tracing::debug!(%error, "a dead voter is not replaced yet");
+                    job.fail(error);
                 }
                 if is_overdue(&settings, silent, led) {
                     clean_up(&cluster, &settings, &member).await;
@@ -70,7 +71,7 @@ pub async fn run(cluster: Arc<Cluster>) {
                 if since.elapsed().as_secs() < settings.stabilization_s {
                     healthy_since.insert(member.node_id, since);
                 } else if let Err(error) = cluster.membership.promote(member.node_id).await {
-                    tracing::debug!(%error, "a learner was not promoted yet");
+                    job.fail(error);
                 }
             }
         }
@@ -78,8 +79,9 @@ pub async fn run(cluster: Arc<Cluster>) {
         if leads_since.elapsed() >= REQUEST_HEAD_START
             && let Err(error) = complete_demotions(&cluster, &settings).await
         {
-            tracing::debug!(%error, "a voter was not demoted yet");
+            job.fail(error);
         }
+        job.succeed_if_quiet();
     }
 }
 

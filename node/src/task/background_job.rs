@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
-use crate::metrics;
+use crate::jobs::{Job, JobError};
 use crate::registry::{ENGINES, METHODS};
 use crate::seal::Unsealed;
 
@@ -31,8 +31,7 @@ type Next = fn(&mut Context<'_>) -> Result<Option<Txn>, Error>;
 
 /// One kind of work.
 pub struct BackgroundJob {
-    /// Its name in logs and metrics.
-    what: &'static str,
+    job: Job,
     next: Next,
     /// Consecutive failures.
     failures: u32,
@@ -40,22 +39,24 @@ pub struct BackgroundJob {
 }
 
 impl BackgroundJob {
-    pub fn all() -> [Self; 9] {
+    /// Returns all kinds of work, each as a sibling of `job`.
+    pub fn all(job: &Job) -> [Self; 9] {
+        let new = |name, next: Next| Self::new(job.sibling(name), next);
         [
-            Self::new("keeping the mounts", next_of_mounts),
-            Self::new("clearing tokens", token::clear::next_batch),
-            Self::new("tidying tokens", token::tidy::next_batch),
-            Self::new("clearing secret ids", conclave_logins::clear_approles),
-            Self::new("clearing groups", identity::clear::next_batch),
-            Self::new("clearing MFA secrets", mfa::clear::next_batch),
-            Self::new("revoking leases", lease::revoke::next_batch),
-            Self::new("rotating keys of identity tokens", identity::oidc::next_batch),
-            Self::new("removing previews", conclave_teams::preview::next_batch),
+            new("keeping the mounts", next_of_mounts),
+            new("clearing tokens", token::clear::next_batch),
+            new("tidying tokens", token::tidy::next_batch),
+            new("clearing secret ids", conclave_logins::clear_approles),
+            new("clearing groups", identity::clear::next_batch),
+            new("clearing MFA secrets", mfa::clear::next_batch),
+            new("revoking leases", lease::revoke::next_batch),
+            new("rotating keys of identity tokens", identity::oidc::next_batch),
+            new("removing previews", conclave_teams::preview::next_batch),
         ]
     }
 
-    fn new(what: &'static str, next: Next) -> Self {
-        Self { what, next, failures: 0, not_before: None }
+    fn new(job: Job, next: Next) -> Self {
+        Self { job, next, failures: 0, not_before: None }
     }
 
     /// Does the pending work, unless the job is pausing after a failure.
@@ -67,7 +68,7 @@ impl BackgroundJob {
         for _ in 0..PIECES_PER_ROUND_MAX {
             // Some jobs compute for long: generating a transit key can take seconds.
             let planned = run_blocking(|| cluster.plan(unsealed, |ctx| piece(ctx, self.next)));
-            let committed = commit(cluster, planned, self.what).await;
+            let committed = commit(cluster, planned, &self.job).await;
             self.note(committed.is_err(), Instant::now());
             if committed != Ok(true) {
                 return;
@@ -114,39 +115,33 @@ fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     Ok(batch)
 }
 
-/// The failure has been logged and counted.
+/// The failure has been noted in its job.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failed;
 
-/// Commits a planned transaction, and logs and counts any failure. Returns `true` if there was a transaction
+/// Commits a planned transaction, and notes the outcome in `job`. Returns `true` if there was a transaction
 /// and it was applied.
 pub async fn commit(
     cluster: &Cluster,
     planned: Result<Option<Txn>, Error>,
-    what: &'static str,
+    job: &Job,
 ) -> Result<bool, Failed> {
-    let failed = || {
-        metrics::background_failure(what, "error");
-        Failed
-    };
-    match planned {
-        Ok(None) => Ok(false),
-        Ok(Some(txn)) => match cluster.propose(txn).await {
-            Ok(Outcome::Applied { .. }) => Ok(true),
-            // Another change came in between. The next round plans again.
-            Ok(Outcome::Conflict { .. }) => {
-                metrics::background_failure(what, "conflict");
-                Ok(false)
-            }
-            Err(error) => {
-                tracing::debug!(%error, what, "not committed");
-                Err(failed())
-            }
-        },
-        Err(error) => {
-            tracing::error!(%error, what, "background work failed");
-            Err(failed())
+    match try_commit(cluster, planned).await {
+        // The next round plans again, and needs no pause before that.
+        Err(JobError::Conflict) => {
+            job.fail(JobError::Conflict);
+            Ok(false)
         }
+        outcome => job.note(outcome).ok_or(Failed),
+    }
+}
+
+/// Commits a planned transaction. Returns whether there was one.
+pub async fn try_commit(cluster: &Cluster, planned: Result<Option<Txn>, Error>) -> Result<bool, JobError> {
+    let Some(txn) = planned? else { return Ok(false) };
+    match cluster.propose(txn).await? {
+        Outcome::Applied { .. } => Ok(true),
+        Outcome::Conflict { .. } => Err(JobError::Conflict),
     }
 }
 
@@ -156,7 +151,7 @@ mod tests {
 
     #[test]
     fn pauses_grow_while_it_fails_and_end_when_it_does_not() {
-        let mut job = BackgroundJob::new("testing", |_| Ok(None));
+        let mut job = BackgroundJob::new(crate::jobs::Jobs::default().of_leader("testing"), |_| Ok(None));
         let now = Instant::now();
         let mut pauses = Vec::new();
         for _ in 0..40 {

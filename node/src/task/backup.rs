@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::backup_schedule::{Job, Stop};
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
+use crate::jobs;
 use crate::node::Node;
 use crate::raft::ProposeError;
 
@@ -35,7 +36,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The nice value of the backup's thread, so that it gives way to the threads that answer requests.
 const NICENESS: i32 = 10;
 
-pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
+pub async fn run(starting: jobs::Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut running = BTreeMap::<String, AbortOnDropHandle<()>>::new();
     let mut seen = BTreeSet::new();
     loop {
@@ -46,7 +47,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         }
 
         let schedules = schedules(&cluster).unwrap_or_else(|error| {
-            tracing::error!(%error, "the backup schedules cannot be read");
+            starting.fail(error);
             Vec::new()
         });
         for (name, schedule) in schedules {
@@ -60,9 +61,10 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
                     running.insert(name, AbortOnDropHandle::new(tokio::spawn(job)));
                 }
                 Ok(None) => {}
-                Err(error) => tracing::error!(%error, schedule = name, "a backup cannot be started"),
+                Err(error) => starting.fail(error),
             }
         }
+        starting.succeed_if_quiet();
     }
 }
 

@@ -8,9 +8,11 @@ use conclave_kernel::format;
 use conclave_proto::peer::RenewCertificateRequest;
 use tokio::time::Instant;
 
+use super::background_job::Failed;
 use crate::certificates::validity_of;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
+use crate::jobs::{Job, JobError};
 use crate::node::Node;
 use crate::service::Service;
 use crate::service::sys::node_key::{self, KeySettings, is_certificate_due};
@@ -25,27 +27,16 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How long the leader may take to sign.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-type Error = Box<dyn std::error::Error + Send + Sync>;
-
-pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let node = service.node();
-    let mut last_logged = String::new();
+    let ca_job = node.jobs.of_leader("maintaining the cluster's CA");
     let mut pause = PAUSE;
     let mut sealed = cluster.seal.watch();
     loop {
-        pause = match round(&service, &cluster).await {
-            Ok(()) => {
-                last_logged.clear();
-                if is_certificate_due(node, &cluster) { PAUSE_MAX.min(pause * 2) } else { PAUSE }
-            }
-            Err(error) => {
-                let error = error.to_string();
-                if error != last_logged {
-                    tracing::warn!(error, "this node's key or certificate could not be renewed yet");
-                    last_logged = error;
-                }
-                RETRY
-            }
+        pause = match round(&job, &ca_job, &service, &cluster).await {
+            Err(Failed) => RETRY,
+            Ok(()) if is_certificate_due(node, &cluster) => PAUSE_MAX.min(pause * 2),
+            Ok(()) => PAUSE,
         };
 
         tokio::select! {
@@ -57,7 +48,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     }
 }
 
-async fn round(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Error> {
+async fn round(job: &Job, ca_job: &Job, service: &Arc<Service>, cluster: &Cluster) -> Result<(), Failed> {
     let node = service.node();
     if cluster.fence.is_fenced() {
         return Ok(());
@@ -67,17 +58,17 @@ async fn round(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Error> {
         // Maintain the CA first, so that a cluster that was off for years comes back with both a valid CA and
         // valid certificates.
         if cluster.leader() == Some(cluster.node_id) && !node.tls.lacks_peer_key() {
-            cluster_ca::maintain(service, cluster).await?;
+            ca_job.note(cluster_ca::maintain(service, cluster).await).ok_or(Failed)?;
         }
         if node.tls.lacks_peer_key() || cluster.all_support_format(format::NODE_KEYS).await {
-            return Ok(node_key::refresh(node, cluster).await?);
+            return job.note(node_key::refresh(node, cluster).await).ok_or(Failed);
         }
     }
 
     if node.tls.identity().has_one_key()
         && (is_certificate_due(node, cluster) || has_newer_authority(node, cluster) == Some(true))
     {
-        renew_at_leader(node, cluster).await?;
+        job.note(renew_at_leader(node, cluster).await).ok_or(Failed)?;
         tracing::info!("renewed this node's certificate");
     }
     Ok(())
@@ -91,23 +82,24 @@ fn has_newer_authority(node: &Node, cluster: &Cluster) -> Option<bool> {
     Some(end(stored.certificate_pem())? > end(node.tls.identity().ca_pem())?)
 }
 
-async fn renew_at_leader(node: &Node, cluster: &Cluster) -> Result<(), Error> {
-    let leader = cluster.leader().ok_or("there is no leader")?;
+async fn renew_at_leader(node: &Node, cluster: &Cluster) -> Result<(), JobError> {
+    let leader = cluster.leader().ok_or_else(|| JobError::Passing("there is no leader".to_owned()))?;
     let _one_at_a_time = cluster.replacing_key.lock().await;
     node_key::have_pinned(node, cluster).await?;
 
     let identity = node.tls.identity();
-    let request =
-        RenewCertificateRequest { csr_pem: identity.key().csr_pem()?, names: node.certificate_names() };
+    let csr_pem = identity.key().csr_pem().map_err(JobError::lasting)?;
+    let request = RenewCertificateRequest { csr_pem, names: node.certificate_names() };
     let response = if leader == cluster.node_id {
         node_key::sign(cluster, cluster.node_id, &request)?
     } else {
         cluster.peers.renew_certificate(leader, request, Instant::now() + TIMEOUT).await?
     };
-    Ok(node.adopt(identity.renewed(response.certificate_pem, response.ca_pem)?)?)
+    let renewed = identity.renewed(response.certificate_pem, response.ca_pem);
+    renewed.and_then(|renewed| node.adopt(renewed)).map_err(JobError::lasting)
 }
 
-pub async fn report_copies(cluster: Arc<Cluster>) {
+pub async fn report_copies(job: Job, cluster: Arc<Cluster>) {
     let mut reported = BTreeSet::new();
     loop {
         tick(&cluster, RETRY).await;
@@ -115,9 +107,15 @@ pub async fn report_copies(cluster: Arc<Cluster>) {
         reported.retain(|start_id| copies.iter().any(|copy| copy.start_id == *start_id));
 
         // One at a time, so that a flood of copies cannot push all other alerts out at once.
-        let Some(copy) = copies.iter().find(|copy| !reported.contains(&copy.start_id)) else { continue };
+        let Some(copy) = copies.iter().find(|copy| !reported.contains(&copy.start_id)) else {
+            job.succeed();
+            continue;
+        };
         let path = format!("sys/cluster/copy/{}/{}", copy.node_id, copy.start_id);
-        if peer_unseal::raise_alert(&cluster, copy.node_id, Some(copy.address), &path).await.is_ok() {
+        if job
+            .note(peer_unseal::raise_alert(&cluster, copy.node_id, Some(copy.address), &path).await)
+            .is_some()
+        {
             reported.insert(copy.start_id);
         }
     }

@@ -8,18 +8,17 @@ use crate::cluster::Cluster;
 use crate::cluster::clock::{ACCEPT_COMMAND, ACCEPTED_AFTER_MS, RecordedJump};
 use crate::cluster::pace::Pace;
 use crate::failure::Failure;
+use crate::jobs::Job;
 
 const PAUSE: Duration = Duration::from_millis(250);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// While the cluster runs, the state's time is never older than this.
 const IDLE_MS_MAX: u64 = 10 * 60 * 1_000;
 
-pub async fn run(cluster: Arc<Cluster>) {
+pub async fn run(job: Job, cluster: Arc<Cluster>) {
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
-        if let Err(error) = round(&cluster).await {
-            tracing::debug!(%error, "the state of the clocks is not recorded yet");
-        }
+        job.note(round(&cluster).await);
         tokio::select! {
             biased;
             () = pace.wait() => {}

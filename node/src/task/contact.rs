@@ -26,6 +26,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     loop {
         cluster.contacts.set_own_reasons(health::problems(&node).iter().map(Problem::to_reason).collect());
         probe_members(&cluster).await;
+        node.jobs.review(cluster.leader() == Some(cluster.node_id), all_serve(&cluster));
         // Log nothing right after the start, when the first contact or proof of leadership may still be on
         // its way.
         if began.elapsed() > SILENCE_MAX && !cluster.fence.is_fenced() {
@@ -33,6 +34,16 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         }
         tick(&cluster, PAUSE).await;
     }
+}
+
+/// Whether this node and all other members serve, as of the last round.
+fn all_serve(cluster: &Cluster) -> bool {
+    let serves = |member: &Member| {
+        let contact = cluster.contacts.of(member.node_id);
+        contact.is_some_and(|contact| contact.is_reached() && contact.reasons.is_empty())
+    };
+    cluster.own_reasons().is_empty()
+        && cluster.members().iter().filter(|member| member.node_id != cluster.node_id).all(serves)
 }
 
 async fn probe_members(cluster: &Cluster) {

@@ -10,6 +10,7 @@ use conclave_storage::reclaim;
 use crate::cluster::pace::tick;
 use crate::cluster::space::{NO_INODES, spare_bytes};
 use crate::disk::{MIB, Supply, Unit};
+use crate::jobs::{Job, JobError};
 use crate::node::{Node, ballast};
 
 /// Pause between checks.
@@ -24,13 +25,14 @@ pub enum Volume {
     Audit,
 }
 
-pub async fn run(node: Arc<Node>, volume: Volume) {
+pub async fn run(job: Job, node: Arc<Node>, volume: Volume) {
     let mut was_failing = false;
     let mut logged_shortage = None;
     loop {
         let measured = Arc::clone(&node);
+        let job = job.clone();
         let measure = move || match volume {
-            Volume::Data => check_data_disk(&measured),
+            Volume::Data => check_data_disk(&job, &measured),
             Volume::Audit => check_audit_disk(&measured),
         };
         // On a thread that may block: a disk that hangs must not hold up other tasks.
@@ -39,7 +41,7 @@ pub async fn run(node: Arc<Node>, volume: Volume) {
 
         // The audit folder exists only once there is a device, and a device that cannot use it reports that itself.
         if let Some(error) = error.as_ref().filter(|_| !was_failing && volume == Volume::Data) {
-            tracing::warn!(%error, "the free disk space cannot be determined or reserved");
+            tracing::warn!(%error, "the free disk space cannot be determined");
         }
         was_failing = error.is_some();
 
@@ -66,7 +68,8 @@ fn check_audit_disk(node: &Node) -> io::Result<()> {
     Ok(())
 }
 
-fn check_data_disk(node: &Node) -> io::Result<()> {
+/// Measures the disk and adjusts its reserve. Only the reserve is noted in `job`, because `doctor` measures by itself.
+fn check_data_disk(job: &Job, node: &Node) -> io::Result<()> {
     let data_dir = &node.config.data_dir;
     let Some(space) = node.disk.measure(data_dir)? else { return Ok(()) };
 
@@ -99,7 +102,8 @@ fn check_data_disk(node: &Node) -> io::Result<()> {
     let of_bytes = ballast::adjust(data_dir, space.bytes, needed_bytes);
     let of_inodes =
         space.inodes.map_or(Ok(()), |inodes| ballast::adjust(data_dir, inodes, inodes.kept_free()));
-    of_bytes.and(of_inodes)
+    job.note(of_bytes.and(of_inodes).map_err(JobError::lasting));
+    Ok(())
 }
 
 /// Returns how much of `supply` is free beyond `needed`. The result is negative if less is free.

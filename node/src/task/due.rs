@@ -27,7 +27,7 @@ use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
 use crate::failure::Failure;
 use crate::fair::Caller;
-use crate::metrics;
+use crate::jobs::{Job, JobError};
 use crate::registry::ENGINES;
 use crate::service::Service;
 use crate::service::effects::EffectRunner;
@@ -43,10 +43,8 @@ const AT_ONCE_MAX: usize = 64;
 const WAITING_MAX: usize = 1_024;
 /// A system that takes longer than this for a change counts as slow.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
-/// The name of this work in logs and metrics.
-const WHAT: &str = "what falls due";
 
-pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let executor = Arc::clone(&service.node().executor);
     let mut working = JoinSet::new();
     // Requests have their own tasks and their own client, so that a server that hangs delays no lease and no
@@ -111,6 +109,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
                 for entry in entries {
                     items.insert(entry.item.clone());
                     let work = DueWork {
+                        job: job.clone(),
                         service: Arc::clone(&service),
                         cluster: Arc::clone(&cluster),
                         effects: Arc::clone(&effects),
@@ -124,11 +123,9 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
                     working.spawn(work.process());
                 }
             }
-            Err(error) => {
-                tracing::error!(%error, "what falls due cannot be read");
-                metrics::background_failure(WHAT, "error");
-            }
+            Err(error) => job.fail(error),
         }
+        job.succeed_if_quiet();
     }
 }
 
@@ -152,6 +149,8 @@ fn next(
 
 /// One entry that is being processed.
 struct DueWork {
+    /// Gets the failures to decide or commit. Failures in other systems have the finding `failing`.
+    job: Job,
     service: Arc<Service>,
     cluster: Arc<Cluster>,
     effects: Arc<EffectRunner>,
@@ -263,8 +262,7 @@ impl DueWork {
                 Ok(Step::Blocked(intent, effect)) => (intent, Some(effect)),
                 Ok(Step::Commit(txn)) => (txn, None),
                 Err(error) => {
-                    tracing::error!(%error, "something that is due cannot be settled");
-                    metrics::background_failure(WHAT, "error");
+                    self.job.fail(error);
                     tokio::time::sleep(FAILURE_PAUSE).await;
                     return None;
                 }
@@ -277,9 +275,9 @@ impl DueWork {
                     }
                     return effect;
                 }
-                Ok(Outcome::Conflict { .. }) => metrics::background_failure(WHAT, "conflict"),
+                Ok(Outcome::Conflict { .. }) => self.job.fail(JobError::Conflict),
                 Err(error) => {
-                    tracing::debug!(%error, "something that is due was not settled yet");
+                    self.job.fail(error);
                     tokio::time::sleep(PAUSE).await;
                     return None;
                 }

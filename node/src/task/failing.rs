@@ -7,13 +7,14 @@ use conclave_runtime::blocking::run_blocking;
 
 use crate::cluster::Cluster;
 use crate::gauges;
+use crate::jobs::Job;
 
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_secs(10);
 /// The pause while the node is sealed or has no leader.
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(200);
 
-pub async fn run(cluster: Arc<Cluster>) {
+pub async fn run(job: Job, cluster: Arc<Cluster>) {
     loop {
         if cluster.is_cut_off() || cluster.seal.unsealed().is_none() {
             tokio::time::sleep(UNAVAILABLE_PAUSE).await;
@@ -21,12 +22,9 @@ pub async fn run(cluster: Arc<Cluster>) {
         }
 
         let leads = cluster.leader() == Some(cluster.node_id);
-        if let Err(error) = run_blocking(|| gauges::failing::observe(&cluster, leads)) {
-            tracing::warn!(%error, "what keeps failing in other systems cannot be counted");
-        }
-        if leads && let Err(error) = run_blocking(|| gauges::issuers::observe(&cluster)) {
-            tracing::warn!(%error, "the issuers that expire soon cannot be found");
-        }
+        let counted = run_blocking(|| gauges::failing::observe(&cluster, leads));
+        let searched = if leads { run_blocking(|| gauges::issuers::observe(&cluster)) } else { Ok(()) };
+        job.note(counted.and(searched));
         tokio::time::sleep(PAUSE).await;
     }
 }

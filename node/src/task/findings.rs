@@ -8,19 +8,21 @@ use conclave_access::policy::Acl;
 use conclave_core::alert::Settings;
 use conclave_core::alert::outbox::Topic;
 use conclave_core::alert::outbox::findings::{self, Scope, identity};
-use conclave_core::doctor::{Finding, examine_work, failing_rotations};
+use conclave_core::doctor::{examine_work, failing_rotations};
 use conclave_kernel::{Context, Error, MountTable};
+use conclave_proto::log::Txn;
 use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
 use super::activity::refresh;
-use super::background_job::{Failed, commit};
+use super::background_job::commit;
 use super::leadership::unsealed_leader;
 use super::outbox::send_unqueued;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::health;
+use crate::jobs::Job;
 use crate::registry::ENGINES;
 use crate::service::Service;
 use crate::service::sys::doctor;
@@ -31,10 +33,10 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// `SCAN_PAUSE_MAX`.
 const SCAN_PAUSE_FACTOR: u32 = 1_000;
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(6 * 60 * 60);
-/// The name of this work in logs and metrics.
-const WHAT: &str = "announcing findings";
 
-pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
+    let scan_job = job.sibling("scanning for findings");
+    let survey_job = job.sibling("announcing failing jobs");
     let (mut settings, mut seen) = (Settings::default(), BTreeSet::new());
     let (mut health_at, mut scan_at) = (Instant::now(), Instant::now());
     // When an outage is announced next. `None` once the current outage was announced.
@@ -50,16 +52,21 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
             outage_at = (!announce_outage(&cluster, &settings).await).then(|| Instant::now() + INTERVAL);
         }
 
+        if !is_wanted {
+            [&job, &scan_job, &survey_job].into_iter().for_each(Job::succeed);
+        }
         if !is_wanted || unsealed_leader(&cluster).is_none() {
             seen.clear();
             continue;
         }
         if health_at <= Instant::now() {
-            seen = examine_health(&service, &cluster, &seen).await;
+            seen = examine_health(&job, &service, &cluster, &seen).await;
+            examine_jobs(&survey_job, &service, &cluster).await;
             health_at = Instant::now() + INTERVAL;
         }
         if scan_at <= Instant::now() {
-            scan_at = Instant::now() + examine_contents(&cluster).await.clamp(INTERVAL, SCAN_PAUSE_MAX);
+            scan_at =
+                Instant::now() + examine_contents(&scan_job, &cluster).await.clamp(INTERVAL, SCAN_PAUSE_MAX);
         }
     }
 }
@@ -67,51 +74,59 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
 /// Examines the cluster's health, and returns the identities of the findings. Only findings that were also
 /// `seen` the last time are announced, so that a mere restart causes no message.
 async fn examine_health(
+    job: &Job,
     service: &Arc<Service>,
     cluster: &Cluster,
     seen: &BTreeSet<String>,
 ) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let Ok(mut all) = doctor::of_nodes(service, cluster).await else { return found };
-    let examine = |ctx: &Context<'_>, mounts: &MountTable| {
-        all.extend(examine_work(ctx, mounts, cluster.backup.as_ref())?);
-        all.extend(failing_rotations(ctx, ENGINES, mounts)?);
-        found.extend(all.iter().map(identity));
-        Ok(all)
+    let Ok(mut all) = doctor::of_nodes(service, cluster).await.map_err(|failure| job.fail(failure)) else {
+        return found;
     };
-    let _repeated_in_the_next_round =
-        announce(cluster, Scope::Health, examine, |finding| seen.contains(&identity(finding))).await;
+    let plan = |ctx: &mut Context<'_>| {
+        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+        all.extend(examine_work(ctx, &mounts, cluster.backup.as_ref())?);
+        all.extend(failing_rotations(ctx, ENGINES, &mounts)?);
+        found.extend(all.iter().map(identity));
+        findings::plan(ctx, Scope::Health, &all, |finding| seen.contains(&identity(finding)))
+    };
+    announce(job, cluster, plan).await;
     found
 }
 
+/// Announces the jobs that have begun to fail, and those that work again.
+async fn examine_jobs(job: &Job, service: &Arc<Service>, cluster: &Cluster) {
+    let survey = doctor::JobSurvey::take(service, cluster).await;
+    announce(job, cluster, |ctx| findings::plan_jobs(ctx, &survey.failing, |label| survey.works(label)))
+        .await;
+}
+
 /// Scans the stored contents and announces the findings. Returns the pause until the next scan.
-async fn examine_contents(cluster: &Cluster) -> Duration {
+async fn examine_contents(job: &Job, cluster: &Cluster) -> Duration {
     let mut took = Duration::ZERO;
-    let examine = |ctx: &Context<'_>, mounts: &MountTable| {
+    let plan = |ctx: &mut Context<'_>| {
+        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         let began = Instant::now();
-        let found = doctor::of_contents(ctx, &Acl::root(), &Acl::root().into(), mounts);
+        let found = doctor::of_contents(ctx, &Acl::root(), &Acl::root().into(), &mounts);
         took = began.elapsed();
-        found
+        findings::plan(ctx, Scope::Contents, &found?, |_| true)
     };
-    let _repeated_in_the_next_round = announce(cluster, Scope::Contents, examine, |_| true).await;
+    announce(job, cluster, plan).await;
     took * SCAN_PAUSE_FACTOR
 }
 
+/// Commits the messages that `plan` queues, unless a restore is under way.
 async fn announce(
+    job: &Job,
     cluster: &Cluster,
-    scope: Scope,
-    examine: impl FnOnce(&Context<'_>, &MountTable) -> Result<Vec<Finding>, Error>,
-    is_confirmed: impl Fn(&Finding) -> bool,
-) -> Result<bool, Failed> {
-    let Some(unsealed) = unsealed_leader(cluster) else { return Ok(false) };
+    plan: impl FnOnce(&mut Context<'_>) -> Result<Option<Txn>, Error>,
+) {
+    let Some(unsealed) = unsealed_leader(cluster) else { return };
     let plan = |ctx: &mut Context<'_>| {
-        if !RestoreMarker::load(ctx.view)?.is_whole() {
-            return Ok(None);
-        }
-        let found = examine(ctx, &MountTable::load(ctx.view, ctx.barrier)?)?;
-        findings::plan(ctx, scope, &found, is_confirmed)
+        if RestoreMarker::load(ctx.view)?.is_whole() { plan(ctx) } else { Ok(None) }
     };
-    commit(cluster, run_blocking(|| cluster.plan(&unsealed, plan)), WHAT).await
+    let _repeated_in_the_next_round =
+        commit(cluster, run_blocking(|| cluster.plan(&unsealed, plan)), job).await;
 }
 
 /// Sends the finding of a lost majority directly, and returns whether a receiver accepted it. Without a

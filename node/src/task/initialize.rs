@@ -23,6 +23,7 @@ use crate::failure::Failure;
 use crate::formation::mark::Mark;
 use crate::formation::progress::{Progress, REQUEST_ID_PREFIX};
 use crate::formation::proof::random_text;
+use crate::jobs::{Job, JobError};
 use crate::node::Node;
 use crate::service::{Call, Service};
 
@@ -224,9 +225,8 @@ async fn finish(
 }
 
 /// Keeps the cluster's CA certificate in the mark, and recreates the mark if it is deleted.
-pub async fn keep_mark(node: Arc<Node>, cluster: Arc<Cluster>) {
+pub async fn keep_mark(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let Some(name) = &node.config.formation.config_map else { return };
-    let mut last_logged = String::new();
     loop {
         if cluster.leader() != Some(cluster.node_id) || cluster.is_cut_off() || !cluster.is_initialized() {
             sleep(PAUSE).await;
@@ -237,11 +237,7 @@ pub async fn keep_mark(node: Arc<Node>, cluster: Arc<Cluster>) {
             let mark = Mark::new(name, &node.config.service_account_dir)?;
             mark.publish(cluster.cluster_id, node.tls.identity().ca_pem()).await
         };
-        let reason = published.await.err().unwrap_or_default();
-        if !reason.is_empty() && reason != last_logged {
-            tracing::warn!(reason, "this cluster is not recorded in its ConfigMap");
-        }
-        sleep(if reason.is_empty() { MARK_PERIOD } else { RETRY }).await;
-        last_logged = reason;
+        let is_published = job.note(published.await.map_err(JobError::Lasting)).is_some();
+        sleep(if is_published { MARK_PERIOD } else { RETRY }).await;
     }
 }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
+use crate::jobs::Job;
 
 /// The pause between commits. A node that dies forgets the reads since its last commit.
 const PAUSE: Duration = Duration::from_secs(60);
 
-pub async fn run(cluster: Arc<Cluster>) {
+pub async fn run(job: Job, cluster: Arc<Cluster>) {
     loop {
         tokio::time::sleep(PAUSE).await;
-        cluster.commit_last_reads().await;
+        job.note(cluster.commit_last_reads().await);
     }
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use conclave_core::seal::{self, SEALS_RESERVED_AT_ONCE};
 use conclave_kernel::Error;
 use conclave_proto::log::Txn;
-use conclave_proto::txn::Outcome;
 
-use super::background_job::{BackgroundJob, commit};
+use super::background_job::{BackgroundJob, commit, try_commit};
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
 use crate::cluster::sweep::Sweep;
+use crate::jobs::{Job, JobError};
 use crate::raft::MembershipError;
 use crate::seal::Unsealed;
 use crate::service::sys::keys::Rotation;
@@ -31,16 +31,21 @@ const LATE_MS_MAX: u64 = 2_000;
 /// The encryptions that this leader has reserved: the key term, and the count up to which they are reserved.
 type Reserved = Option<(u32, u64)>;
 
-pub async fn run(cluster: Arc<Cluster>) {
+pub async fn run(expiry_job: Job, cluster: Arc<Cluster>) {
+    let sweep_job = expiry_job.sibling("clearing what a restore replaced");
+    let promotion_job = expiry_job.sibling("settling a promotion");
+    let count_job = expiry_job.sibling("counting encryptions");
+    let rotation_job = expiry_job.sibling("rotating the keyring");
+    let mut jobs = BackgroundJob::all(&expiry_job);
+
     let mut reserved = None;
     let mut dropped_until_ms = 0;
-    let mut jobs = BackgroundJob::all();
     let mut sweep = Sweep::default();
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
         let leads = cluster.leader() == Some(cluster.node_id);
-        drop_expired(&cluster, leads, &mut dropped_until_ms).await;
+        expiry_job.note(drop_expired(&cluster, leads, &mut dropped_until_ms).await);
         if !leads {
             // Another leader may make a reservation meanwhile, so this node's counts as used up.
             reserved = None;
@@ -53,7 +58,7 @@ pub async fn run(cluster: Arc<Cluster>) {
             pace.stay_active();
         }
 
-        sweep.round(&cluster).await;
+        sweep_job.note(sweep.round(&cluster).await);
         if cluster.seal.is_sealed() {
             // Unsealing makes a new barrier, whose count starts at zero.
             reserved = None;
@@ -62,18 +67,15 @@ pub async fn run(cluster: Arc<Cluster>) {
             continue;
         }
 
-        if let Err(error) = promoted::settle(&cluster).await {
-            tracing::warn!(%error, "the promotion is not settled yet, and scheduled jobs wait");
+        if promotion_job.note(promoted::settle(&cluster).await).is_none() {
             pace.stay_active();
             continue;
         }
 
-        if let Err(error) = cluster.refresh_keys() {
-            tracing::error!(%error, "the keyring cannot be read");
-        }
+        let _noted_by_the_replicas_task = cluster.refresh_keys();
         if let Some(unsealed) = cluster.seal.unsealed() {
-            reserved = keep_count(&cluster, &unsealed, reserved).await;
-            rotate_when_due(&cluster, &unsealed).await;
+            reserved = count_job.note(keep_count(&cluster, &unsealed, reserved).await).unwrap_or(reserved);
+            rotate_when_due(&rotation_job, &cluster, &unsealed).await;
             for job in &mut jobs {
                 job.round(&cluster, &unsealed).await;
             }
@@ -84,27 +86,20 @@ pub async fn run(cluster: Arc<Cluster>) {
 /// Has expired records dropped while no client writes. Applying any log entry drops the records that have
 /// expired by then, so the leader proposes an empty transaction if the first record to expire is due.
 /// Followers only remember where to start looking.
-async fn drop_expired(cluster: &Cluster, leads: bool, dropped_until_ms: &mut u64) {
+async fn drop_expired(cluster: &Cluster, leads: bool, dropped_until_ms: &mut u64) -> Result<(), JobError> {
     for _ in 0..PIECES_PER_ROUND_MAX {
         let now_ms = cluster.optimistic_now(|_, now_ms| now_ms);
-        match cluster.reader.next_expiry_ms(*dropped_until_ms) {
-            Ok(Some(due_ms)) if due_ms <= now_ms && !leads => return,
-            Ok(Some(due_ms)) if due_ms <= now_ms => {
-                if let Err(error) = cluster.propose(Txn::default()).await {
-                    tracing::debug!(%error, "expired records are not deleted yet");
-                    return;
-                }
-            }
-            Ok(_) => {
-                *dropped_until_ms = now_ms.saturating_sub(LATE_MS_MAX);
-                return;
-            }
-            Err(error) => {
-                tracing::error!(%error, "the expired records cannot be found");
-                return;
-            }
+        let next_ms = cluster.reader.next_expiry_ms(*dropped_until_ms).map_err(JobError::lasting)?;
+        if next_ms.is_none_or(|due_ms| due_ms > now_ms) {
+            *dropped_until_ms = now_ms.saturating_sub(LATE_MS_MAX);
+            break;
         }
+        if !leads {
+            break;
+        }
+        cluster.propose(Txn::default()).await?;
     }
+    Ok(())
 }
 
 /// Hands leadership to a member that can decide requests, which a sealed leader cannot.
@@ -118,38 +113,26 @@ async fn step_aside(cluster: &Cluster) {
 
 /// Reserves encryptions under the active key term in advance, so that a leader that dies has counted too many
 /// rather than too few.
-async fn keep_count(cluster: &Cluster, unsealed: &Unsealed, reserved: Reserved) -> Reserved {
+async fn keep_count(
+    cluster: &Cluster,
+    unsealed: &Unsealed,
+    reserved: Reserved,
+) -> Result<Reserved, JobError> {
     let term = unsealed.barrier.keyring().active_term();
     let enough = reserved.is_some_and(|(of, until)| {
         of == term && unsealed.barrier.seals_done() + SEALS_RESERVED_AT_ONCE / 2 < until
     });
     if enough {
-        return reserved;
+        return Ok(reserved);
     }
 
-    let planned = cluster.plan(unsealed, seal::plan_reservation);
-    let (reservation, txn) = match planned {
-        Ok(planned) => planned,
-        Err(error) => {
-            tracing::error!(%error, "the encryptions under the active key term cannot be counted");
-            return reserved;
-        }
-    };
-
-    match cluster.propose(txn).await {
-        Ok(Outcome::Applied { .. }) => {
-            unsealed.barrier.count_at_least(reservation.from);
-            Some((term, reservation.until))
-        }
-        Ok(Outcome::Conflict { .. }) => reserved,
-        Err(error) => {
-            tracing::debug!(%error, "the number of encryptions under the active key term is not saved yet");
-            reserved
-        }
-    }
+    let (reservation, txn) = cluster.plan(unsealed, seal::plan_reservation)?;
+    try_commit(cluster, Ok(Some(txn))).await?;
+    unsealed.barrier.count_at_least(reservation.from);
+    Ok(Some((term, reservation.until)))
 }
 
-async fn rotate_when_due(cluster: &Cluster, unsealed: &Unsealed) {
+async fn rotate_when_due(job: &Job, cluster: &Cluster, unsealed: &Unsealed) {
     let planned = cluster.plan(unsealed, |ctx| {
         let (rotation, _) = Rotation::load(ctx)?;
         let keyring = unsealed.barrier.keyring();
@@ -162,5 +145,5 @@ async fn rotate_when_due(cluster: &Cluster, unsealed: &Unsealed) {
         tracing::info!(term = keyring.active_term() + 1, "rotating the keyring, since it is due");
         seal::plan_rotation(ctx.view, &config, &unsealed.root_key, ctx.now_ms, ctx.rng).map(Some)
     });
-    let _logged = commit(cluster, planned, "rotating the keyring").await;
+    let _noted = commit(cluster, planned, job).await;
 }

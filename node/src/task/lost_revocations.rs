@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::failure::Failure;
+use crate::jobs::Job;
 use crate::node::aside::Note;
 use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::Service;
@@ -28,7 +29,7 @@ const COMPARISONS_MAX: usize = 8;
 /// Marks a folder as done, so that a restart does not disable an entity again that was enabled meanwhile.
 const DONE_FILE: &str = "REVOCATIONS-REPEATED";
 
-pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let mut done = BTreeSet::new();
     let mut pause = PAUSE;
     loop {
@@ -36,8 +37,11 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
         let mut folders = cluster.files.set_aside.lock().clone();
         cluster.files.with_lost_writes.lock().retain(|folder| folders.contains(folder));
         folders.retain(|folder| !done.contains(folder));
-        if folders.is_empty()
-            || cluster.seal.is_sealed()
+        if folders.is_empty() {
+            job.succeed();
+            continue;
+        }
+        if cluster.seal.is_sealed()
             || cluster.read_index.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err()
         {
             continue;
@@ -47,7 +51,7 @@ pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
             match examine(&service, &cluster, &folder).await {
                 Ok(()) => _ = done.insert(folder),
                 Err(error) => {
-                    tracing::warn!(%error, folder, "not all lost revocations are repeated yet: see 'conclave operator lost'");
+                    job.fail(error);
                     cluster.files.with_lost_writes.lock().insert(folder);
                     pause = PAUSE_MAX.min(pause * 2);
                 }

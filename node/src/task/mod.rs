@@ -1,7 +1,7 @@
 //! Background work: unsealing itself, asking the others for their status, and the leader's tasks.
 //!
-//! Each task is a loop of its own that survives every failure, logs each failure, and tries again. None holds state
-//! that matters: all of it can be lost with the process.
+//! Each task is a loop of its own that survives every failure, notes it in its [`Job`], and tries again. None holds
+//! state that matters: all of it can be lost with the process.
 
 mod activity;
 mod alerts;
@@ -37,14 +37,39 @@ pub(crate) mod storage;
 mod tenure;
 mod unseal;
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
 use crate::discovery;
+use crate::jobs::Job;
+use crate::node::Node;
 use crate::service::Service;
+
+/// Running tasks. Each is started with a job, so that no task can fail or crash unnoticed.
+#[derive(Default)]
+struct Tasks(JoinSet<()>);
+
+impl Tasks {
+    /// Starts a task. It may ignore its job only if it cannot fail, or if its failures have a finding of their own.
+    fn spawn<F>(&mut self, job: Job, task: impl FnOnce(Job) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let running = AssertUnwindSafe(task(job.clone())).catch_unwind();
+        self.0.spawn(async move {
+            if running.await.is_err() {
+                job.crash();
+                // The job's record lasts only as long as its task.
+                std::future::pending::<()>().await;
+            }
+        });
+    }
+}
 
 /// Runs all tasks, until `stopping` turns true.
 pub async fn run(service: Arc<Service>, stopping: watch::Receiver<bool>) {
@@ -66,19 +91,7 @@ fn exit_with_input() {
 
 /// Runs the tasks that every node needs and, while the node is a member, the tasks of a member.
 async fn run_until_stopped(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
-    let mut always = JoinSet::new();
-    if service.node().prometheus.is_some() {
-        // Only simulated nodes have no metrics, and they do not use the real disk.
-        for volume in [disk::Volume::Data, disk::Volume::Audit] {
-            always.spawn(disk::run(Arc::clone(service.node()), volume));
-        }
-    }
-    for certificate in service.node().api_certificates() {
-        always.spawn(certificate.warn_of_expiry());
-    }
-    always.spawn(seals::renew_tokens(Arc::clone(service.node())));
-    always.spawn(formation::run(Arc::clone(service.node())));
-
+    let _always = begin_for_node(service.node());
     let mut joined = service.node().joined();
     loop {
         tokio::select! {
@@ -86,57 +99,107 @@ async fn run_until_stopped(service: Arc<Service>, mut stopping: watch::Receiver<
             joined = joined.wait_for(|joined| *joined) => if joined.is_err() { return },
         }
         let Some(cluster) = service.node().cluster() else { continue };
-        let mut tasks = begin(&service, cluster);
+        let mut tasks = begin_for_member(&service, &cluster);
         tokio::select! {
             _ = stopping.wait_for(|stop| *stop) => {}
             // A node that was removed joins anew.
             _ = joined.wait_for(|joined| !*joined) => {}
         }
         // Abort the tasks wherever they wait, and wait until their resources are released.
-        tasks.shutdown().await;
+        tasks.0.shutdown().await;
     }
 }
 
-fn begin(service: &Arc<Service>, cluster: Arc<Cluster>) -> JoinSet<()> {
-    let node = Arc::clone(service.node());
-    let mut tasks = JoinSet::new();
-    if node.prometheus.is_some() {
-        tasks.spawn(storage::guard_files(Arc::clone(&node), Arc::clone(&cluster)));
-        tasks.spawn(lost_revocations::run(Arc::clone(service), Arc::clone(&cluster)));
-        tasks.spawn(storage::reclaim_space(Arc::clone(&node), Arc::clone(&cluster)));
-    }
-    tasks.spawn(behind::run(Arc::clone(&cluster)));
-    tasks.spawn(clock::run(Arc::clone(&cluster)));
-    tasks.spawn(tenure::run(Arc::clone(&cluster)));
-    tasks.spawn(activity::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(alerts::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(outbox::run(Arc::clone(&cluster), node.config.ui.then(|| node.config.api_addr.clone())));
-    tasks.spawn(findings::run(Arc::clone(service), Arc::clone(&cluster)));
-    tasks.spawn(autopilot::run(Arc::clone(&cluster)));
-    tasks.spawn(unseal::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(leader::run(Arc::clone(&cluster)));
-    tasks.spawn({
-        let (node, cluster) = (Arc::clone(&node), Arc::clone(&cluster));
-        async move {
-            discovery::run(&node.config, &node.tls, &cluster, || node.address().cluster_addr).await;
+fn begin_for_node(node: &Arc<Node>) -> Tasks {
+    let jobs = &node.jobs;
+    let node = || Arc::clone(node);
+    let mut tasks = Tasks::default();
+
+    // Only simulated nodes have no metrics, and they do not use the real disk.
+    if node().prometheus.is_some() {
+        for (name, volume) in
+            [("reserving disk space", disk::Volume::Data), ("measuring the audit disk", disk::Volume::Audit)]
+        {
+            tasks.spawn(jobs.of_node(name), |job| disk::run(job, node(), volume));
         }
-    });
-    tasks.spawn(replica::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(backup::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(seals::run(Arc::clone(service), Arc::clone(&cluster)));
-    tasks.spawn(contact::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(introductions::run(Arc::clone(&cluster)));
-    tasks.spawn(format::run(Arc::clone(&cluster)));
-    tasks.spawn(audit::run(Arc::clone(service), Arc::clone(&cluster)));
-    if !node.config.is_rehearsal {
-        tasks.spawn(due::run(Arc::clone(service), Arc::clone(&cluster)));
     }
-    tasks.spawn(last_reads::run(Arc::clone(&cluster)));
-    tasks.spawn(mount_defaults::run(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(initialize::run(Arc::clone(service), Arc::clone(&cluster)));
-    tasks.spawn(initialize::keep_mark(Arc::clone(&node), Arc::clone(&cluster)));
-    tasks.spawn(failing::run(Arc::clone(&cluster)));
-    tasks.spawn(certificates::report_copies(Arc::clone(&cluster)));
-    tasks.spawn(certificates::run(Arc::clone(service), cluster));
+
+    // These tasks have the findings `certificate`, `seal-token` and `not-serving`.
+    for certificate in node().api_certificates() {
+        tasks.spawn(jobs.of_node("watching the API's certificate"), |_| certificate.warn_of_expiry());
+    }
+    tasks.spawn(jobs.of_node("renewing the seals' tokens"), |_| seals::renew_tokens(node()));
+    tasks.spawn(jobs.of_node("looking for the cluster"), |_| formation::run(node()));
     tasks
+}
+
+fn begin_for_member(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
+    let config = &service.node().config;
+    let own = |name| service.node().jobs.of_node(name);
+    let leaders = |name| service.node().jobs.of_leader(name);
+    let node = || Arc::clone(service.node());
+    let service = || Arc::clone(service);
+    let cluster = || Arc::clone(cluster);
+    let mut tasks = Tasks::default();
+
+    if node().prometheus.is_some() {
+        // This task has the finding `files-deleted`.
+        tasks.spawn(own("guarding the data directory"), |_| storage::guard_files(node(), cluster()));
+        tasks
+            .spawn(own("repeating lost revocations"), |job| lost_revocations::run(job, service(), cluster()));
+        tasks.spawn(own("freeing disk space"), |job| storage::reclaim_space(job, node(), cluster()));
+    }
+
+    // These tasks have the findings `lag`, `node-down`, `node-sealed` and `not-serving`.
+    tasks.spawn(own("measuring the node's lag"), |_| behind::run(cluster()));
+    tasks.spawn(own("probing the members"), |_| contact::run(node(), cluster()));
+    tasks.spawn(own("introducing the node"), |_| introductions::run(cluster()));
+    tasks.spawn(own("unsealing by peers"), |_| unseal::run(node(), cluster()));
+    tasks.spawn(own("initializing the cluster"), |_| initialize::run(service(), cluster()));
+    tasks.spawn(own("finding moved members"), |_| find_moved_members(node(), cluster()));
+
+    tasks.spawn(own("recording the clocks"), |job| clock::run(job, cluster()));
+    tasks.spawn(own("reporting client activity"), |job| activity::run(job, node(), cluster()));
+    tasks.spawn(own("saving the node's address"), |job| replica::run(job, node(), cluster()));
+    tasks.spawn(own("starting backups"), |job| backup::run(job, node(), cluster()));
+    tasks.spawn(own("trying the seals"), |job| seals::run(job, service(), cluster()));
+    tasks.spawn(own("adopting the storage format"), |job| format::run(job, cluster()));
+    tasks.spawn(own("saving the heads of audit logs"), |job| audit::run(job, service(), cluster()));
+    tasks.spawn(own("saving last reads"), |job| last_reads::run(job, cluster()));
+    tasks.spawn(own("updating metrics"), |job| failing::run(job, cluster()));
+    tasks.spawn(own("reporting copies of nodes"), |job| certificates::report_copies(job, cluster()));
+    tasks.spawn(own("replacing the node's key"), |job| certificates::run(job, service(), cluster()));
+
+    let console = config.ui.then(|| config.api_addr.clone());
+    tasks.spawn(leaders("recording the leader's tenure"), |job| tenure::run(job, cluster()));
+    tasks.spawn(leaders("raising alerts"), |job| alerts::run(job, node(), cluster()));
+    tasks.spawn(leaders("serving the receivers"), |job| outbox::run(job, cluster(), console));
+    tasks.spawn(leaders("announcing findings"), |job| findings::run(job, service(), cluster()));
+    tasks.spawn(leaders("autopilot"), |job| autopilot::run(job, cluster()));
+    tasks.spawn(leaders("deleting expired records"), |job| leader::run(job, cluster()));
+    tasks.spawn(leaders("storing the mounts' defaults"), |job| mount_defaults::run(job, node(), cluster()));
+    tasks.spawn(leaders("updating the ConfigMap"), |job| initialize::keep_mark(job, node(), cluster()));
+    if !config.is_rehearsal {
+        tasks.spawn(leaders("what falls due"), |job| due::run(job, service(), cluster()));
+    }
+    tasks
+}
+
+async fn find_moved_members(node: Arc<Node>, cluster: Arc<Cluster>) {
+    discovery::run(&node.config, &node.tls, &cluster, || node.address().cluster_addr).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::Jobs;
+
+    #[tokio::test]
+    async fn a_task_that_panics_is_a_failing_job() {
+        let jobs = Jobs::default();
+        let mut tasks = Tasks::default();
+        tasks.spawn(jobs.of_node("testing"), |_| async { panic!("a bug") });
+        tokio::task::yield_now().await;
+        assert!(jobs.statuses(false)[0].failure.as_ref().unwrap().error.contains("crashed"));
+    }
 }

@@ -7,9 +7,11 @@ use std::time::Duration;
 use conclave_kernel::{Context, MountTable};
 
 use super::background_job::commit;
+use super::leadership::unsealed_leader;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
+use crate::jobs::Job;
 use crate::node::Node;
 
 /// Pause between two looks at the table.
@@ -18,7 +20,7 @@ const IDLE_PERIOD: Duration = Duration::from_secs(4);
 /// The storage format that has these defaults. Earlier releases would neither follow them nor keep them.
 const SINCE_FORMAT: u32 = 7;
 
-pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
+pub async fn run(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let defaults = node.config.mount_defaults;
     let plan = |ctx: &mut Context<'_>| {
         // Check the cached table first, because a table of many mounts takes long to load.
@@ -36,12 +38,12 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
-        if cluster.leader() == Some(cluster.node_id)
-            && let Some(unsealed) = cluster.seal.unsealed()
-            && let Ok(Some(txn)) = cluster.plan(&unsealed, plan)
-            && cluster.all_support_format(SINCE_FORMAT).await
-            && commit(&cluster, Ok(Some(txn)), "storing the mounts' defaults").await == Ok(true)
-        {
+        let Some(unsealed) = unsealed_leader(&cluster) else { continue };
+        let planned = cluster.plan(&unsealed, plan);
+        if matches!(planned, Ok(Some(_))) && !cluster.all_support_format(SINCE_FORMAT).await {
+            continue;
+        }
+        if commit(&cluster, planned, &job).await == Ok(true) {
             tracing::info!(
                 "the cluster now has this node's default_lease_ttl, max_lease_ttl and user_lockout"
             );

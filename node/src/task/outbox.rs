@@ -15,6 +15,7 @@ use super::background_job::{Failed, commit};
 use super::leadership::unsealed_leader;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
+use crate::jobs::Job;
 use crate::metrics;
 use crate::seal::Unsealed;
 use crate::service::sys::receivers::post;
@@ -30,7 +31,7 @@ pub(super) const WHAT: &str = "sending alerts";
 
 /// Starts a sender for each receiver while this node leads. `console` is this node's address, if it serves
 /// the console.
-pub async fn run(cluster: Arc<Cluster>, console: Option<String>) {
+pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
     let (client, mut settings) = (Arc::new(ExternalClient::default()), Settings::default());
     let (mut senders, mut by_name) = (JoinSet::new(), BTreeMap::<String, AbortHandle>::new());
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
@@ -44,6 +45,7 @@ pub async fn run(cluster: Arc<Cluster>, console: Option<String>) {
         for (name, _) in settings.receivers() {
             let start = || {
                 senders.spawn(drain(
+                    job.sibling(work_of(name)),
                     Arc::clone(&cluster),
                     Arc::clone(&client),
                     name.to_owned(),
@@ -56,10 +58,16 @@ pub async fn run(cluster: Arc<Cluster>, console: Option<String>) {
 }
 
 /// Sends a receiver's messages until its queue is empty, the receiver is gone, or this node no longer leads.
-async fn drain(cluster: Arc<Cluster>, client: Arc<ExternalClient>, name: String, console: Option<String>) {
+async fn drain(
+    job: Job,
+    cluster: Arc<Cluster>,
+    client: Arc<ExternalClient>,
+    name: String,
+    console: Option<String>,
+) {
     let mut pause = Duration::ZERO;
     loop {
-        pause = match send_next(&cluster, &client, &name, console.as_deref()).await {
+        pause = match send_next(&job, &cluster, &client, &name, console.as_deref()).await {
             Ok(true) => Duration::ZERO,
             Ok(false) => return,
             Err(Failed) => (pause * 2).clamp(PAUSE * 2, PAUSE_MAX),
@@ -68,14 +76,20 @@ async fn drain(cluster: Arc<Cluster>, client: Arc<ExternalClient>, name: String,
     }
 }
 
-/// Sends the next message in a receiver's queue. Returns whether there was one.
+/// Returns the name of the work for a receiver, in logs and metrics.
+fn work_of(receiver: &str) -> &'static str {
+    if receiver == REQUESTS_WEBHOOK { "announcing requests" } else { WHAT }
+}
+
+/// Sends the next message in a receiver's queue. Returns whether there was one. A rejection is no failure of
+/// `job`, because it has the finding `receiver`.
 async fn send_next(
+    job: &Job,
     cluster: &Cluster,
     client: &ExternalClient,
     name: &str,
     console: Option<&str>,
 ) -> Result<bool, Failed> {
-    let what = if name == REQUESTS_WEBHOOK { "announcing requests" } else { WHAT };
     let next = unsealed_leader(cluster).map_or(Ok(None), |unsealed| {
         cluster.plan(&unsealed, |ctx| {
             let Some(waiting) = Queue(name).next(ctx)? else { return Ok(None) };
@@ -88,17 +102,17 @@ async fn send_next(
             )))
         })
     });
-    let Ok(Some((key, request))) = next else { return commit(cluster, next.map(|_| None), what).await };
+    let Ok(Some((key, request))) = next else { return commit(cluster, next.map(|_| None), job).await };
 
     let rejection = post(client, &request).await;
     if let Some(rejection) = &rejection {
-        metrics::background_failure(what, "error");
+        metrics::background_failure(work_of(name), "error");
         tracing::warn!(receiver = name, reason = rejection.reason, "a receiver did not accept a message");
     }
 
     let is_retried = rejection.as_ref().is_some_and(|rejection| !rejection.is_final);
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(false) };
-    commit(cluster, cluster.plan(&unsealed, |ctx| Queue(name).plan_outcome(ctx, Some(key), rejection)), what)
+    commit(cluster, cluster.plan(&unsealed, |ctx| Queue(name).plan_outcome(ctx, Some(key), rejection)), job)
         .await?;
     if is_retried { Err(Failed) } else { Ok(true) }
 }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
+use crate::jobs::{Job, JobError};
 use crate::node::Node;
 use crate::raft::Rejection;
 use crate::raft::roster::is_quorum;
@@ -23,8 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between two comparisons of state hashes.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
-pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
-    let mut last_logged = String::new();
+pub async fn run(address_job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
+    let keyring_job = address_job.sibling("reading the keyring");
+    let comparison_job = address_job.sibling("comparing states");
     let mut next_comparison = Instant::now();
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
@@ -32,26 +34,19 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
         if cluster.fence.is_fenced() || cluster.leader().is_none() {
             continue;
         }
-        if let Err(error) = cluster.refresh_keys() {
-            tracing::error!(%error, "the keyring cannot be read");
-        }
-
-        let error_text = report_address(&node, &cluster).await.err().unwrap_or_default();
-        if !error_text.is_empty() && error_text != last_logged {
-            tracing::warn!(error = error_text, "this node's new address is not saved in the cluster yet");
-        }
-        last_logged = error_text;
+        keyring_job.note(cluster.refresh_keys());
+        address_job.note(report_address(&node, &cluster).await);
 
         if next_comparison <= Instant::now() {
             next_comparison = Instant::now() + COMPARE_EVERY;
-            compare_states(&cluster).await;
+            comparison_job.note(compare_states(&cluster).await);
         }
     }
 }
 
 /// Has the leader store this node's addresses and zone if they have changed. So a node that has moved comes
 /// back by itself.
-async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
+async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), JobError> {
     let Some(known) = cluster.node(cluster.node_id) else { return Ok(()) };
     let mut own = conclave_storage::types::Node {
         name: known.name.clone(),
@@ -64,8 +59,8 @@ async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
     }
 
     let Some(leader) = cluster.leader().filter(|_| own != known) else { return Ok(()) };
-    let saved = if leader == cluster.node_id {
-        cluster.membership.update_address(cluster.node_id, own).await.map_err(|error| error.to_string())
+    if leader == cluster.node_id {
+        cluster.membership.update_address(cluster.node_id, own).await?;
     } else {
         let request = UpdateAddressRequest {
             api_addr: own.api_addr,
@@ -73,23 +68,17 @@ async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), String> {
             zone: Some(own.zone),
         };
         let deadline = Instant::now() + TIMEOUT;
-        cluster
-            .peers
-            .update_address(leader, request, deadline)
-            .await
-            .map(drop)
-            .map_err(|error| error.to_string())
-    };
-    saved.inspect(|()| tracing::info!("saved this node's new address in the cluster"))
+        cluster.peers.update_address(leader, request, deadline).await?;
+    }
+    tracing::info!("saved this node's new address in the cluster");
+    Ok(())
 }
 
 /// Compares this node's state hashes with those of the other members. Replicas that applied the same entries
 /// must have equal states (I2), so a difference means a bug or a damaged disk.
-async fn compare_states(cluster: &Cluster) {
-    let (Ok(mut ours), Ok(latest)) = (cluster.reader.state_hashes(), cluster.reader.state_hash()) else {
-        return;
-    };
-    ours.push(latest);
+async fn compare_states(cluster: &Cluster) -> Result<(), JobError> {
+    let mut ours = cluster.reader.state_hashes().map_err(JobError::lasting)?;
+    ours.push(cluster.reader.state_hash().map_err(JobError::lasting)?);
 
     // For each hash that differs, the members that have it.
     let mut dissent: BTreeMap<_, Vec<u64>> = BTreeMap::new();
@@ -119,6 +108,7 @@ async fn compare_states(cluster: &Cluster) {
     if dissent.values().any(|agreeing| is_quorum(&roster.effective(), |voter| agreeing.contains(&voter))) {
         roster.incarnations.reject(Rejection::Corrupt);
     }
+    Ok(())
 }
 
 /// Returns the peer's newest hash at an index for which this node has one too, and whether the two differ. A

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::auto_seal::{self, Seal, TOKEN_REMEDY};
 use crate::cluster::Cluster;
+use crate::jobs::Job;
 use crate::node::Node;
 use crate::service::Service;
 use crate::service::sys::seals::wrap_again;
@@ -49,11 +50,13 @@ async fn renew_token(seal: &Seal) {
     }
 }
 
-pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
+/// Tries the seals. A seal that does not work is no failure of `job`, because it has the finding `seal`.
+pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     loop {
         let config = cluster.seal_config();
         let slots = config.as_ref().map(SealConfig::slots).unwrap_or_default();
         cluster.seal.proofs.keep(&slots);
+        job.succeed();
         let changed = async {
             while cluster.seal_config() == config {
                 tick(&cluster).await;
@@ -81,22 +84,12 @@ async fn tick(cluster: &Cluster) {
 }
 
 async fn watch_slot(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig, slot: &Slot) {
-    let mut last_logged = None;
+    let job = service.node().jobs.of_leader("moving a seal to its key's current version");
     loop {
         let round = cluster.seal.proofs.round();
         let mut works = try_slot(cluster, config, slot).await;
         if works && cluster.leader() == Some(cluster.node_id) && !cluster.seal.is_sealed() {
-            let failure =
-                wrap_again(service, cluster, slot).await.err().map(|failure| failure.messages().concat());
-            if let Some(error) = failure.as_ref().filter(|_| failure != last_logged) {
-                tracing::warn!(
-                    seal = slot.name,
-                    error,
-                    "the seal could not be brought to its key's current version"
-                );
-            }
-            works = failure.is_none();
-            last_logged = failure;
+            works = job.note(wrap_again(service, cluster, slot).await).is_some();
         }
 
         let tried = Instant::now();

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::ServiceRegistration;
+use crate::jobs::JobError;
 use crate::kubernetes::{Kubernetes, Method};
 use crate::node::Node;
 use crate::service::sys::status;
@@ -81,25 +82,16 @@ struct Pod<'a> {
 
 impl Pod<'_> {
     async fn keep_labelled(&mut self) {
-        let (mut pause, mut last_failure) = (CHECK_INTERVAL, None);
+        let job = self.node.jobs.of_node("labelling the pod");
+        let mut pause = CHECK_INTERVAL;
         loop {
             let state = State::of(self.node);
-            let wait = match self.label(state).await {
-                Ok(()) => {
-                    if last_failure.take().is_some() {
-                        tracing::info!("the pod's labels are current again");
-                    }
-                    pause = CHECK_INTERVAL;
-                    REFRESH_INTERVAL
-                }
-                Err(reason) => {
-                    if last_failure.as_ref() != Some(&reason) {
-                        tracing::warn!(reason, "the pod's labels cannot be set; trying again");
-                    }
-                    last_failure = Some(reason);
-                    pause = (pause * 2).min(RETRY_PAUSE_MAX);
-                    pause
-                }
+            let wait = if job.note(self.label(state).await.map_err(JobError::Lasting)).is_some() {
+                pause = CHECK_INTERVAL;
+                REFRESH_INTERVAL
+            } else {
+                pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                pause
             };
 
             let again = Instant::now() + wait;

@@ -11,6 +11,7 @@ use tokio::task::spawn_blocking;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::disk::Supply;
+use crate::jobs::{Job, JobError};
 use crate::node::{Node, aside};
 
 const GUARD_PAUSE: Duration = Duration::from_secs(1);
@@ -47,7 +48,7 @@ pub fn restore_identity(node: &Node, cluster: &Cluster) {
     cluster.files.report(restored.map(|()| vec![node.config.data_dir.join("tls")]));
 }
 
-pub async fn reclaim_space(node: Arc<Node>, cluster: Arc<Cluster>) {
+pub async fn reclaim_space(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut reclaimer = Reclaimer::default();
     loop {
         tick(&cluster, RECLAIM_PAUSE).await;
@@ -59,14 +60,16 @@ pub async fn reclaim_space(node: Arc<Node>, cluster: Arc<Cluster>) {
         let is_short = cluster.space.own().is_some_and(|own| own.headroom_bytes < own.margin_bytes);
         let reader = cluster.reader.clone();
         let round = move || (reclaimer.round(&reader, free, is_short), reclaimer);
-        let Ok((outcome, returned)) = spawn_blocking(round).await else { return };
+        let (outcome, returned) = match spawn_blocking(round).await {
+            Ok(done) => done,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_stopping) => return,
+        };
         reclaimer = returned;
 
-        match outcome {
+        if job.note(outcome.map_err(JobError::lasting)) == Some(true) {
             // The last snapshot may still link the old files.
-            Ok(true) => cluster.raft().renew_snapshot().await,
-            Ok(false) => {}
-            Err(error) => tracing::warn!(%error, "the space of deleted data could not be freed"),
+            cluster.raft().renew_snapshot().await;
         }
     }
 }

@@ -10,21 +10,21 @@ use super::leadership;
 use crate::cluster::pace::Pace;
 use crate::cluster::{Cluster, history};
 use crate::failure::Failure;
+use crate::jobs::Job;
 
 const PAUSE: Duration = Duration::from_millis(250);
 const IDLE_PERIOD: Duration = Duration::from_secs(4);
 
-pub async fn run(cluster: Arc<Cluster>) {
+pub async fn run(job: Job, cluster: Arc<Cluster>) {
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     let mut recorded = None;
     loop {
         let leader = LeaderId { term: cluster.raft().roster().term(), node_id: cluster.node_id };
-        if cluster.leader() == Some(cluster.node_id) && recorded != Some(leader) {
-            match record(&cluster, leader).await {
-                Ok(true) => recorded = Some(leader),
-                Ok(false) => {}
-                Err(error) => tracing::debug!(%error, "this leader's tenure is not recorded yet"),
-            }
+        if cluster.leader() == Some(cluster.node_id)
+            && recorded != Some(leader)
+            && job.note(record(&cluster, leader).await) == Some(true)
+        {
+            recorded = Some(leader);
         }
 
         tokio::select! {

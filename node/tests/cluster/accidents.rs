@@ -4,6 +4,7 @@ mod clients;
 mod clocks;
 mod copies;
 mod files;
+mod jobs;
 mod node_keys;
 
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_core::doctor`]).
 
 pub mod allowances;
+mod jobs;
 mod node_keys;
 mod placement;
 mod resources;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::allowances::with_rotation;
+pub use self::jobs::JobSurvey;
 use super::node_key::KeySettings;
 use super::recovery;
 use crate::audit::settings::Target;
@@ -89,7 +91,8 @@ pub async fn answer(
     let data = reply.data.as_deref().map_or(&[][..], Vec::as_slice);
     let of_state: Findings = serde_json::from_slice(data).map_err(Failure::internal)?;
 
-    let findings = [of_nodes(service, cluster).await?, of_state.findings].concat();
+    let (of_nodes, jobs) = tokio::join!(of_nodes(service, cluster), JobSurvey::take(service, cluster));
+    let findings = [of_nodes?, jobs.failing.into_values().collect(), of_state.findings].concat();
     let all = DoctorReport {
         findings: Some(findings.into_iter().map(described).collect()),
         notes: vec![node_keys::note(cluster, &KeySettings::load(cluster)?).to_owned()],

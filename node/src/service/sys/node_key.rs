@@ -69,9 +69,7 @@ pub async fn refresh(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
         catch_up(cluster).await?;
         let KeySettings { authorities, is_strict } = KeySettings::load(cluster)?;
         let identity = authorities.new_identity(node.tls.identity().name(), new_terms()?, is_strict);
-        identity
-            .and_then(|identity| node.adopt(identity))
-            .map_err(|error| Failure::Overloaded(error.to_string()))?;
+        identity.and_then(|identity| node.adopt(identity)).map_err(Failure::internal)?;
         tracing::info!("replaced this node's key");
     }
 

@@ -1,6 +1,6 @@
 //! Queues the serious findings of `doctor` that a receiver does not know yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
@@ -35,18 +35,31 @@ pub enum Scope {
     Health,
     /// The findings that need a scan of secrets, tokens or roles.
     Contents,
+    /// The periodic jobs of the nodes.
+    Jobs,
 }
 
 impl Scope {
-    pub(super) const ALL: [Self; 2] = [Self::Health, Self::Contents];
+    pub(super) const ALL: [Self; 3] = [Self::Health, Self::Contents, Self::Jobs];
 
     pub(super) fn key(self, ctx: &Context<'_>, receiver: &str) -> Vec<u8> {
         let name = match self {
             Self::Health => "health",
             Self::Contents => "contents",
+            Self::Jobs => "jobs",
         };
         ctx.barrier.key(Kind::Outbox, [receiver, "sent", name])
     }
+}
+
+/// What it means that a finding which was sent is no longer made.
+enum Absence {
+    /// The finding has ended, which needs no message.
+    Ended,
+    /// The job works again, and the receiver is told.
+    Resolved,
+    /// The finding may still apply.
+    Unknown,
 }
 
 /// Returns an ID that stays the same while a finding lasts. The finding's problem is left out, because it has
@@ -93,7 +106,36 @@ pub fn plan(
     let serious = Vec::from_iter(
         serious.take(FINDINGS_MAX).map(|finding| (identity(finding), without_accessors(finding))),
     );
+    plan_messages(ctx, scope, &serious, is_confirmed, |_| Absence::Ended)
+}
 
+/// Queues messages about the jobs that keep failing, and about those that were sent and now `work`. A job's
+/// label identifies it, and is shown to people.
+pub fn plan_jobs(
+    ctx: &mut Context<'_>,
+    failing_by_label: &BTreeMap<String, Finding>,
+    works: impl Fn(&str) -> bool,
+) -> Result<Option<Txn>, Error> {
+    let failing = Vec::from_iter(failing_by_label.clone());
+    let absence = |label: &str| if works(label) { Absence::Resolved } else { Absence::Unknown };
+    plan_messages(ctx, Scope::Jobs, &failing, |_| true, absence)
+}
+
+fn resolution(ctx: &mut Context<'_>, label: &str) -> Message {
+    let text = format!("A job of Conclave works again: {}", quoted(label));
+    let id = format!("resolved-{}", new_uuid(ctx));
+    Message::new(id, "conclave/resolved", ctx.now_ms, &text, &json!({ "job": label }))
+}
+
+/// Compares the findings of a scope, each with its identity, with those that each receiver knows.
+fn plan_messages(
+    ctx: &mut Context<'_>,
+    scope: Scope,
+    findings: &[(String, Finding)],
+    is_confirmed: impl Fn(&Finding) -> bool,
+    absence: impl Fn(&str) -> Absence,
+) -> Result<Option<Txn>, Error> {
+    let present: BTreeSet<_> = findings.iter().map(|(identity, _)| identity).collect();
     let mut txn = Txn::default();
     for (name, _) in Settings::load(ctx.view, ctx.barrier)?.receivers_of(Topic::Findings) {
         let key = scope.key(ctx, name);
@@ -101,13 +143,24 @@ pub fn plan(
         let (revision, before) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
 
         let (mut sent, mut new) = (BTreeMap::new(), BTreeMap::<&str, Vec<&Finding>>::new());
-        for (identity, finding) in &serious {
+        for (identity, finding) in findings {
             if let Some(sent_ms) = before.get(identity).filter(|sent_ms| ctx.now_ms < **sent_ms + REMINDER_MS)
             {
                 sent.insert(identity.clone(), *sent_ms);
             } else if is_confirmed(finding) {
                 sent.insert(identity.clone(), ctx.now_ms);
                 new.entry(&finding.code).or_default().push(finding);
+            }
+        }
+
+        for (identity, sent_ms) in before.iter().filter(|(identity, _)| !present.contains(identity)) {
+            match absence(identity) {
+                Absence::Ended => {}
+                Absence::Resolved => {
+                    let message = resolution(ctx, identity);
+                    Queue(name).push(ctx, &mut txn, &message)?;
+                }
+                Absence::Unknown => _ = sent.insert(identity.clone(), *sent_ms),
             }
         }
 

@@ -52,6 +52,25 @@ fn a_finding_is_sent_when_it_is_new_has_come_back_or_has_lasted_a_week() {
 }
 
 #[test]
+fn a_failing_job_is_sent_once_and_so_is_its_proven_recovery() {
+    let mut harness = with_receiver();
+    let failing = [("n1: testing".to_owned(), Finding::new("job-failing", "broken", ""))];
+    for (count, works, expected) in [
+        (1, false, Some("broken")),
+        (0, false, None),
+        (1, false, None),
+        (0, true, Some("works again: `n1: testing`")),
+        (0, true, None),
+    ] {
+        let failing = failing[..count].iter().cloned().collect();
+        commit(&mut harness, |ctx| findings::plan_jobs(ctx, &failing, |_| works));
+        let sent = answer(&mut harness, None);
+        assert_eq!(sent.is_some(), expected.is_some(), "{sent:?}");
+        assert!(sent.unwrap_or_default().contains(expected.unwrap_or_default()));
+    }
+}
+
+#[test]
 fn neither_an_accessor_nor_a_chats_url_is_shown() {
     let mut harness = with_receiver();
     examine(

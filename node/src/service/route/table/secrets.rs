@@ -170,7 +170,7 @@ fn commit_last_reads<'a>(
 ) -> Answering<'a> {
     Box::pin(async move {
         if service.is_allowed(cluster, call).await {
-            cluster.commit_last_reads().await;
+            let _retried_by_the_periodic_job = cluster.commit_last_reads().await;
         }
         service.read(cluster, route, call).await
     })
