@@ -9,9 +9,11 @@ use conclave_proto::peer::RenewCertificateRequest;
 use tokio::time::Instant;
 
 use super::background_job::Failed;
-use crate::certificates::validity_of;
+use super::leadership::unsealed_leader;
+use crate::certificates::{KeyPin, validity_of};
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
+use crate::failure::Failure;
 use crate::jobs::{Job, JobError};
 use crate::node::Node;
 use crate::service::Service;
@@ -119,4 +121,29 @@ pub async fn report_copies(job: Job, cluster: Arc<Cluster>) {
             reported.insert(copy.start_id);
         }
     }
+}
+
+/// Raises an alert about each member that has moved with its key from before strict mode, because it may be a copy.
+pub async fn report_moved_disk_keys(job: Job, cluster: Arc<Cluster>) {
+    let mut reported = BTreeSet::new();
+    loop {
+        tick(&cluster, PAUSE).await;
+        if unsealed_leader(&cluster).is_some() {
+            job.note(alert_of_moves(&cluster, &mut reported).await);
+        }
+    }
+}
+
+/// Raises the alerts whose paths are not among the `reported` ones.
+async fn alert_of_moves(cluster: &Cluster, reported: &mut BTreeSet<String>) -> Result<(), Failure> {
+    let settings = KeySettings::load(cluster)?;
+    for member in cluster.members().iter().filter(|member| settings.has_moved_with_disk_key(member)) {
+        let generation = KeyPin::parse(&member.node.key_pin).map_or(0, |pin| pin.origin.generation);
+        let path = format!("sys/cluster/moved/{}/{generation}", member.node_id);
+        if !reported.contains(&path) {
+            peer_unseal::raise_alert(cluster, member.node_id, None, &path).await?;
+            reported.insert(path);
+        }
+    }
+    Ok(())
 }

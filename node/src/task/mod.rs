@@ -175,6 +175,7 @@ fn begin_for_member(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     tasks.spawn(leaders("raising alerts"), |job| alerts::run(job, node(), cluster()));
     tasks.spawn(leaders("serving the receivers"), |job| outbox::run(job, cluster(), console));
     tasks.spawn(leaders("announcing findings"), |job| findings::run(job, service(), cluster()));
+    tasks.spawn(leaders("reporting moved keys"), |job| certificates::report_moved_disk_keys(job, cluster()));
     tasks.spawn(leaders("autopilot"), |job| autopilot::run(job, cluster()));
     tasks.spawn(leaders("deleting expired records"), |job| leader::run(job, cluster()));
     tasks.spawn(leaders("storing the mounts' defaults"), |job| mount_defaults::run(job, node(), cluster()));

@@ -95,7 +95,7 @@ pub async fn answer(
     let findings = [of_nodes?, jobs.failing.into_values().collect(), of_state.findings].concat();
     let all = DoctorReport {
         findings: Some(findings.into_iter().map(described).collect()),
-        notes: vec![node_keys::note(cluster, &KeySettings::load(cluster)?).to_owned()],
+        notes: vec![node_keys::note(cluster, &KeySettings::load(cluster)?)],
     };
     Ok(Answer { index, ..Answer::of(Reply::of(&all), Shape::Envelope, stale_for) })
 }
@@ -138,7 +138,9 @@ pub fn of_contents(
 
 pub async fn of_nodes(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     let mut findings = of_members(service, cluster).await.findings;
-    findings.extend(node_keys::examine(cluster, &KeySettings::load(cluster)?));
+    let settings = KeySettings::load(cluster)?;
+    node_keys::withhold_key_shares(cluster, &settings, &mut findings);
+    findings.extend(node_keys::examine(cluster, &settings));
     Ok(findings)
 }
 

@@ -3,18 +3,20 @@
 //! An unsealed node has the CA's key, so it issues its own certificate. It saves the new key first, and then has the leader pin it.
 //! A process that was never unsealed cannot do that: the leader renews only the certificate of the pinned key.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use conclave_proto::peer::{RenewCertificateRequest, RenewCertificateResponse};
 use tokio::time::Instant;
 
 use super::membership::load_ca;
-use super::registry::Registry;
+use super::registry::{FormerMember, Registry};
 use crate::certificates::ca::{NODE_VALIDITY, Terms, Usage};
 use crate::certificates::{Authorities, KeyOrigin, KeyPin, certificate_der, public_key_of_request};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::node::Node;
+use crate::raft::Member;
 use crate::service::question::{Question, ask_peer};
 
 const KEY_LIFETIME_MS: u64 = 24 * 3_600_000;
@@ -25,6 +27,19 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct KeySettings {
     pub authorities: Authorities,
     pub is_strict: bool,
+    before_strict: BTreeMap<u64, FormerMember>,
+}
+
+/// A key for the cluster port that is on a disk in spite of strict mode. Its member has not been unsealed since
+/// that was turned on, or since it has joined.
+///
+/// Such a key still counts. Refusing it would cost a member that was merely off its data and its vote.
+pub enum DiskKey<'a> {
+    InPlace,
+    /// The member has changed its address since, so it may be a copy.
+    Moved {
+        former_api_addr: &'a str,
+    },
 }
 
 impl KeySettings {
@@ -32,8 +47,43 @@ impl KeySettings {
         cluster.refresh_keys()?;
         let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
         cluster.plan(&unsealed, |ctx| {
-            Ok(Self { authorities: load_ca(cluster, ctx)?, is_strict: Registry::load(ctx)?.0.is_strict })
+            let Registry { is_strict, before_strict, .. } = Registry::load(ctx)?.0;
+            Ok(Self { authorities: load_ca(cluster, ctx)?, is_strict, before_strict })
         })
+    }
+
+    /// Returns the member's key on disk, if strict mode is on and the member has not replaced that key yet.
+    pub fn disk_key(&self, member: &Member) -> Option<DiskKey<'_>> {
+        if !self.is_strict {
+            return None;
+        }
+
+        let node = &member.node;
+        match self.before_strict.get(&member.node_id).filter(|former| former.key_pin == node.key_pin) {
+            Some(former) if former.api_addr != node.api_addr || former.cluster_addr != node.cluster_addr => {
+                Some(DiskKey::Moved { former_api_addr: &former.api_addr })
+            }
+            Some(_) => Some(DiskKey::InPlace),
+            // The key with which a node joins is on its disk, and is never pinned.
+            None if node.key_pin.is_empty() => Some(DiskKey::InPlace),
+            None => None,
+        }
+    }
+
+    pub fn has_moved_with_disk_key(&self, member: &Member) -> bool {
+        matches!(self.disk_key(member), Some(DiskKey::Moved { .. }))
+    }
+
+    /// Says which members keep strict mode from being complete. Returns `None` if there are none.
+    pub fn strict_mode_gap(&self, cluster: &Cluster) -> Option<String> {
+        let members = cluster.members().into_iter().filter(|member| self.disk_key(member).is_some());
+        let names = Vec::from_iter(members.map(|member| member.node.name)).join(", ");
+        if names.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "Strict mode is on, but not complete: a copy of the disk of {names} can still act as a member."
+        ))
     }
 }
 
@@ -67,7 +117,7 @@ pub async fn refresh(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
 
     if is_key_due(node, cluster)? {
         catch_up(cluster).await?;
-        let KeySettings { authorities, is_strict } = KeySettings::load(cluster)?;
+        let KeySettings { authorities, is_strict, .. } = KeySettings::load(cluster)?;
         let identity = authorities.new_identity(node.tls.identity().name(), new_terms()?, is_strict);
         identity.and_then(|identity| node.adopt(identity)).map_err(Failure::internal)?;
         tracing::info!("replaced this node's key");

@@ -50,6 +50,18 @@ pub struct Registry {
     /// since format 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_strict: bool,
+    /// The members as they were when strict mode was turned on, by their IDs. Release 0.5.0 drops them when it
+    /// writes the registry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub before_strict: BTreeMap<u64, FormerMember>,
+}
+
+/// A member's key and addresses at an earlier time.
+#[derive(Serialize, Deserialize)]
+pub struct FormerMember {
+    pub key_pin: String,
+    pub api_addr: String,
+    pub cluster_addr: String,
 }
 
 #[derive(Serialize, Deserialize)]

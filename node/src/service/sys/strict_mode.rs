@@ -7,15 +7,17 @@ use std::time::Duration;
 use conclave_kernel::{Error, Reply, format};
 use conclave_proto::txn::Outcome;
 use conclave_schema::{Request, Response};
+use conclave_storage::types::Node as Address;
 use serde_json::json;
 
 use super::cluster_ca::unconfirmed_members;
-use super::node_key::KeySettings;
-use super::registry::Registry;
+use super::node_key::{KeySettings, catch_up};
+use super::registry::{FormerMember, Registry};
 use super::seals::ANSWER_TIMEOUT;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::raft::Member;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
@@ -55,7 +57,11 @@ pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
         }));
     }
 
-    let reply = Reply::of(&StrictMode { enabled: KeySettings::load(cluster)?.is_strict });
+    let settings = KeySettings::load(cluster)?;
+    if !call.changes() {
+        warnings.extend(settings.strict_mode_gap(cluster));
+    }
+    let reply = Reply::of(&StrictMode { enabled: settings.is_strict });
     Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 
@@ -120,10 +126,22 @@ pub async fn rekey(
     Ok(Answer { index, ..Answer::of(reply, route.shape, None) })
 }
 
+fn record_of(member: Member) -> (u64, FormerMember) {
+    let Address { key_pin, api_addr, cluster_addr, .. } = member.node;
+    (member.node_id, FormerMember { key_pin, api_addr, cluster_addr })
+}
+
 async fn store(cluster: &Cluster, is_strict: bool) -> Result<(), Failure> {
+    // Catch up first, so that the members' present keys are recorded.
+    catch_up(cluster).await?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let txn = cluster.plan(&unsealed, |ctx| {
         let (mut registry, mut txn) = Registry::load(ctx)?;
+        if !is_strict {
+            registry.before_strict.clear();
+        } else if !registry.is_strict {
+            registry.before_strict = cluster.members().into_iter().map(record_of).collect();
+        }
         registry.is_strict = is_strict;
         registry.put(ctx, &mut txn)?;
         Ok::<_, Error>(txn)

@@ -66,6 +66,8 @@ async fn a_key_that_cannot_be_replaced_is_reported_with_its_error_until_it_can()
         );
         assert!(problem.contains("os error"), "{problem}");
     }
+    let remedy = shell(&cluster, 0).finding("node-key").await["remedy"].to_string();
+    assert!(remedy.contains("job-failing") && !remedy.contains("Start"), "{remedy}");
     eventually("the receiver is told", async || !webhook.about_jobs().is_empty()).await;
 
     sh(&cluster.nodes[2].data_dir, "rm tls; mkdir -p tls");

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::harness::LONG_TIMEOUTS;
+use crate::harness::{LONG_TIMEOUTS, free_port};
 use crate::load::{check_all_there, write_until};
 
 /// Asks node 0 for the root key, with nothing but the files in a copy.
@@ -49,6 +49,11 @@ async fn restart_with_new_key(cluster: &mut Cluster, node: usize, flags: &[&str]
     cluster.stop(node).await;
     cluster.restart_with(node, flags);
     eventually("the key is replaced", async || pinned_key(cluster, witness, node).await != before).await;
+}
+
+fn move_to_new_address(cluster: &mut Cluster, node: usize) {
+    cluster.nodes[node].api_addr = format!("https://127.0.0.1:{}", free_port());
+    cluster.nodes[node].cluster_addr = format!("127.0.0.1:{}", free_port());
 }
 
 #[tokio::test]
@@ -160,6 +165,39 @@ async fn in_strict_mode_no_disk_has_a_key_for_the_cluster_port() {
     acknowledged.check(&cluster, 2).await;
     root.run("conclave write sys/cluster/strict enabled=false", 0);
     restart_with_new_key(&mut cluster, 2, &[]).await;
+}
+
+#[tokio::test]
+async fn a_member_that_has_missed_strict_mode_is_named_until_it_has_a_new_key() {
+    let mut cluster = settled(Cluster::start(3)).await;
+    let root = shell(&cluster, 0);
+    cluster.stop(2).await;
+    // Turning it on again must neither forget the member nor name the others.
+    for _ in 0..2 {
+        root.run("conclave write sys/cluster/strict enabled=true", 0);
+        assert_eq!(root.finding("node-key").await["nodes"], json!(["n3"]));
+        assert!(root.run("conclave read sys/cluster/strict", 0).contains("the disk of n3 can"));
+        assert!(!root.run("conclave doctor", 2).contains("a disk alone opens nothing"));
+    }
+
+    // A member that was merely off keeps its data and its vote.
+    cluster.restart(2);
+    let sealed = root.finding("node-sealed").await;
+    assert!(sealed["commands"][0].as_str().unwrap().contains(&cluster.nodes[2].api_addr), "{sealed}");
+    assert!(!root.run("conclave audit alerts", 0).contains("node-key"));
+
+    // At another address, nobody can tell it from a copy.
+    cluster.stop(2).await;
+    move_to_new_address(&mut cluster, 2);
+    cluster.restart(2);
+    eventually("an alert", async || root.run("conclave audit alerts", 0).contains("node-key")).await;
+    assert_eq!(root.finding("node-sealed").await["commands"], json!([]));
+    assert!(root.finding("node-key").await["problem"].to_string().contains(&cluster.nodes[2].api_addr));
+
+    unseal(&cluster, 2).await;
+    root.wait_until_gone("node-key").await;
+    assert!(root.run("conclave doctor", 2).contains("a disk alone opens nothing"));
+    assert_eq!(folders_aside(&cluster, 2), [""; 0]);
 }
 
 #[tokio::test]

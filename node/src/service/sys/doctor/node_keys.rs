@@ -2,36 +2,20 @@
 //! disk.
 
 use conclave_kernel::finding::{Finding, shown};
+use conclave_kernel::shell::quoted;
 
 use crate::certificates::KeyPin;
 use crate::cluster::Cluster;
-use crate::service::sys::node_key::KeySettings;
+use crate::raft::Member;
+use crate::service::sys::node_key::{DiskKey, KeySettings};
 
 /// The age from which a key is reported. A key is normally replaced after one day.
 const KEY_AGE_MS_MAX: u64 = 2 * 86_400_000;
 
 pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for member in cluster.members() {
-        let since = match KeyPin::parse(&member.node.key_pin).map(|pin| pin.origin.generation) {
-            Some(made_ms) if cluster.now_ms().saturating_sub(made_ms) > KEY_AGE_MS_MAX => shown(made_ms),
-            // A member without a pinned key is reported only if it is dead. A running, unsealed member is
-            // about to replace its key.
-            None if cluster.contacts.of(member.node_id).is_some_and(|contact| contact.is_dead()) => {
-                "it has joined".to_owned()
-            }
-            _ => continue,
-        };
-        let problem = format!(
-            "{} has had the same key since {since}, so old copies of its disk may act as that member",
-            member.node.name
-        );
-        findings.push(Finding::new(
-            "node-key",
-            problem,
-            "Start and unseal it, so that it replaces its key, or remove it",
-        ));
-    }
+    let members = cluster.members();
+    let mut findings =
+        Vec::from_iter(members.iter().filter_map(|member| of_member(cluster, settings, member)));
 
     if settings.authorities.trusts_both() {
         let problem = "The nodes still trust the CA that is being replaced, and unseal no peer meanwhile";
@@ -54,14 +38,93 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
     findings
 }
 
+/// Reports a member whose key is worth more to a copy of its disk than it should be.
+fn of_member(cluster: &Cluster, settings: &KeySettings, member: &Member) -> Option<Finding> {
+    let name = &member.node.name;
+    let finding = match settings.disk_key(member) {
+        Some(DiskKey::Moved { former_api_addr }) => {
+            let problem = format!(
+                "{name} has moved from {former_api_addr} to {} with its key from before strict mode, so it may be a \
+                 copy of that member's disk",
+                member.node.api_addr
+            );
+            let remedy = "If you have moved it, unseal it. If not, give it no key shares: remove it, and join the real \
+                          node again";
+            Finding::new("node-key", problem, remedy)
+                .with_command(format!("conclave operator raft remove-peer {}", quoted(name)))
+        }
+        Some(DiskKey::InPlace) => {
+            let problem = format!(
+                "In spite of strict mode, {name} still has a key for the cluster port on its disk, so a copy of that \
+                 disk may vote in its place"
+            );
+            Finding::new("node-key", problem, remedy(cluster, member))
+        }
+        None => {
+            let since = old_key_since(cluster, member)?;
+            let problem = format!(
+                "{name} has had the same key since {since}, so old copies of its disk may act as that member"
+            );
+            Finding::new("node-key", problem, remedy(cluster, member))
+        }
+    };
+    Some(Finding { nodes: vec![name.clone()], ..finding })
+}
+
+/// Returns since when the member has had its key, if that is too long.
+fn old_key_since(cluster: &Cluster, member: &Member) -> Option<String> {
+    match KeyPin::parse(&member.node.key_pin).map(|pin| pin.origin.generation) {
+        Some(made_ms) if cluster.now_ms().saturating_sub(made_ms) > KEY_AGE_MS_MAX => Some(shown(made_ms)),
+        // A member without a pinned key is reported only if it is dead. A running, unsealed member is
+        // about to replace its key.
+        None if cluster.contacts.of(member.node_id).is_some_and(|contact| contact.is_dead()) => {
+            Some("it has joined".to_owned())
+        }
+        _ => None,
+    }
+}
+
+/// Says what keeps the member from replacing its key.
+fn remedy(cluster: &Cluster, member: &Member) -> &'static str {
+    const RUNNING: &str = "It runs and is unsealed, so it replaces its key by itself. If that keeps failing, the finding \
+                           job-failing has the error";
+    if member.node_id == cluster.node_id {
+        return RUNNING;
+    }
+    match cluster.contacts.of(member.node_id).filter(|contact| contact.is_reached()) {
+        None => "Start and unseal it, so that it replaces its key, or remove it",
+        Some(contact) if contact.sealed => {
+            "Make sure that it is your own node, and unseal it, so that it replaces its key"
+        }
+        Some(_) => RUNNING,
+    }
+}
+
+/// Takes the advice to enter key shares out of the findings about sealed members that may be copies.
+pub fn withhold_key_shares(cluster: &Cluster, settings: &KeySettings, findings: &mut [Finding]) {
+    for finding in findings.iter_mut().filter(|finding| finding.code == "node-sealed") {
+        let mut members = finding.nodes.iter().filter_map(|name| cluster.find_member(name));
+        if members.any(|member| settings.has_moved_with_disk_key(&member)) {
+            "It may be a copy: read the finding node-key before you give it key shares"
+                .clone_into(&mut finding.remedy);
+            finding.commands.clear();
+        }
+    }
+}
+
 /// Returns a note on strict mode. Neither setting is wrong, so this is not a finding.
-pub fn note(cluster: &Cluster, settings: &KeySettings) -> &'static str {
-    if cluster.storage_format() < conclave_kernel::format::NODE_KEYS {
+pub fn note(cluster: &Cluster, settings: &KeySettings) -> String {
+    if let Some(gap) = settings.strict_mode_gap(cluster) {
+        return gap;
+    }
+
+    let note = if cluster.storage_format() < conclave_kernel::format::NODE_KEYS {
         "Until the upgrade is finished, the nodes keep their keys: a copy of a disk of any age can take the place of a node that is down."
     } else if settings.is_strict {
         "Strict mode is on: a disk alone opens nothing, and each restart needs the seal or key shares."
     } else {
         "Strict mode is off: restarts need nobody, and a copy of a disk from the last day can take the place of a node that is down. To \
          turn it on: conclave write sys/cluster/strict enabled=true"
-    }
+    };
+    note.to_owned()
 }
