@@ -379,12 +379,21 @@ pub(crate) fn is_signed_by_any(
     signature: &[u8],
 ) -> bool {
     let message = [STATEMENT_CONTEXT, statement].concat();
+    let mut authorities = CertificateDer::pem_slice_iter(ca_pem.as_bytes()).map_while(Result::ok);
+    authorities.any(|ca| is_signed_by(&ca, provider, &message, signature))
+}
+
+/// Whether the key of `certificate` has made `signature` for `message`.
+pub(crate) fn is_signed_by(
+    certificate: &CertificateDer<'_>,
+    provider: &CryptoProvider,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+    let key = &parsed.public_key().subject_public_key.data;
     let algorithms = provider.signature_verification_algorithms.all;
-    CertificateDer::pem_slice_iter(ca_pem.as_bytes()).map_while(Result::ok).any(|ca| {
-        let Ok((_, ca)) = x509_parser::parse_x509_certificate(&ca) else { return false };
-        let key = &ca.public_key().subject_public_key.data;
-        algorithms.iter().any(|algorithm| algorithm.verify_signature(key, &message, signature).is_ok())
-    })
+    algorithms.iter().any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! - [`ca`]: makes the cluster's authority and issues node certificates;
 //! - [`authorities`]: the stages of replacing it;
 //! - [`pin`]: which of a member's keys is current;
+//! - [`Possession`]: the proof that a node has a member's key, current or not;
 //! - [`FileCertificate`]: the operator's own certificate for the API;
 //! - [`peer`]: the name a certificate gives its holder: one cluster, one node;
 //! - [`store`]: the identity on disk, replaced as a whole or not at all;
@@ -17,6 +18,7 @@ mod file_certificate;
 mod handshake;
 pub mod peer;
 pub mod pin;
+mod possession;
 pub mod store;
 pub mod tls;
 
@@ -26,6 +28,7 @@ pub use file_certificate::FileCertificate;
 pub use handshake::{ClientCertificates, Handshake};
 pub use peer::{ClusterId, PeerIdentity};
 pub use pin::{KeyOrigin, KeyPin};
+pub use possession::Possession;
 pub use store::{Identity, IdentityStore, NodeKey};
 pub use tls::{Link, LiveTls};
 

@@ -150,6 +150,15 @@ impl LiveTls {
         )?)
     }
 
+    /// Like [`LiveTls::verify_peer`], but also accepts a certificate that is only for the API.
+    pub(crate) fn verify_holder(
+        &self,
+        certificate: &CertificateDer<'_>,
+    ) -> Result<PeerIdentity, rustls::Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        holder(certificate, &[], &self.current.load().roots, begin_of(certificate)?, algorithms)
+    }
+
     /// Whether a CA that this node trusts for its peers has made `signature` by [`super::ClusterCa::sign`].
     pub fn is_signed_by_ca(&self, statement: &[u8], signature: &[u8]) -> bool {
         let Some(credential) = self.identity().peer_credential() else { return false };

@@ -37,6 +37,7 @@ async fn join_as(
         storage_format,
         zone: String::new(),
         suffrage: conclave_storage::types::Suffrage::Voter,
+        former: None,
     };
     request.token = JoinToken::parse(token).unwrap().show(&request.sha256()).to_text();
     let body = serde_json::to_vec(&request).unwrap();

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::autopilot::PLACEMENT_SINCE_FORMAT;
 use super::membership::load_ca;
 use super::registry::{Registry, name_is_taken};
-use crate::certificates::{Authorities, IdentityError, NodeKey, public_key_of_request};
+use crate::certificates::{Authorities, IdentityError, NodeKey, Possession, public_key_of_request};
 use crate::cluster::Cluster;
 use crate::config::{ZONE_SYNTAX, is_node_name, is_zone};
 use crate::failure::Failure;
@@ -60,6 +60,9 @@ pub struct JoinRequest {
     pub zone: String,
     #[serde(default, skip_serializing_if = "Suffrage::is_voter")]
     pub suffrage: Suffrage,
+    /// Proves which member the node has been, if it asks without a token and has a member's data directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former: Option<Possession>,
 }
 
 impl JoinRequest {
@@ -78,6 +81,7 @@ impl JoinRequest {
             storage_format,
             zone,
             suffrage: node.formation.suffrage.lock().unwrap_or(suffrage),
+            former: None,
         })
     }
 
@@ -112,8 +116,18 @@ impl JoinRequest {
     /// release, so it leaves out the zone, which a member reports again anyway. The hash of any other node
     /// includes its suffrage: earlier releases then reject its proof, and so do not give it a vote.
     pub fn sha256(&self) -> [u8; 32] {
-        let Self { token: _, csr, name, api_addr, cluster_addr, names, storage_format: _, zone: _, suffrage } =
-            self;
+        let Self {
+            token: _,
+            csr,
+            name,
+            api_addr,
+            cluster_addr,
+            names,
+            storage_format: _,
+            zone: _,
+            suffrage,
+            former: _,
+        } = self;
         let mut text = json!([csr, name, api_addr, cluster_addr, names]).to_string();
         if !suffrage.is_voter() {
             text += suffrage.name();
@@ -165,7 +179,7 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
 
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     forget_excluded(cluster, &unsealed, data_dir).await?;
-    let replaced = lost_member(cluster, &unsealed, &token, &request).await?;
+    let replaced = lost_member(cluster, &unsealed, &token).await?;
     let response = commit(cluster, || plan_admission(cluster, &unsealed, &token, holder, &request)).await?;
     let node_id = response.node_id;
     hit(Point::AdmitCommitted);
@@ -273,23 +287,17 @@ pub(super) fn check_release(data_dir: &Path, request: &JoinRequest) -> Result<()
     Ok(())
 }
 
-/// Returns the member that the holder of `token` replaces, if there is one. Fails if that member still
-/// answers.
+/// Returns the member that the holder of `token` replaces, if there is one. The holder may have another name
+/// than that member. Fails if the member still answers.
 async fn lost_member(
     cluster: &Cluster,
     unsealed: &Unsealed,
     token: &JoinProof,
-    request: &JoinRequest,
 ) -> Result<Option<u64>, AttemptError> {
-    let replaces = |ctx: &mut Context<'_>| {
-        let registry = Registry::load(ctx)?.0;
-        Ok::<_, Error>(registry.replaced_by(&token.id()) == Some(request.name.as_str()))
-    };
-    if !cluster.plan(unsealed, replaces)? {
+    let (registry, _) = cluster.plan(unsealed, |ctx| Registry::load(ctx))?;
+    let Some(member) = registry.replaced_by(&token.id()).and_then(|name| cluster.find_member(name)) else {
         return Ok(None);
-    }
-
-    let Some(member) = cluster.find_member(&request.name) else { return Ok(None) };
+    };
     if cluster.status_of(member.node_id, Instant::now() + patience::ANSWER).await.is_some() {
         return Err(Failure::invalid(
             "the node to be replaced is still running: stop it, or remove it with 'conclave operator raft remove-peer'",
@@ -394,11 +402,13 @@ fn plan_id(
         // The token has admitted this node before, but the node has been removed since.
         Redemption::Again { .. } => Err(Failure::Denied),
         Redemption::First(unused) => {
-            if registry.replaced_by(&token.id()) == Some(name) {
-                // Forget the lost node, so that none of its credentials lets it back into the cluster.
-                registry.forget(name);
-            } else if is_member {
+            let replaced = registry.replaced_by(&token.id()).map(str::to_owned);
+            if is_member && replaced.as_deref() != Some(name) {
                 return Err(name_is_taken());
+            }
+            if let Some(replaced) = replaced {
+                // Forget the lost node, so that none of its credentials lets it back into the cluster.
+                registry.forget(&replaced);
             }
             let node_id = registry.admit(name, ctx.now_ms, unused.expires_at_ms())?;
             registry.put(ctx, &mut txn)?;

@@ -1,7 +1,8 @@
 //! Admitting a node that proves the cluster's seal or its key shares, and barring names from admission.
 //!
 //! The member that was asked checks the proof and the node's address; the leader does the rest. Each admission gives a
-//! new Raft id, in place of a silent member of that name. So a node that lost the answer simply asks again.
+//! new Raft id, in place of a silent member of that name, or else of the one whose data directory the node has. So a node
+//! that lost the answer simply asks again.
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use super::admission::{self, JoinRequest, JoinResponse, commit};
 use super::handshake::{Verified, greet};
 use super::membership::load_ca;
+use super::node_key::KeySettings;
 use super::registry::Registry;
 use crate::auto_seal::Seal;
 use crate::certificates::ClusterId;
@@ -27,6 +29,7 @@ use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::formation::patience;
 use crate::node::Node;
+use crate::raft::Member;
 use crate::service::Service;
 use crate::service::answer::Answer;
 use crate::service::call::Call;
@@ -69,7 +72,7 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
                 seal.name()
             )));
         }
-        check_address(node, seal, &application, &request).await?;
+        check_address(node, &cluster, seal, &application, &request).await?;
     }
     request.check_suffrage(&cluster).await?;
 
@@ -90,22 +93,23 @@ pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
 /// address of the member that it replaces. The seal alone does not give membership.
 async fn check_address(
     node: &Node,
+    cluster: &Cluster,
     seal: &Seal,
     application: &Application,
     request: &JoinRequest,
 ) -> Result<(), Failure> {
     let formation = &node.config.formation;
+    let has_list = !formation.listed.is_empty() || !formation.admitted.is_empty();
     // As in Vault, a seal block without any list admits any node that has the seal. A key file alone never
-    // does.
-    if formation.listed.is_empty() && formation.admitted.is_empty() && !seal.is_key_file() {
+    // does, but together with a member's data directory it opens the cluster's data anyway.
+    if !has_list && (!seal.is_key_file() || former_self(node, cluster, request).await?.is_some()) {
         return Ok(());
     }
 
     let claimed = application.own_url.iter().chain([&request.api_addr]);
     let admitted: Vec<_> = claimed.filter_map(|url| formation.admitted_at(url)).collect();
-    let as_member = node
-        .cluster()
-        .and_then(|cluster| Target::at(&cluster.find_member(&request.name)?.node.api_addr).ok());
+    let as_member =
+        cluster.find_member(&request.name).and_then(|member| Target::at(&member.node.api_addr).ok());
     let targets = formation.listed.iter().chain(&admitted).chain(&as_member);
 
     let mut peers: FuturesUnordered<_> = targets.map(|target| greet(node, target, None)).collect();
@@ -115,11 +119,45 @@ async fn check_address(
             return Ok(());
         }
     }
-    Err(Failure::invalid(format!(
-        "{} does not answer at any address in this member's retry_join: list it there on all members, or join \
-         it with a token from 'conclave join-token'",
-        request.name
-    )))
+
+    let name = &request.name;
+    Err(Failure::invalid(if has_list {
+        format!(
+            "{name} does not answer at any address in this member's retry_join: list it there on all members, or join \
+             it with a token from 'conclave join-token'"
+        )
+    } else {
+        format!(
+            "a key file admits a node only in place of a stopped member, whose address or data directory it must have: \
+             join {name} with a token from 'conclave join-token', with -replace=NAME if it replaces a member"
+        )
+    }))
+}
+
+/// Returns the member whose data directory the applying node has, if the node may take that member's place.
+async fn former_self(
+    node: &Node,
+    cluster: &Cluster,
+    request: &JoinRequest,
+) -> Result<Option<Member>, Failure> {
+    let proven = request.former.as_ref().and_then(|proof| proof.verify(&node.tls, &request.sha256()));
+    let Some(proven) = proven else { return Ok(None) };
+    // While the CA is replaced, its certificates may be forged.
+    if KeySettings::load(cluster)?.authorities.trusts_both() {
+        return Ok(None);
+    }
+
+    let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
+    let (registry, _) = cluster.plan(&unsealed, |ctx| Registry::load(ctx))?;
+    let Some(member) = cluster.member(registry.present_id(proven.node_id)) else { return Ok(None) };
+
+    let has_others_name =
+        cluster.find_member(&request.name).is_some_and(|named| named.node_id != member.node_id);
+    if has_others_name || registry.barred().contains(&member.node.name) {
+        return Ok(None);
+    }
+    let is_running = cluster.status_of(member.node_id, Instant::now() + patience::ANSWER).await.is_some();
+    Ok(if is_running { None } else { Some(member) })
 }
 
 /// Admits a node at the leader. The value is a `Result<JoinResponse, String>`, and an outer error means that
@@ -152,25 +190,33 @@ async fn replace_and_add(
     admission::check_release(data_dir, &request)?;
     admission::forget_excluded(cluster, &unsealed, data_dir).await?;
 
-    let former = cluster.find_member(name).map(|member| member.node_id);
-    if let Some(former) = former
-        && cluster.status_of(former, Instant::now() + patience::ANSWER).await.is_some()
+    let namesake = cluster.find_member(name);
+    if let Some(namesake) = &namesake
+        && cluster.status_of(namesake.node_id, Instant::now() + patience::ANSWER).await.is_some()
     {
         let message =
             format!("a running member is named {name}: each node needs a name (node_id) of its own");
         return Err(Failure::invalid(message).into());
     }
+    let former = match namesake {
+        Some(namesake) => Some(namesake),
+        None => former_self(node, cluster, &request).await?,
+    };
 
     let plan = || {
         cluster.plan(&unsealed, |ctx| {
             let (mut registry, mut txn) = Registry::load(ctx)?;
             registry.forget(name);
+            if let Some(former) = &former {
+                registry.forget(&former.node.name);
+            }
             let node_id = registry.admit(name, ctx.now_ms, ctx.now_ms + RESERVED_MS)?;
             registry.put(ctx, &mut txn)?;
             Ok((txn, admission::certify(cluster, &load_ca(cluster, ctx)?, &request, node_id)?))
         })
     };
     let response = commit(cluster, plan).await?;
+    let former = former.map(|member| member.node_id);
     tracing::info!(node_id = response.node_id, name, former, "admitting a node that has proven the seal");
     admission::seat(cluster, response.node_id, request.into_address(), former.as_slice()).await?;
     Ok(response)

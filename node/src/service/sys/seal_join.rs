@@ -15,7 +15,7 @@ use super::admission::{JoinRequest, JoinResponse};
 use super::handshake::{Basis, Challenge, Credential, enabled_seals, fetch_challenge};
 use super::seal_admission::{self, Application};
 use crate::certificates::NodeKey;
-use crate::certificates::{ClusterId, Identity, PeerIdentity};
+use crate::certificates::{ClusterId, Identity, PeerIdentity, Possession};
 use crate::cluster::Cluster;
 use crate::config::formation::{Pem, Target};
 use crate::failure::Failure;
@@ -61,7 +61,11 @@ pub async fn apply(
     let name = &node.config.node_name;
     // Make a new key, because the node's present key may be on other copies of its disk.
     let key = NodeKey::generate().map_err(|error| error.to_string())?;
-    let request = JoinRequest::of(node, &key).map_err(|error| error.to_string())?;
+    let mut request = JoinRequest::of(node, &key).map_err(|error| error.to_string())?;
+    if former.is_some() {
+        let proof = Possession::prove(&node.tls.identity(), &request.sha256());
+        request.former = Some(proof.map_err(|error| error.to_string())?);
+    }
     if !request.suffrage.is_voter() && !challenge.knows_suffrage {
         return Err(
             "it runs an earlier release, which would give this node a vote: upgrade all members first"

@@ -89,22 +89,91 @@ async fn a_copy_gets_nothing_beside_its_original_nor_after_that_has_replaced_its
     CopiedNode::of(&older).is_refused_for("the node refused").await;
 }
 
-#[tokio::test]
-async fn an_older_copy_with_the_seal_joins_by_itself_unless_its_original_runs() {
-    let folder = tempfile::tempdir().unwrap();
-    let key_file = folder.path().join("seal.key");
-    std::fs::write(&key_file, [7; 32]).unwrap();
-    let flags = ["--seal-key-file", key_file.to_str().unwrap()];
+/// Starts a cluster that a key file unseals. Returns it with that file, and with a copy of each node's directory
+/// from before the node has replaced its key.
+async fn with_key_file() -> (Cluster, String, Vec<PathBuf>) {
     let mut cluster = settled(Cluster::start(3)).await;
-    let older = snapshot(&cluster, 2, "older");
+    let key_file = cluster.dir.path().join("seal.key").display().to_string();
+    std::fs::write(&key_file, [7; 32]).unwrap();
+
+    let older = Vec::from_iter((0..3).map(|node| snapshot(&cluster, node, &format!("older-{node}"))));
     for node in 0..3 {
-        restart_with_new_key(&mut cluster, node, &flags).await;
+        restart_with_new_key(&mut cluster, node, &["--seal-key-file", &key_file]).await;
     }
     crate::seal::change_static_key(&cluster, 0, "add").await;
+    (cluster, key_file, older)
+}
+
+/// Stops the node, and puts an older copy of its directory on a machine with this name and a new address.
+async fn restore_elsewhere(cluster: &mut Cluster, node: usize, older: &Path, name: &str) {
+    cluster.stop(node).await;
+    copy(older, &cluster.nodes[node].data_dir);
+    move_to_new_address(cluster, node);
+    name.clone_into(&mut cluster.nodes[node].id);
+}
+
+async fn wait_for_members(cluster: &Cluster, expected: [&str; 3]) {
+    cluster.wait_for_voters(0, 3).await;
+    let mut names = Vec::from_iter(cluster.members(0).await.into_iter().map(|(name, _)| name));
+    names.sort();
+    assert_eq!(names, expected);
+}
+
+#[tokio::test]
+async fn an_older_copy_with_the_key_file_takes_its_own_place_at_any_address_and_under_any_name() {
+    let (mut cluster, key_file, older) = with_key_file().await;
+    let flags = ["--seal-key-file", key_file.as_str()];
+    let acknowledged = Acknowledged::write(&cluster, "later").await;
+    for (node, name, members) in [(2, "n3", ["n1", "n2", "n3"]), (1, "renamed", ["n1", "n3", "renamed"])] {
+        restore_elsewhere(&mut cluster, node, &older[node], name).await;
+        cluster.restart_with(node, &flags);
+        cluster.wait_for_health(node, SERVING).await;
+        acknowledged.check(&cluster, node).await;
+        wait_for_members(&cluster, members).await;
+    }
+
+    // The key file and the name of a stopped member are not enough.
+    cluster.stop(2).await;
+    let empty = cluster.add_node("empty");
+    cluster.nodes[empty].id = "n3".to_owned();
+    cluster.restart_with(empty, &flags);
+    let own_ca = cluster.nodes[empty].data_dir.join("tls/ca.pem");
+    let join = format!(
+        "VAULT_CACERT={} conclave operator raft join {}",
+        own_ca.display(),
+        cluster.nodes[0].api_addr
+    );
+    let address = cluster.nodes[empty].api_addr.replace("https://", "");
+    eventually("the node listens", async || std::net::TcpStream::connect(&address).is_ok()).await;
+    let refusal = shell(&cluster, empty).run(&join, 2);
+    assert!(refusal.contains("join-token") && !refusal.contains("retry_join"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_token_replaces_its_member_also_by_a_node_of_another_name() {
+    let mut cluster = settled(Cluster::start(3)).await;
+    let older = snapshot(&cluster, 2, "older");
+    restart_with_new_key(&mut cluster, 2, &[]).await;
+    let made = cluster.call(0, "POST", "sys/cluster/join-token", json!({ "replace": "n3" })).await.json();
+
+    restore_elsewhere(&mut cluster, 2, &older, "renamed").await;
+    cluster.restart(2);
+    wait_for_reason(&cluster, 2, "for key shares").await;
+    let join = json!({ "leader_api_addr": cluster.nodes[0].api_addr, "token": made["data"]["token"] });
+    cluster.leader().await;
+    cluster.call(2, "POST", "sys/storage/raft/join", join).await.expect(200);
+    wait_for_members(&cluster, ["n1", "n2", "renamed"]).await;
+}
+
+#[tokio::test]
+async fn an_older_copy_with_the_seal_joins_by_itself_unless_its_original_runs() {
+    let (mut cluster, key_file, mut older) = with_key_file().await;
+    let flags = ["--seal-key-file", key_file.as_str()];
+    let older = older.remove(2);
 
     let beside = cluster.add_node("beside");
     cluster.nodes[beside].id = cluster.nodes[2].id.clone();
-    cluster.nodes[beside].data_dir = folder.path().join("beside");
+    cluster.nodes[beside].data_dir = cluster.dir.path().join("beside");
     copy(&older, &cluster.nodes[beside].data_dir);
     cluster.restart_with(beside, &flags);
     wait_for_reason(&cluster, beside, "a copy of a member that is running").await;

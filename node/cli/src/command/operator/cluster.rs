@@ -22,7 +22,7 @@ pub struct JoinToken {
     /// Lifetime of the token, such as 10m [default: the server's]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
-    /// Member to replace, whose disk is lost: the new node takes its name, and the old one is removed
+    /// Member to replace, whose disk is lost: the new node takes its place, and the old one is removed
     #[arg(long, value_name = "NODE")]
     replace: Option<String>,
 }
