@@ -16,7 +16,7 @@ use conclave_runtime::dns::Names;
 use conclave_schema::Encode as _;
 use conclave_storage::recover::OfflineStore;
 use conclave_storage::types::{LogId, Node};
-use conclave_storage::{EPOCH_FILE, Options, durable};
+use conclave_storage::{EPOCH_FILE, Options, durable, marker};
 use serde_json::Value;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
@@ -140,7 +140,7 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool, force: bool) -> Res
 fn recover_in_place(data_dir: &Path, node_id: u64) -> Result<LogId, Box<dyn Error>> {
     let store = OfflineStore::open(data_dir, &Options::default())?.ok_or("the data has just been removed")?;
     let forced = store.make_sole_member(node_id, node_id)?;
-    durable::remove(&data_dir.join(LOSS_FILE))?;
+    marker::remove(&data_dir.join(LOSS_FILE))?;
     Ok(forced)
 }
 
@@ -160,7 +160,7 @@ fn recover_from_copy(
     )?;
 
     // Remove the marker before the move. With the marker, a start would take the new data for a leftover.
-    durable::remove(&data_dir.join(LOSS_FILE))?;
+    marker::remove(&data_dir.join(LOSS_FILE))?;
     copy.move_into(data_dir)?;
     Loss::settle(data_dir)?;
 

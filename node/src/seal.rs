@@ -22,8 +22,7 @@ use conclave_kernel::view::Values;
 use conclave_kernel::{Barrier, Error, MountTable, View};
 use conclave_proto::log::Txn;
 use conclave_runtime::per_cpu::PerCpu;
-use conclave_storage::CacheBudget;
-use conclave_storage::durable;
+use conclave_storage::{CacheBudget, durable, marker};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -172,7 +171,8 @@ impl SealState {
             sealed: watch::Sender::new(true),
             marker: data_dir.join(MARKER),
             gate: Mutex::new(()),
-            by_operator: AtomicBool::new(data_dir.join(MARKER).exists()),
+            // A marker that cannot be read counts as present.
+            by_operator: AtomicBool::new(!matches!(marker::read(&data_dir.join(MARKER)), Ok(None))),
             configured,
             proofs: Proofs::default(),
             cache_budget,
@@ -222,7 +222,8 @@ impl SealState {
 
         self.forget();
         hit(Point::SealMark);
-        durable::write(&self.marker, b"")?;
+        // The content tells this marker from those of earlier seals, which an older copy may bring back.
+        durable::write(&self.marker, hex::encode(rand::random::<[u8; 16]>()).as_bytes())?;
         hit(Point::SealMarked);
         Ok(())
     }
@@ -388,7 +389,7 @@ impl SealState {
     fn allow_self_unseal(&self) {
         self.by_operator.store(false, Ordering::Relaxed);
         hit(Point::UnsealMark);
-        if let Err(error) = durable::remove(&self.marker) {
+        if let Err(error) = marker::remove(&self.marker) {
             tracing::warn!(
                 %error,
                 "the marker of an operator's seal could not be removed: the node will be sealed after its \

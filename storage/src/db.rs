@@ -9,11 +9,12 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{ColumnFamily, DB, DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot, WriteBatch};
+use rocksdb::{ColumnFamily, DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot, WriteBatch};
 
 use crate::cache_budget::CacheBudget;
 use crate::disk::{Change, Content, Disk, Instance};
 use crate::error::StorageError;
+use crate::own_wal::StampedDb;
 use crate::rocks;
 
 /// Checkpoints are created between two entries, so they must not wait for a memtable flush: RocksDB then
@@ -63,7 +64,7 @@ fn disk_error(source: io::Error) -> StorageError {
 }
 
 pub enum Db {
-    Rocks(DB),
+    Rocks(StampedDb),
     Custom(Arc<dyn Instance>),
 }
 

@@ -20,6 +20,7 @@ use rocksdb::DB;
 
 use crate::durable;
 use crate::error::{StorageError, UpkeepError};
+use crate::own_wal::{self, StampedDb};
 use crate::torn::write_ahead_logs;
 
 /// Files that are only ever replaced as a whole, with their last content.
@@ -61,9 +62,16 @@ pub struct InstanceFiles {
 impl InstanceFiles {
     /// Restores the instance's lost files, except for the write-ahead log, and adds their paths to
     /// `restored`.
-    pub fn guard(&mut self, db: &DB, restored: &mut Vec<PathBuf>) -> Result<(), UpkeepError> {
+    pub fn guard(&mut self, db: &StampedDb, restored: &mut Vec<PathBuf>) -> Result<(), UpkeepError> {
         if self.folder != db.path() {
             *self = Self { folder: db.path().to_owned(), ..Self::default() };
+        }
+
+        // With another stamp in its file, the next start would discard the write-ahead log.
+        let stamp = self.folder.join(own_wal::FILE);
+        if durable::read(&stamp)?.as_deref() != Some(db.stamp()) {
+            restore(&stamp, &mut db.stamp())?;
+            restored.push(stamp);
         }
 
         // The file `CURRENT` names the manifest that is in use.

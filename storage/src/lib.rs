@@ -42,9 +42,11 @@ pub mod log_size;
 pub mod log_store;
 mod log_tail;
 pub mod manifest;
+pub mod marker;
 pub mod model;
 #[cfg(test)]
 mod model_tests;
+mod own_wal;
 mod partial;
 mod pending_proposals;
 pub mod reader;

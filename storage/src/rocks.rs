@@ -16,6 +16,7 @@ use rocksdb::{
 use crate::cache_budget::{CacheBudget, MEMTABLE_BYTES_MAX};
 use crate::error::StorageError;
 use crate::files::{self, Directory};
+use crate::own_wal::{Replayed, StampedDb};
 use crate::{high_water, torn};
 
 /// Log entries, by index.
@@ -76,7 +77,7 @@ impl Memory {
     }
 }
 
-pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<DB, StorageError> {
+pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<StampedDb, StorageError> {
     let mut options = database_options(create);
 
     // Records that a power cut has torn were never acknowledged, and are dropped before
@@ -87,13 +88,7 @@ pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<DB, Storag
     if planted::is(Bug::WalDamageTolerated) {
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     } else {
-        // Check the files before RocksDB opens them. Afterwards RocksDB would ignore a missing write-ahead
-        // log that an operator puts back.
-        let flushed = flushed_sequence(path)?;
-        if !planted::is(Bug::LogLossAccepted) && !planted::is(Bug::LogHoleAccepted) {
-            high_water::check(path, torn::reach(path, flushed)?.last)?;
-        }
-        torn::drop_torn_end(path, flushed)?;
+        prepare_log(path)?;
     }
 
     let mut entries = family_options(memory, false);
@@ -104,7 +99,41 @@ pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<DB, Storag
     open(&options, path, vec![(ENTRIES, entries), (META, meta)])
 }
 
-pub fn open_state(path: &Path, memory: &Memory, create: bool) -> Result<DB, StorageError> {
+/// Checks the log's write-ahead logs, and removes what must not be replayed. This comes before RocksDB opens
+/// the files, because afterwards it would ignore a missing write-ahead log that an operator puts back.
+fn prepare_log(path: &Path) -> Result<(), StorageError> {
+    let Flushed { sequence, oldest_wal } = flushed(path)?;
+    let wals = Replayed::find(path, oldest_wal)?;
+    let is_checked = !planted::is(Bug::LogLossAccepted) && !planted::is(Bug::LogHoleAccepted);
+
+    let reach = torn::reach(&wals.own, sequence)?;
+    if is_checked {
+        if let Some(file) = &reach.overlapping {
+            return Err(out_of_sequence(file));
+        }
+        high_water::check(path, reach.last)?;
+    }
+
+    // A gap that is still there without the torn end does not come from a power cut.
+    torn::drop_torn_end(&wals.own, sequence)?;
+    if is_checked
+        && !reach.beyond_gap.is_empty()
+        && let Some((file, _)) = torn::reach(&wals.own, sequence)?.beyond_gap.first()
+    {
+        return Err(out_of_sequence(file));
+    }
+    wals.remove_foreign()
+}
+
+fn out_of_sequence(wal: &Path) -> StorageError {
+    StorageError::damaged(format!(
+        "{} does not continue the files before it. One of those is missing, or copies of different times were mixed: \
+         restore a copy into an empty directory",
+        wal.display()
+    ))
+}
+
+pub fn open_state(path: &Path, memory: &Memory, create: bool) -> Result<StampedDb, StorageError> {
     let mut options = database_options(create);
     // The state may be older after a crash, as long as it is consistent: the log is applied again from there.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
@@ -140,17 +169,30 @@ pub fn check_new_files(folder: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Discards the writes in the state's write-ahead logs that come after a gap. RocksDB would apply them
-/// without noticing the gap. Nothing is lost, because Raft's log has these writes.
+/// Discards the write-ahead logs of other copies, and the writes that come after a gap. RocksDB would apply both
+/// without noticing. The state loses nothing by this, because Raft's log has its writes.
 pub fn drop_after_gap(path: &Path) -> Result<(), StorageError> {
-    let beyond = torn::reach(path, flushed_sequence(path)?)?.beyond_gap;
+    let Flushed { sequence, oldest_wal } = flushed(path)?;
+    let wals = Replayed::find(path, oldest_wal)?;
+    wals.remove_foreign()?;
+
+    let beyond = torn::reach(&wals.own, sequence)?.beyond_gap;
     beyond.iter().rev().try_for_each(|(file, at)| torn::cut(file, *at))
 }
 
-/// Returns the sequence number up to which all writes are in the instance's table files. Changes no data.
-fn flushed_sequence(path: &Path) -> Result<u64, StorageError> {
+/// How far an instance's table files reach.
+#[derive(Default)]
+struct Flushed {
+    /// The sequence number up to which all writes are in the tables.
+    sequence: u64,
+    /// The number of the oldest write-ahead log that may have later writes.
+    oldest_wal: u64,
+}
+
+/// Reads how far the instance's table files reach. Changes no data.
+fn flushed(path: &Path) -> Result<Flushed, StorageError> {
     if !path.join("CURRENT").exists() {
-        return Ok(0);
+        return Ok(Flushed::default());
     }
 
     // RocksDB mistakes `OPTIONS-000007.gz` for `OPTIONS-000007`, and then fails to find that file. Nothing
@@ -179,10 +221,12 @@ fn flushed_sequence(path: &Path) -> Result<u64, StorageError> {
     // read-only instance.
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_max_file_opening_threads(1);
-    Ok(DB::open_for_read_only(&options, path, false).map_err(of_opening)?.latest_sequence_number())
+    let db = DB::open_for_read_only(&options, path, false).map_err(of_opening)?;
+    let oldest_wal = db.property_int_value("rocksdb.min-log-number-to-keep")?.unwrap_or_default();
+    Ok(Flushed { sequence: db.latest_sequence_number(), oldest_wal })
 }
 
-fn open(options: &Options, path: &Path, families: Vec<(&str, Options)>) -> Result<DB, StorageError> {
+fn open(options: &Options, path: &Path, families: Vec<(&str, Options)>) -> Result<StampedDb, StorageError> {
     // RocksDB always opens the default family, and allocates space for the write-ahead log by the
     // largest memtable: 70 MiB with the default size.
     let mut unused = Options::default();
@@ -190,7 +234,7 @@ fn open(options: &Options, path: &Path, families: Vec<(&str, Options)>) -> Resul
 
     let families = families.into_iter().chain([(DEFAULT_COLUMN_FAMILY_NAME, unused)]);
     let descriptors = families.map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
-    DB::open_cf_descriptors(options, path, descriptors).map_err(of_opening)
+    StampedDb::begin(DB::open_cf_descriptors(options, path, descriptors).map_err(of_opening)?)
 }
 
 /// Classifies an error from opening an instance: as damaged data, or as another error of RocksDB.

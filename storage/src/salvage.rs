@@ -14,7 +14,7 @@ use crate::install::StateFolder;
 use crate::log_store::LogStore;
 use crate::manifest::is_immutable;
 use crate::store::{EPOCH_FILE, Opened, Options, Store};
-use crate::{format, high_water};
+use crate::{format, high_water, rocks};
 
 #[derive(Clone, Copy)]
 enum Repair {
@@ -89,7 +89,7 @@ fn apply(repair: Repair, copy: &Path) -> Result<(), StorageError> {
     files::remove_all(&copy.join("log").join(high_water::FILE))?;
 
     match repair {
-        Repair::AcceptLoss => Ok(()),
+        Repair::AcceptLoss => rocks::drop_after_gap(&copy.join("log")),
         Repair::RebuildState => {
             files::remove_all(&copy.join("state"))?;
             states.open(true).map(drop)

@@ -223,23 +223,35 @@ pub struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Finds the newest complete snapshot and any partly received one, and removes everything else.
-    pub fn open(folder: PathBuf, incoming: PathBuf) -> Result<Self, StorageError> {
+    /// Finds the newest complete snapshot whose last entry `is_wanted` accepts, and any partly received one.
+    /// Removes everything else.
+    pub fn open(
+        folder: PathBuf,
+        incoming: PathBuf,
+        is_wanted: impl Fn(Option<&LogId>) -> bool,
+    ) -> Result<Self, StorageError> {
         files::create_directory(&folder)?;
         let partial = Partial::open(incoming.clone())?;
 
+        // The numbers of the folders may start again, so they do not tell which snapshot is the newest.
         let mut newest: Option<(u64, Manifest)> = None;
         for name in files::names_in(&folder)? {
             let path = folder.join(&name);
             let number = name.parse::<u64>().ok();
             let manifest = if number.is_some() && path.is_dir() { Manifest::read(&path)? } else { None };
-            match number.zip(manifest) {
-                Some(found) if newest.as_ref().is_none_or(|(number, _)| *number < found.0) => {
+            let is_best = |found: &Manifest| {
+                is_wanted(found.meta.last_log_id.as_ref())
+                    && newest
+                        .as_ref()
+                        .is_none_or(|(_, known)| known.meta.last_log_id < found.meta.last_log_id)
+            };
+            match number.zip(manifest.filter(is_best)) {
+                Some(found) => {
                     if let Some((older, _)) = newest.replace(found) {
                         files::remove_all(&folder.join(folder_name(older)))?;
                     }
                 }
-                _ => files::remove_all(&path)?,
+                None => files::remove_all(&path)?,
             }
         }
 

@@ -324,7 +324,7 @@ mod tests {
 
     fn open(directory: tempfile::TempDir) -> Fixture {
         let path = directory.path();
-        let store = SnapshotStore::open(path.join("snapshots"), path.join("incoming")).unwrap();
+        let store = SnapshotStore::open(path.join("snapshots"), path.join("incoming"), |_| true).unwrap();
         Fixture { directory, inbox: SnapshotInbox::new(Arc::new(store)) }
     }
 

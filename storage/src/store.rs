@@ -5,7 +5,7 @@
 //! | `LOCK` | held while a process has the directory open |
 //! | `FORMAT` | which version of these formats ([`crate::format`]); written last when a directory is made |
 //! | `EPOCH` | after the promotion of a site: which history the log belongs to |
-//! | `log/` | RocksDB: entries and vote, synced; `SYNCED` says how far |
+//! | `log/` | RocksDB: entries and vote, synced; `SYNCED` says how far, and `STAMP` which write-ahead logs are its own |
 //! | `state/` | `ACTIVE` names the folder with the current RocksDB state |
 //! | `snapshots/` | a snapshot that came from another node, and checkpoints that are being read |
 //! | `incoming/` | a snapshot that is being received |
@@ -119,8 +119,6 @@ impl Store {
         let folder = StateFolder::new(directory.join("state"), backing);
         let state = folder.open(is_new)?;
         let (progress, membership) = (state.progress()?, state.membership()?);
-        let snapshots =
-            Arc::new(SnapshotStore::open(directory.join("snapshots"), directory.join("incoming"))?);
 
         if is_new {
             if !log.is_empty() || progress.last_applied.is_some() {
@@ -134,9 +132,14 @@ impl Store {
             log.resume_after(applied, unsynced_from)?;
         }
 
-        // A power loss may restore a snapshot that was released. It is older than the log, so it
-        // must not be used.
-        snapshots.forget_before(log.purged().as_ref());
+        let purged = log.purged();
+        let is_wanted =
+            |last: Option<&LogId>| is_own_snapshot(last, progress.last_applied.as_ref(), purged.as_ref());
+        let snapshots = Arc::new(SnapshotStore::open(
+            directory.join("snapshots"),
+            directory.join("incoming"),
+            is_wanted,
+        )?);
         check_agreement(&log, progress.last_applied.as_ref(), &snapshots)?;
 
         let on_disk = log.on_disk();
@@ -148,6 +151,18 @@ impl Store {
             inbox: SnapshotInbox::new(snapshots),
         })
     }
+}
+
+/// Whether the state or the log vouches for a kept snapshot that ends with the entry `last`.
+///
+/// Any other snapshot was released, or its installation was never acknowledged, or a copy has left it over. It
+/// may belong to another history, and Raft would install it if it is ahead of the state.
+fn is_own_snapshot(last: Option<&LogId>, applied: Option<&LogId>, purged: Option<&LogId>) -> bool {
+    if last < purged {
+        return false;
+    }
+    let state_needs_it = applied.map(LogId::index) < purged.map(LogId::index);
+    last == applied || last == purged || state_needs_it
 }
 
 /// Checks that log and state are consistent: a node that lost one of them must not vote with the other.

@@ -55,14 +55,12 @@ struct Hole {
     is_unreadable: bool,
 }
 
-/// Removes the torn end of `directory`'s write-ahead log after a power cut during a sync, before
-/// RocksDB opens it. `flushed`: the last sequence number in its tables.
+/// Removes the torn end of an instance's write-ahead logs after a power cut during a sync, before
+/// RocksDB opens them. `flushed`: the last sequence number in its tables.
 ///
 /// # Errors
 /// [`StorageError::Damaged`]: data is missing that was durable. Or the disk's error.
-pub fn drop_torn_end(directory: &Path, flushed: u64) -> Result<(), StorageError> {
-    let files = write_ahead_logs(directory)?;
-
+pub fn drop_torn_end(files: &[PathBuf], flushed: u64) -> Result<(), StorageError> {
     // Find the first hole, then look behind it for a batch which proves that the missing write was durable.
     // `next` is the sequence number that the next batch should have, or 0 before the first batch.
     let mut hole: Option<Hole> = None;
@@ -117,26 +115,60 @@ pub struct Reach {
     pub last: u64,
     /// The write-ahead logs with later writes, and the offsets at which these begin.
     pub beyond_gap: Vec<(PathBuf, usize)>,
+    /// A write-ahead log that repeats sequence numbers. It or an earlier one belongs to another history, so the
+    /// writes of all count as beyond the gap.
+    pub overlapping: Option<PathBuf>,
 }
 
-/// Finds how far the writes in `directory`'s write-ahead logs continue without a gap. `flushed` is the last
+/// Finds how far the writes in an instance's write-ahead logs continue without a gap. `flushed` is the last
 /// sequence number in the instance's tables.
-pub fn reach(directory: &Path, flushed: u64) -> Result<Reach, StorageError> {
-    let files = write_ahead_logs(directory)?;
+pub fn reach(files: &[PathBuf], flushed: u64) -> Result<Reach, StorageError> {
+    let whole = |files: &[PathBuf]| files.iter().map(|path| (path.clone(), 0)).collect::<Vec<_>>();
     let mut next = flushed + 1;
+    let mut after_previous = None;
     for (file, path) in files.iter().enumerate() {
         let bytes = fs::read(path).map_err(StorageError::io("read", path))?;
         for item in (Records { bytes: &bytes, at: 0 }) {
             let WalItem::Batch(batch) = item else { continue };
             if batch.sequence > next {
-                let later = files[file + 1..].iter().map(|later| (later.clone(), 0));
-                let beyond_gap = std::iter::once((path.clone(), batch.at)).chain(later).collect();
-                return Ok(Reach { last: next - 1, beyond_gap });
+                let beyond_gap = [vec![(path.clone(), batch.at)], whole(&files[file + 1..])].concat();
+                return Ok(Reach { last: next - 1, beyond_gap, overlapping: None });
             }
-            next = next.max(batch.sequence + u64::from(batch.count));
+            // Only the first file may begin with writes that are in the tables too.
+            if file > 0 && batch.sequence < after_previous.unwrap_or(next) {
+                return Ok(Reach {
+                    last: flushed,
+                    beyond_gap: whole(files),
+                    overlapping: Some(path.clone()),
+                });
+            }
+
+            let end = batch.sequence + u64::from(batch.count);
+            after_previous = Some(end);
+            next = next.max(end);
         }
     }
-    Ok(Reach { last: next - 1, beyond_gap: Vec::new() })
+    Ok(Reach { last: next - 1, beyond_gap: Vec::new(), overlapping: None })
+}
+
+/// Returns the last `length` bytes of the first readable batch of a write-ahead log.
+pub fn end_of_first_batch(bytes: &[u8], length: usize) -> Option<Vec<u8>> {
+    let mut records = Records { bytes, at: 0 };
+    let mut at = records.find_map(|item| match item {
+        WalItem::Batch(batch) => Some(batch.at),
+        _ => None,
+    })?;
+
+    let mut content = Vec::new();
+    loop {
+        let record = records.record(at)?;
+        content.extend_from_slice(record.content);
+        if record.ends {
+            return Some(content.split_off(content.len().checked_sub(length)?));
+        }
+        // A record that does not end its batch fills its block.
+        at = record.end;
+    }
 }
 
 fn damaged(path: &Path, at: usize) -> StorageError {
@@ -149,12 +181,18 @@ fn damaged(path: &Path, at: usize) -> StorageError {
 
 /// The write-ahead log files, oldest first.
 pub fn write_ahead_logs(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
+    write_ahead_logs_from(directory, 0)
+}
+
+/// The write-ahead log files with the number `oldest` or a higher one, oldest first.
+pub fn write_ahead_logs_from(directory: &Path, oldest: u64) -> Result<Vec<PathBuf>, StorageError> {
     if !directory.exists() {
         return Ok(Vec::new());
     }
     let mut logs: Vec<(u64, PathBuf)> = files::names_in(directory)?
         .into_iter()
         .filter_map(|name| Some((name.strip_suffix(".log")?.parse().ok()?, directory.join(&name))))
+        .filter(|(number, _)| *number >= oldest)
         .collect();
     logs.sort();
     Ok(logs.into_iter().map(|(_, path)| path).collect())
@@ -336,13 +374,14 @@ mod tests {
     use rocksdb::{DB, IteratorMode, WriteBatch};
 
     use super::*;
+    use crate::own_wal::StampedDb;
     use crate::rocks;
 
     const SYNCED: u64 = 5;
     const GROUP: u64 = 6;
     const PADDINGS: [usize; 2] = [0, BLOCK_BYTES + 3];
 
-    fn open(directory: &Path) -> Result<DB, StorageError> {
+    fn open(directory: &Path) -> Result<StampedDb, StorageError> {
         rocks::open_log(directory, &rocks::Memory::new(crate::CacheBudget::default()), true)
     }
 
@@ -358,7 +397,7 @@ mod tests {
 
     /// A log as a power cut finds it: entries that were synced one by one, and a group on its way
     /// to the disk, of which the first byte is given.
-    fn interrupted(directory: &Path) -> (DB, usize) {
+    fn interrupted(directory: &Path) -> (StampedDb, usize) {
         let db = open(directory).unwrap();
         write(&db, 0, 0);
         for synced in 0..SYNCED {
@@ -452,7 +491,7 @@ mod tests {
             fs::write(directory.path().join(name), [written, &vec![0; 2 * BLOCK_BYTES][..]].concat())
                 .unwrap();
         }
-        drop_torn_end(directory.path(), 0).unwrap();
+        drop_torn_end(&write_ahead_logs(directory.path()).unwrap(), 0).unwrap();
         for (name, written) in &logs {
             assert_eq!(fs::read(directory.path().join(name)).unwrap(), *written);
         }
@@ -486,7 +525,7 @@ mod tests {
             let (full, later) = (directory.path().join("000004.log"), directory.path().join("000009.log"));
             fs::write(&full, batch(1, 0)).unwrap();
             fs::write(&later, batch(3, synced)).unwrap();
-            drop_torn_end(directory.path(), 0).unwrap();
+            drop_torn_end(&write_ahead_logs(directory.path()).unwrap(), 0).unwrap();
             assert_eq!(fs::read(&full).unwrap(), batch(1, 0));
             assert_eq!(fs::read(&later).unwrap().len(), later_bytes);
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave_runtime::blocking::run_blocking;
-use conclave_storage::{DirectoryLock, StorageError, durable};
+use conclave_storage::{DirectoryLock, StorageError, marker};
 use tokio::time::Instant;
 
 use super::loss::{Cause, Data, may_rejoin};
@@ -119,8 +119,8 @@ impl Node {
         drop(former);
 
         self.begin_empty(bootstrap, &loss).await?;
-        for marker in ended_markers {
-            durable::remove(&data_dir.join(marker)).map_err(StartError::Leaving)?;
+        for name in ended_markers {
+            marker::remove(&data_dir.join(name)).map_err(StartError::Leaving)?;
         }
         Ok(loss)
     }

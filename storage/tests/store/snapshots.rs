@@ -243,15 +243,16 @@ async fn stray_files_among_snapshots_and_states_do_not_prevent_a_start() {
 }
 
 #[tokio::test]
-async fn a_crash_between_keeping_a_snapshot_and_switching_to_it_is_finished_at_start() {
+async fn a_kept_snapshot_is_installed_at_start_if_the_log_was_purged_up_to_it() {
     let directory = tempfile::tempdir().unwrap();
     let mut source = leader(&directory.path().join("a"), 10).await;
     let snapshot = build(&mut source.state_machine).await;
     let path = directory.path().join("b");
     let mut target = open(&path);
     target.log.save_vote(&vote(1)).await.unwrap();
+    target.log.purge(log_id(1, 11)).await.unwrap();
     drop(target);
-    // As the crash leaves it: the snapshot is kept, the pointer still names the old state.
+    // The snapshot is kept, and the pointer still names the old state.
     let other = directory.path().join("c");
     open(&other).state_machine.install_snapshot(snapshot.meta(), snapshot.clone()).await.unwrap();
     let kept = folders(&other.join("snapshots")).pop().unwrap();

@@ -90,7 +90,7 @@ pub fn parts(mut input: &[u8]) {
     let chunks = chunks.filter_map(|part| if let Part::Chunk(chunk) = part { Some(chunk) } else { None });
 
     let folder = folder();
-    let store = SnapshotStore::open(folder.path().join("kept"), folder.path().join("incoming"));
+    let store = SnapshotStore::open(folder.path().join("kept"), folder.path().join("incoming"), |_| true);
     let inbox = SnapshotInbox::new(Arc::new(store.expect("the folder is empty")));
     match receive(&inbox, header, chunks) {
         Ok(()) => {}

@@ -1,0 +1,66 @@
+//! Markers: small files in a data directory that are in force until they are removed.
+//!
+//! A copy into a folder with older copies brings removed files back. So the removal of a marker is noted in a
+//! file that is never removed, and a marker that is noted there no longer counts. For that, each marker must
+//! begin with a random ID. The rest of its content may change. An empty marker is never noted.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use crate::durable;
+
+/// Has a line with the hash of each marker that was removed from its folder.
+const ENDED_FILE: &str = "ended-markers";
+/// The length of a marker's beginning, which has its ID.
+const BEGINNING_BYTES: usize = 48;
+
+/// Returns the content of the marker at `path`, or `None` if no marker is in force.
+pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    let Some(content) = durable::read(path)? else { return Ok(None) };
+    let ended = durable::read(&path.with_file_name(ENDED_FILE))?.unwrap_or_default();
+    let has_ended = String::from_utf8_lossy(&ended).contains(&hash(&content));
+    Ok((!has_ended).then_some(content))
+}
+
+/// Removes the marker at `path` for good, if it is there.
+pub fn remove(path: &Path) -> io::Result<()> {
+    // A full disk must not keep a marker in force.
+    if let Err(error) = note_end(path) {
+        tracing::warn!(%error, file = %path.display(), "the removal of this file could not be noted");
+    }
+    durable::remove(path)
+}
+
+fn note_end(path: &Path) -> io::Result<()> {
+    let Some(content) = read(path)?.filter(|content| !content.is_empty()) else { return Ok(()) };
+    let mut ended = File::options().create(true).append(true).open(path.with_file_name(ENDED_FILE))?;
+    ended.write_all(format!("{}\n", hash(&content)).as_bytes())?;
+    ended.sync_all()
+}
+
+fn hash(content: &[u8]) -> String {
+    blake3::hash(&content[..content.len().min(BEGINNING_BYTES)]).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_marker_that_comes_back_does_not_count_but_a_new_one_does() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("marker");
+        for content in [&b"first"[..], b"", b"second", b""] {
+            durable::write(&path, content).unwrap();
+            assert_eq!(read(&path).unwrap().as_deref(), Some(content));
+            remove(&path).unwrap();
+            assert!(!path.exists());
+        }
+
+        for content in [&b"first"[..], b"second"] {
+            durable::write(&path, content).unwrap();
+            assert_eq!(read(&path).unwrap(), None);
+        }
+    }
+}
