@@ -20,7 +20,7 @@ use conclave_drivers::{ExternalExecutor, PooledExecutor};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::peer::RejoinResponse;
 use conclave_storage::types::Node as Address;
-use conclave_storage::{Opened, Options, StorageError, Store, durable};
+use conclave_storage::{Opened, Options, StorageError, Store, durable, marker};
 use futures::FutureExt as _;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::{Mutex, watch};
@@ -49,7 +49,7 @@ use crate::raft::roster::epoch;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::roster::peer_book::{PEER_BOOK_FILE, PeerBook};
 use crate::raft::transport::rollback_check::ROLLBACK_CHECK_WAIT;
-use crate::raft::{ClusterHandler, Environment};
+use crate::raft::{ClusterHandler, Environment, Fence, RaftError};
 
 /// How long a node that moved may take to find another member, before it takes part without having asked any.
 const MOVED_PATIENCE: Duration = Duration::from_secs(8);
@@ -509,17 +509,28 @@ pub fn forget_cluster(node: &Node) -> std::io::Result<()> {
 /// Erases the data of a cluster that this node has left, so that it cannot vote in another cluster with its
 /// old log.
 fn finish_leaving(config: &Config) -> Result<(), StartError> {
-    let marker = config.data_dir.join(LEFT_MARKER);
-    if !marker.exists() {
+    let left = config.data_dir.join(LEFT_MARKER);
+    if !left.exists() {
         return Ok(());
+    }
+
+    // A node is fenced before it marks that it has left. If it is a member without a fence, it has joined again
+    // since, and the marker comes from an older copy of the directory. The fence's file does not depend on the ID.
+    let fence = Fence::open(&config.data_dir, 0).map_err(RaftError::from)?;
+    if fence.was_member() && !fence.is_fenced() {
+        tracing::warn!("the file {LEFT_MARKER} is left over from an older copy: the data stays");
+        return durable::remove(&left).map_err(StartError::Leaving);
     }
 
     // The marker is removed last, so that a crash in between repeats the erasure.
     Store::erase(&config.data_dir)?;
-    IdentityStore::open(&config.data_dir)?.wipe()?;
+    IdentityStore::erase(&config.data_dir)?;
     hit(Point::LeaveErased);
-    for file in [FENCE_FILE, PEER_BOOK_FILE, LOSS_FILE, crate::seal::MARKER, LEFT_MARKER] {
+    for file in [FENCE_FILE, PEER_BOOK_FILE] {
         durable::remove(&config.data_dir.join(file)).map_err(StartError::Leaving)?;
+    }
+    for file in [LOSS_FILE, crate::seal::MARKER, LEFT_MARKER] {
+        marker::remove(&config.data_dir.join(file)).map_err(StartError::Leaving)?;
     }
     tracing::info!("erased the data of the cluster that this node left");
     Ok(())

@@ -51,6 +51,11 @@ pub enum IdentityError {
     WrongHolder { expected: String, found: String },
     #[error("the identity file {path} is damaged: {reason}")]
     Damaged { path: std::path::PathBuf, reason: String },
+    #[error(
+        "copies of different times were mixed, and have left identities of several clusters: {0}. Move away those of \
+         clusters that this node no longer belongs to, or restore the newest copy into an empty directory"
+    )]
+    SeveralClusters(String),
     #[error("this node is not a member of a cluster yet")]
     NotMember,
     #[error("this node has no key for its peers until it is unsealed")]

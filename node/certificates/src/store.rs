@@ -1,14 +1,23 @@
 //! A node's identity on disk, under `DATA_DIR/tls`: replaced as a whole or not at all.
 //!
 //! ```text
-//! tls/current -> identity-<random>/     the only thing that ever changes, by one rename
-//! tls/identity-<random>/                identity.json, node-key.pem (0600), node.pem, ca.pem; while the CA is replaced, peer-key.json
-//! tls/ca.pem -> current/ca.pem          fixed paths for clients and operators
+//! tls/identity-current/whole.json   the identity, replaced by one rename
+//! tls/identity-current/*            copies of its parts, for a node that goes back to an earlier release
+//! tls/ca.pem, tls/node.pem          copies of the certificates, for clients and operators
 //! ```
+//!
+//! These are ordinary files with fixed names, so that any tool can copy them, also over an older copy. Release
+//! 0.5.0 adopts the only folder named `identity-*`, and deletes it when it replaces the key. So it never leaves
+//! an outdated `whole.json` behind.
 //!
 //! Before a cluster exists a node speaks TLS with a provisional identity, signed by an authority whose key is
 //! thrown away at once. A crash while a new identity is adopted leaves either the old or the new one. The private
-//! key never leaves its file except into memory as a [`Secret`].
+//! key never leaves its files except into memory as a [`Secret`].
+
+mod folder;
+mod search;
+#[cfg(test)]
+mod tests;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::Write as _;
@@ -19,33 +28,27 @@ use std::time::{Duration, SystemTime};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_proto::secret::Secret;
 use conclave_runtime::blocking::run_blocking;
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
-use serde::{Deserialize, Serialize};
 
+use self::folder::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, PEER_KEY_FILE, WHOLE_FILE};
 use super::ca::is_for_peers;
 use super::ca::{CA_VALIDITY, first_certificate, public_key_of, validity_of};
-use super::{ClusterCa, ClusterId, IdentityError, PeerIdentity};
+use super::{ClusterCa, ClusterId, IdentityError, KeyOrigin, KeyPin, PeerIdentity};
 
 const TLS_DIR: &str = "tls";
-const CURRENT: &str = "current";
-const CURRENT_NEXT: &str = "current.next";
-const GENERATION_PREFIX: &str = "identity-";
-const IDENTITY_FILE: &str = "identity.json";
-const KEY_FILE: &str = "node-key.pem";
-const CERTIFICATE_FILE: &str = "node.pem";
-const CA_FILE: &str = "ca.pem";
-const PEER_KEY_FILE: &str = "peer-key.json";
+const OWN_FOLDER: &str = "identity-current";
+const FOLDER_PREFIX: &str = "identity-";
+/// The link by which earlier releases name the folder of their identity.
+const LINK: &str = "current";
 const DIR_MODE: u32 = 0o700;
-const SECRET_FILE_MODE: u32 = 0o600;
-const PUBLIC_FILE_MODE: u32 = 0o644;
+const FILE_MODE: u32 = 0o600;
 /// A provisional identity lives as long as its authority and is replaced when less than this is left.
 const PROVISIONAL_REMAINING_MIN: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Largest identity file that is read, in bytes.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A private key that this node generated itself. It never leaves the node.
 pub struct NodeKey(Secret<String>);
@@ -275,93 +278,44 @@ impl std::fmt::Debug for Identity {
     }
 }
 
-/// The content of `identity.json`.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct IdentityRecord {
-    name: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    cluster_id: Option<ClusterId>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    node_id: Option<u64>,
-}
-
 /// The identity files of one data directory. The storage lock ensures that one process at a time uses them.
 pub struct IdentityStore {
     dir: PathBuf,
+    /// The identity that the files must hold. The lock is held while they are written.
+    saved: Mutex<Option<Identity>>,
 }
 
 impl IdentityStore {
-    /// Opens `data_dir/tls`, creates it if need be, and removes the files that an interrupted change left behind.
+    /// Opens `data_dir/tls`, and repairs what an interrupted change, an earlier release or a copy has left there.
+    ///
+    /// # Errors
+    /// As [`IdentityStore::peek`], and then no file was changed. Or the disk's error.
     pub fn open(data_dir: &Path) -> Result<Self, IdentityError> {
         let dir = data_dir.join(TLS_DIR);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(DIR_MODE)
-            .create(&dir)
-            .map_err(|error| io("create", &dir, error))?;
-        fs::set_permissions(&dir, fs::Permissions::from_mode(DIR_MODE))
-            .map_err(|error| io("restrict", &dir, error))?;
-        // Make the folder's own entry durable. Without that, even its synced files could be lost.
-        sync_dir(data_dir)?;
+        let found = search::newest(&dir)?;
+        let store = Self { dir, saved: Mutex::new(None) };
 
-        let store = Self { dir };
-        store.repair_links()?;
-        store.remove_leftovers()?;
+        let own = store.own_folder();
+        for secret in [WHOLE_FILE, KEY_FILE, PEER_KEY_FILE] {
+            restrict(&own.join(secret), FILE_MODE)?;
+        }
+        restrict(&own, DIR_MODE)?;
+        restrict(&store.dir, DIR_MODE)?;
+
+        if let Some(identity) = found {
+            store.adopt(&identity)?;
+        }
         Ok(store)
     }
 
     /// The identity in `data_dir`, read without changing any file.
-    pub fn peek(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
-        let store = Self { dir: data_dir.join(TLS_DIR) };
-        // Try twice, because a running node may replace the identity during the read.
-        store.load().or_else(|_| store.load())
-    }
-
-    /// The path of the trusted authority's certificate, for clients on this machine.
-    pub fn ca_path(&self) -> PathBuf {
-        self.dir.join(CA_FILE)
-    }
-
-    /// The identity on disk, if there is one.
     ///
     /// # Errors
-    /// [`IdentityError::Io`], or [`IdentityError::Damaged`] if the parts do not belong together.
-    pub fn load(&self) -> Result<Option<Identity>, IdentityError> {
-        let current = self.dir.join(CURRENT);
-        if !current.try_exists().map_err(|error| io("find", &current, error))? {
-            return Ok(None);
-        }
-
-        let read = |name: &str| read_text(&current.join(name));
-        let damaged = |reason: String| IdentityError::Damaged { path: current.clone(), reason };
-        let record: IdentityRecord = serde_json::from_str(&read(IDENTITY_FILE)?)
-            .map_err(|error| damaged(format!("{IDENTITY_FILE}: {error}")))?;
-        let member = match (record.cluster_id, record.node_id) {
-            (Some(cluster_id), Some(node_id)) => Some(PeerIdentity { cluster_id, node_id }),
-            (None, None) => None,
-            _ => return Err(damaged("only one of cluster_id and node_id is set".into())),
-        };
-
-        let identity = Identity {
-            name: record.name,
-            member,
-            key: NodeKey(Secret::new(read(KEY_FILE)?)),
-            certificate_pem: read(CERTIFICATE_FILE)?,
-            ca_pem: read(CA_FILE)?,
-            // If this file is missing or unusable, the node makes a new key for peers when it is unsealed.
-            for_peers: read(PEER_KEY_FILE).ok().and_then(|json| {
-                let (key, certificate_pem, ca_pem) = serde_json::from_str(Secret::new(json).expose()).ok()?;
-                Some(PeerCredential {
-                    key: NodeKey(Secret::new(key)),
-                    certificate_pem,
-                    ca_pem,
-                    is_ephemeral: false,
-                })
-            }),
-        };
-        identity.check().map_err(|error| damaged(error.to_string()))?;
-        Ok(Some(identity))
+    /// [`IdentityError::Io`], [`IdentityError::Damaged`] or [`IdentityError::SeveralClusters`].
+    pub fn peek(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
+        let dir = data_dir.join(TLS_DIR);
+        // Try twice, because a running node of an earlier release may replace its folder during the read.
+        search::newest(&dir).or_else(|_| search::newest(&dir))
     }
 
     /// The identity on disk, or a new provisional one.
@@ -371,7 +325,8 @@ impl IdentityStore {
         api_names: &[String],
         now: SystemTime,
     ) -> Result<Identity, IdentityError> {
-        if let Some(identity) = self.load()? {
+        let saved = self.saved.lock().clone();
+        if let Some(identity) = saved {
             let remaining = identity.validity()?.1.duration_since(now).unwrap_or_default();
             // A member's certificate is renewed by the cluster; only the node itself renews a provisional one.
             if identity.member.is_some() || remaining > PROVISIONAL_REMAINING_MIN {
@@ -386,157 +341,225 @@ impl IdentityStore {
     /// Makes `identity` this node's, durably. After a crash in between, the node has the old one or the new one.
     ///
     /// # Errors
-    /// [`IdentityError::Io`]. The old identity stays, unless the error comes after the switch.
+    /// [`IdentityError::Io`]: the node keeps its old identity.
     pub fn adopt(&self, identity: &Identity) -> Result<(), IdentityError> {
-        let generation = format!("{GENERATION_PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()));
-        let adopted = self.switch_to(&generation, identity);
-        if adopted.is_err() && self.dir.join(CURRENT).is_dir() {
-            // Clean up now: on a full disk, each attempt would leave one more folder.
-            let _same_cause = self.remove_leftovers();
+        let mut saved = self.saved.lock();
+        if let Err(error) = self.write_whole(identity) {
+            // The error may have come after the rename. If the old identity cannot be put back now, `restore` does it.
+            if let Some(old) = &*saved {
+                let _same_cause = self.write_whole(old);
+            }
+            return Err(error);
         }
-        adopted
-    }
-
-    /// Writes `identity` into the new folder `generation`, and then points `current` at that folder.
-    fn switch_to(&self, generation: &str, identity: &Identity) -> Result<(), IdentityError> {
-        let dir = self.dir.join(generation);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(DIR_MODE)
-            .create(&dir)
-            .map_err(|error| io("create", &dir, error))?;
-        hit(Point::IdentityAdopt);
-
-        let record = IdentityRecord {
-            name: identity.name.clone(),
-            cluster_id: identity.member.map(|peer| peer.cluster_id),
-            node_id: identity.member.map(|peer| peer.node_id),
-        };
-        let record = serde_json::to_string_pretty(&record).expect("the record has string keys only");
-        write_synced(&dir.join(IDENTITY_FILE), record.as_bytes(), PUBLIC_FILE_MODE)?;
-        write_synced(&dir.join(KEY_FILE), identity.key.0.expose().as_bytes(), SECRET_FILE_MODE)?;
-        hit(Point::IdentityKeyWritten);
-        write_synced(&dir.join(CERTIFICATE_FILE), identity.certificate_pem.as_bytes(), PUBLIC_FILE_MODE)?;
-        write_synced(&dir.join(CA_FILE), identity.ca_pem.as_bytes(), PUBLIC_FILE_MODE)?;
-        if let Some(kept) = identity.for_peers.as_ref().filter(|credential| !credential.is_ephemeral) {
-            let json = serde_json::to_vec(&(kept.key.0.expose(), &kept.certificate_pem, &kept.ca_pem));
-            write_synced(
-                &dir.join(PEER_KEY_FILE),
-                Secret::new(json.expect("texts become JSON")).expose(),
-                SECRET_FILE_MODE,
-            )?;
-        }
-        sync_dir(&dir)?;
-        hit(Point::IdentityWritten);
-
-        // All files are durable, so one rename of a link can switch to them atomically.
-        self.link_fixed_names()?;
-        let next = self.dir.join(CURRENT_NEXT);
-        remove_if_present(&next)?;
-        std::os::unix::fs::symlink(generation, &next).map_err(|error| io("link", &next, error))?;
-        let current = self.dir.join(CURRENT);
-        hit(Point::IdentitySwitch);
-        fs::rename(&next, &current).map_err(|error| io("switch", &current, error))?;
-        hit(Point::IdentitySwitched);
-        sync_dir(&self.dir)?;
+        *saved = Some(identity.clone());
         hit(Point::IdentityAdopted);
 
-        self.remove_leftovers()
+        // The new identity stands, so the caller must go on with it.
+        if let Err(error) = self.write_copies(identity).and_then(|()| self.remove_predecessors(identity)) {
+            tracing::warn!(%error, "the node's identity is saved, but other files in tls/ are not up to date");
+        }
+        Ok(())
     }
 
-    /// Forgets the identity: the node is no longer a member. The caller must repeat it after a crash.
+    /// Writes the files again that were deleted or changed. Returns whether there were any.
+    pub fn restore(&self) -> Result<bool, IdentityError> {
+        let saved = self.saved.lock();
+        let Some(identity) = &*saved else { return Ok(false) };
+        let is_whole = has_content(&self.own_folder().join(WHOLE_FILE), &folder::whole(identity));
+        if is_whole && self.outdated_copies(identity).is_empty() {
+            return Ok(false);
+        }
+
+        self.write_whole(identity)?;
+        self.write_copies(identity)?;
+        Ok(true)
+    }
+
+    /// Forgets the identity: the node is no longer a member. After a crash, the caller must call
+    /// [`IdentityStore::erase`].
     pub fn wipe(&self) -> Result<(), IdentityError> {
-        hit(Point::IdentityWipe);
-        for name in [CURRENT, CA_FILE, CERTIFICATE_FILE] {
-            remove_if_present(&self.dir.join(name))?;
+        let mut saved = self.saved.lock();
+        *saved = None;
+        erase_files(&self.dir)
+    }
+
+    /// Removes all identities from `data_dir`, also half removed ones, with which the store does not open.
+    pub fn erase(data_dir: &Path) -> Result<(), IdentityError> {
+        erase_files(&data_dir.join(TLS_DIR))
+    }
+
+    fn own_folder(&self) -> PathBuf {
+        self.dir.join(OWN_FOLDER)
+    }
+
+    /// Replaces `whole.json` durably, unless it holds `identity` already.
+    fn write_whole(&self, identity: &Identity) -> Result<(), IdentityError> {
+        let own = self.own_folder();
+        let path = own.join(WHOLE_FILE);
+        let content = folder::whole(identity);
+        if has_content(&path, &content) {
+            // A process may have crashed between the rename and its sync.
+            remove(&draft_of(&path))?;
+            return sync_dir(&own);
         }
-        sync_dir(&self.dir)?;
-        hit(Point::IdentityUnlinked);
-        self.remove_leftovers()
-    }
 
-    /// Whether no file or link of the identity is missing or empty.
-    pub fn is_complete(&self) -> bool {
-        let look = || has_all_files(&self.dir.join(CURRENT)) && self.ca_path().exists();
-        // Check twice, because the first check may coincide with a renewal.
-        look() || look()
-    }
-
-    /// Restores the links if `current` is missing and exactly one complete identity exists. Some ways to copy
-    /// a directory lose its links, and the only key must not be removed as a leftover then.
-    fn repair_links(&self) -> Result<(), IdentityError> {
-        if self.dir.join(CURRENT).is_dir() {
-            return Ok(());
+        if !path.exists() {
+            let created = DirBuilder::new().recursive(true).mode(DIR_MODE).create(&own);
+            created.map_err(|error| io("create", &own, error))?;
+            // Make the folders' own entries durable. Without that, even their synced files could be lost.
+            own.ancestors().skip(1).take(2).try_for_each(sync_dir)?;
         }
-        let entries = fs::read_dir(&self.dir).map_err(|error| io("list", &self.dir, error))?;
-        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        let complete: Vec<_> = names
-            .filter(|name| name.starts_with(GENERATION_PREFIX) && has_all_files(&self.dir.join(name)))
-            .collect();
-        let [generation] = complete.as_slice() else { return Ok(()) };
-        self.link_fixed_names()?;
-        self.link(CURRENT, generation)
+        hit(Point::IdentityAdopt);
+
+        let draft = write_draft(&path, &content)?;
+        hit(Point::IdentityKeyWritten);
+        sync_draft(&path, &draft)?;
+        hit(Point::IdentityWritten);
+        replace_by_draft(&path)?;
+        hit(Point::IdentitySwitched);
+        sync_dir(&own)
     }
 
-    fn link_fixed_names(&self) -> Result<(), IdentityError> {
-        [CERTIFICATE_FILE, CA_FILE]
-            .iter()
-            .try_for_each(|fixed| self.link(fixed, &format!("{CURRENT}/{fixed}")))
-    }
-
-    fn link(&self, name: &str, target: &str) -> Result<(), IdentityError> {
-        let path = self.dir.join(name);
-        if fs::read_link(&path).is_ok_and(|found| found == Path::new(target)) {
-            return Ok(());
-        }
-        remove_if_present(&path)?;
-        std::os::unix::fs::symlink(target, &path).map_err(|error| io("link", &path, error))
-    }
-
-    fn remove_leftovers(&self) -> Result<(), IdentityError> {
-        remove_if_present(&self.dir.join(CURRENT_NEXT))?;
-        let current = fs::read_link(self.dir.join(CURRENT)).ok();
-        let entries = fs::read_dir(&self.dir).map_err(|error| io("list", &self.dir, error))?;
-        for entry in entries {
-            let entry = entry.map_err(|error| io("list", &self.dir, error))?;
-            let name = entry.file_name();
-            let is_generation = name.to_str().is_some_and(|name| name.starts_with(GENERATION_PREFIX));
-            if is_generation && current.as_deref() != Some(Path::new(&name)) {
-                fs::remove_dir_all(entry.path()).map_err(|error| io("remove", &entry.path(), error))?;
+    /// Returns the paths of the copies that are missing or differ from `identity`, with their right contents.
+    fn outdated_copies(&self, identity: &Identity) -> Vec<(PathBuf, Secret<String>)> {
+        let mut copies = Vec::new();
+        for (name, content) in folder::parts(identity) {
+            if name == CERTIFICATE_FILE || name == CA_FILE {
+                copies.push((self.dir.join(name), content.clone()));
             }
+            copies.push((self.own_folder().join(name), content));
+        }
+        copies.retain(|(path, content)| !has_content(path, content));
+        copies
+    }
+
+    fn write_copies(&self, identity: &Identity) -> Result<(), IdentityError> {
+        // Write all drafts first, so that the parts differ from each other only during the renames.
+        let outdated = self.outdated_copies(identity);
+        for (path, content) in &outdated {
+            sync_draft(path, &write_draft(path, content)?)?;
+        }
+        for (path, _) in &outdated {
+            replace_by_draft(path)?;
+            hit(Point::IdentitySwitch);
+        }
+
+        let own = self.own_folder();
+        if folder::parts(identity).iter().all(|(name, _)| *name != PEER_KEY_FILE) {
+            let peer_key = own.join(PEER_KEY_FILE);
+            remove(&draft_of(&peer_key))?;
+            remove(&peer_key)?;
+        }
+        sync_dir(&own)?;
+        sync_dir(&self.dir)
+    }
+
+    /// Removes the folders and the link of earlier releases, once `identity` loads from its own file.
+    fn remove_predecessors(&self, identity: &Identity) -> Result<(), IdentityError> {
+        if folder::load_whole(&self.own_folder())?.is_none() {
+            return Ok(());
+        }
+
+        // Releases before 0.5.0 start only with their link. A node can go back to them until it replaces its key.
+        let link = self.dir.join(LINK);
+        let has_first_key = KeyPin::of_pem(identity.certificate_pem())?.origin == KeyOrigin::default();
+        let keeps_link = has_first_key && link.is_symlink();
+        let draft = draft_of(&link);
+        remove(&draft)?;
+        if keeps_link {
+            std::os::unix::fs::symlink(OWN_FOLDER, &draft).map_err(|error| io("link", &draft, error))?;
+            replace_by_draft(&link)?;
+            sync_dir(&self.dir)?;
+        }
+
+        for earlier in search::earlier_folders(&self.dir)? {
+            // A damaged folder may have a member's only key, which a provisional identity does not succeed.
+            if identity.member.is_some() || folder::load_parts(&earlier).is_ok() {
+                remove(&earlier)?;
+            }
+        }
+        // The link goes last, because release 0.5.0 deletes all folders if it finds several and no link.
+        if !keeps_link {
+            remove(&link)?;
         }
         sync_dir(&self.dir)
     }
 }
 
-fn has_all_files(generation: &Path) -> bool {
-    let has = |name: &&str| fs::metadata(generation.join(name)).is_ok_and(|file| file.len() > 0);
-    [IDENTITY_FILE, KEY_FILE, CERTIFICATE_FILE, CA_FILE].iter().all(has)
-}
-
-fn read_text(path: &Path) -> Result<String, IdentityError> {
-    let bytes = fs::metadata(path).map_err(|error| io("read", path, error))?.len();
-    if bytes > FILE_BYTES_MAX {
-        return Err(IdentityError::Damaged { path: path.to_owned(), reason: "it is too large".into() });
+/// Removes the files of all releases from the folder `tls`. Files of the operator's stay.
+fn erase_files(tls: &Path) -> Result<(), IdentityError> {
+    if !tls.exists() {
+        return Ok(());
     }
-    fs::read_to_string(path).map_err(|error| io("read", path, error))
+
+    hit(Point::IdentityWipe);
+    for name in [LINK, CA_FILE, CERTIFICATE_FILE] {
+        remove(&tls.join(name))?;
+    }
+    sync_dir(tls)?;
+    hit(Point::IdentityUnlinked);
+
+    for earlier in search::earlier_folders(tls)? {
+        remove(&earlier)?;
+    }
+    remove(&tls.join(OWN_FOLDER))?;
+    sync_dir(tls)
 }
 
-fn write_synced(path: &Path, content: &[u8], mode: u32) -> Result<(), IdentityError> {
-    let write = || -> std::io::Result<()> {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-        file.write_all(content)?;
-        run_blocking(|| file.sync_all())
+/// Whether `path` is an ordinary file with this content.
+fn has_content(path: &Path, content: &Secret<String>) -> bool {
+    let found = folder::read(path).ok().flatten();
+    !path.is_symlink() && found.is_some_and(|found| found.matches(content.expose().as_bytes()))
+}
+
+/// Sets the mode of `path`, if it exists and other users have access to it. Some ways to copy files lose their modes.
+fn restrict(path: &Path, mode: u32) -> Result<(), IdentityError> {
+    if fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o077 != 0) {
+        let restricted = fs::set_permissions(path, fs::Permissions::from_mode(mode));
+        restricted.map_err(|error| io("restrict", path, error))?;
+    }
+    Ok(())
+}
+
+/// Returns the name under which the next content of `path` is written.
+fn draft_of(path: &Path) -> PathBuf {
+    let mut draft = path.as_os_str().to_owned();
+    draft.push(".next");
+    draft.into()
+}
+
+fn write_draft(path: &Path, content: &Secret<String>) -> Result<File, IdentityError> {
+    let draft = draft_of(path);
+    // A draft that was left over may have another mode, so it is not reused.
+    remove(&draft)?;
+
+    let write = || {
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&draft)?;
+        file.write_all(content.expose().as_bytes())?;
+        Ok(file)
     };
-    write().map_err(|error| io("write", path, error))
+    write().map_err(|error| io("write", &draft, error))
+}
+
+fn sync_draft(path: &Path, draft: &File) -> Result<(), IdentityError> {
+    run_blocking(|| draft.sync_all()).map_err(|error| io("sync", &draft_of(path), error))
+}
+
+fn replace_by_draft(path: &Path) -> Result<(), IdentityError> {
+    fs::rename(draft_of(path), path).map_err(|error| io("replace", path, error))
 }
 
 fn sync_dir(path: &Path) -> Result<(), IdentityError> {
     File::open(path).and_then(|dir| run_blocking(|| dir.sync_all())).map_err(|error| io("sync", path, error))
 }
 
-fn remove_if_present(path: &Path) -> Result<(), IdentityError> {
-    match fs::remove_file(path) {
+/// Removes a file, a link or a folder, if it is there.
+fn remove(path: &Path) -> Result<(), IdentityError> {
+    let removed = match fs::symlink_metadata(path) {
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        _ => fs::remove_file(path),
+    };
+    match removed {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io("remove", path, error)),
         _ => Ok(()),
     }
@@ -544,148 +567,4 @@ fn remove_if_present(path: &Path) -> Result<(), IdentityError> {
 
 fn io(action: &'static str, path: &Path, source: std::io::Error) -> IdentityError {
     IdentityError::Io { action, path: path.to_owned(), source }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn member(node_id: u64) -> Identity {
-        let now = SystemTime::now();
-        let ca = ClusterCa::generate(ClusterId::random(), now).unwrap();
-        let key = NodeKey::generate().unwrap();
-        let pem = ca.issue(&key.csr_pem().unwrap(), node_id, &[], now).unwrap();
-        let peer = PeerIdentity { cluster_id: ca.cluster_id(), node_id };
-        Identity::member("n", peer, key, pem, ca.certificate_pem()).unwrap()
-    }
-
-    #[test]
-    fn a_provisional_identity_survives_a_restart() {
-        let dir = tempfile::tempdir().unwrap();
-        let names = ["localhost".to_owned()];
-        let first = IdentityStore::open(dir.path()).unwrap();
-        let made = first.load_or_create_provisional("a", &names, SystemTime::now()).unwrap();
-        let second = IdentityStore::open(dir.path()).unwrap();
-        let found = second.load_or_create_provisional("a", &names, SystemTime::now()).unwrap();
-        assert_eq!(made.certificate_pem(), found.certificate_pem());
-        assert_eq!(found.peer(), None);
-        assert_eq!(fs::read_to_string(second.ca_path()).unwrap(), made.ca_pem());
-    }
-
-    #[test]
-    fn an_adopted_identity_replaces_the_old_one_and_its_files() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = IdentityStore::open(dir.path()).unwrap();
-        store.load_or_create_provisional("a", &[], SystemTime::now()).unwrap();
-        let adopted = member(3);
-        store.adopt(&adopted).unwrap();
-        let found = IdentityStore::open(dir.path()).unwrap().load().unwrap().unwrap();
-        assert_eq!(found.peer(), adopted.peer());
-        assert_eq!(fs::read_to_string(store.ca_path()).unwrap(), adopted.ca_pem());
-        let keys = walk(dir.path()).into_iter().filter(|path| path.ends_with(KEY_FILE)).count();
-        assert_eq!(keys, 1, "an old private key was left behind");
-    }
-
-    #[test]
-    fn an_interrupted_adoption_leaves_the_old_identity() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = IdentityStore::open(dir.path()).unwrap();
-        let old = member(1);
-        store.adopt(&old).unwrap();
-        // The state that a crash just before the rename leaves: a whole new generation and a link that is not in place yet.
-        let half = dir.path().join("tls/identity-half");
-        fs::create_dir(&half).unwrap();
-        fs::write(half.join(KEY_FILE), "half").unwrap();
-        std::os::unix::fs::symlink("identity-half", dir.path().join("tls/current.next")).unwrap();
-        let again = IdentityStore::open(dir.path()).unwrap();
-        assert_eq!(again.load().unwrap().unwrap().peer(), old.peer());
-        assert!(!half.exists());
-    }
-
-    #[test]
-    fn keys_and_their_directories_are_for_the_owner_only() {
-        let dir = tempfile::tempdir().unwrap();
-        IdentityStore::open(dir.path()).unwrap().adopt(&member(1)).unwrap();
-        for path in walk(dir.path()) {
-            let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
-            if path.ends_with(KEY_FILE) {
-                assert_eq!(mode, 0o600);
-            } else if path.is_dir() {
-                assert_eq!(mode, 0o700, "{path:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_wiped_node_is_nobody() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = IdentityStore::open(dir.path()).unwrap();
-        store.adopt(&member(1)).unwrap();
-        store.wipe().unwrap();
-        assert!(store.load().unwrap().is_none());
-        assert!(walk(dir.path()).iter().all(|path| !path.ends_with(KEY_FILE)));
-    }
-
-    #[test]
-    fn a_key_of_another_certificate_is_found_at_load() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = IdentityStore::open(dir.path()).unwrap();
-        store.adopt(&member(1)).unwrap();
-        let path = dir.path().join("tls/current").join(KEY_FILE);
-        fs::write(&path, NodeKey::generate().unwrap().pem().expose()).unwrap();
-        assert!(matches!(store.load(), Err(IdentityError::Damaged { .. })));
-    }
-
-    #[test]
-    fn a_certificate_for_another_node_is_not_taken() {
-        let other = member(2);
-        let wrong = PeerIdentity { node_id: 1, ..other.peer().unwrap() };
-        let taken =
-            Identity::member("n", wrong, other.key().clone(), other.certificate_pem(), other.ca_pem());
-        assert!(matches!(taken, Err(IdentityError::WrongHolder { .. })));
-    }
-
-    #[test]
-    fn a_member_certificate_is_renewed_after_two_thirds_of_its_life() {
-        let identity = member(1);
-        let (from, until) = identity.validity().unwrap();
-        let third = until.duration_since(from).unwrap() / 3;
-        assert_eq!(identity.renew_at().unwrap(), from + third * 2);
-    }
-
-    #[test]
-    fn a_certificate_covers_the_names_that_it_was_issued_for() {
-        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        let identity =
-            Identity::provisional("n", &names(&["n1.example", "10.0.0.1", "::1"]), SystemTime::now())
-                .unwrap();
-        assert!(identity.covers(&names(&["N1.example", "10.0.0.1", "0:0:0:0:0:0:0:1"])).unwrap());
-        for moved in ["10.0.0.2", "n2.example", "::2"] {
-            assert!(!identity.covers(&names(&["n1.example", moved])).unwrap(), "{moved}");
-        }
-    }
-
-    #[test]
-    fn debug_shows_no_key() {
-        assert!(!format!("{:?}", member(1)).contains("PRIVATE"));
-    }
-
-    fn walk(dir: &Path) -> Vec<PathBuf> {
-        let mut found = Vec::new();
-        for entry in fs::read_dir(dir).unwrap() {
-            let entry = entry.unwrap();
-            // Links would show a file twice.
-            if entry.file_type().unwrap().is_symlink() {
-                continue;
-            }
-            if entry.file_type().unwrap().is_dir() {
-                found.push(entry.path());
-                found.extend(walk(&entry.path()));
-            } else {
-                found.push(entry.path());
-            }
-        }
-        found.retain(|path| path != dir);
-        found
-    }
 }

@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use conclave_proto::peer::Epoch;
-use conclave_storage::{DirectoryLock, Opened, StorageError, durable};
+use conclave_storage::{DirectoryLock, Opened, StorageError, durable, marker};
 use serde::{Deserialize, Serialize};
 
 use super::StartError;
@@ -25,7 +25,8 @@ const ATTEMPT_ID_BYTES: usize = 16;
 /// One loss of stored data.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Loss {
-    /// Identifies this loss to the cluster, so that repeated requests get the same new id.
+    /// Identifies this loss to the cluster, so that repeated requests get the same new id. It must
+    /// stay the first field, because it is also the ID of the marker ([`marker`]).
     attempt_id: String,
     /// The id under which the node must not act any more.
     node_id: u64,
@@ -82,7 +83,7 @@ impl Loss {
     /// The marker cannot be read: the node must not start then.
     pub fn pending(data_dir: &Path) -> Result<Option<Self>, StartError> {
         let path = data_dir.join(LOSS_FILE);
-        let Some(content) = durable::read(&path).map_err(StartError::Rejoining)? else { return Ok(None) };
+        let Some(content) = marker::read(&path).map_err(StartError::Rejoining)? else { return Ok(None) };
         let loss = serde_json::from_slice(&content).map_err(|error| StartError::Rejoining(error.into()))?;
         Ok(Some(loss))
     }
@@ -148,7 +149,7 @@ impl Loss {
     /// Ends the recovery: the node has a new ID, and starts as a node that has never been a member.
     pub fn settle(data_dir: &Path) -> Result<(), StartError> {
         durable::remove(&data_dir.join(FENCE_FILE)).map_err(StartError::Rejoining)?;
-        durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)
+        marker::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)
     }
 
     /// Whether the data stays in place until the cluster replaces it. Data that a promotion has left behind
@@ -213,7 +214,7 @@ pub fn open_storage(
         Some(loss) if !loss.may_be_repaired(data_dir) => loss,
         pending => match open_checked(data_dir, &open) {
             Ok(data) => {
-                durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)?;
+                marker::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)?;
                 return Ok((data, None));
             }
             Err(StartError::Storage(error)) if error.is_damage() => {
@@ -242,14 +243,14 @@ fn open_checked(
 }
 
 fn has_another_id(data_dir: &Path, loss: &Loss) -> Result<bool, StartError> {
-    let identity = IdentityStore::open(data_dir)?.load()?;
+    let identity = IdentityStore::peek(data_dir)?;
     Ok(identity.and_then(|identity| identity.peer()).is_some_and(|peer| peer.node_id != loss.node_id()))
 }
 
 /// Records damaged data as a loss, if other members can readmit this node. Otherwise returns the damage as an
 /// error.
 fn declare(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
-    let identity = IdentityStore::open(data_dir)?.load()?;
+    let identity = IdentityStore::peek(data_dir)?;
     let Some(peer) = identity.and_then(|identity| identity.peer()) else { return Err(error.into()) };
     if !may_rejoin(data_dir, peer.node_id)? {
         return Err(StartError::DamagedAlone { error, data_dir: data_dir.to_owned() });
@@ -259,7 +260,7 @@ fn declare(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
 
 /// Whether the node has taken part in a cluster before, according to the files beside its storage.
 fn was_member(data_dir: &Path) -> Result<bool, StartError> {
-    let Some(identity) = IdentityStore::open(data_dir)?.load()? else { return Ok(false) };
+    let Some(identity) = IdentityStore::peek(data_dir)? else { return Ok(false) };
     let Some(peer) = identity.peer() else { return Ok(false) };
     let fence = Fence::open(data_dir, peer.node_id).map_err(RaftError::from)?;
     Ok(fence.was_member())

@@ -7,7 +7,7 @@ use conclave_core::doctor::shown;
 use conclave_proto::peer::{DataSummary, Epoch, Recovery};
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::recover::{make_sole_voter, newest_membership};
-use conclave_storage::{Opened, durable};
+use conclave_storage::{Opened, marker};
 use futures::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -123,7 +123,7 @@ impl Node {
         let members = membership.membership().nodes().map(|(node_id, node)| (*node_id, node.clone()));
         make_sole_voter(opened, epoch.founder, members.collect(), first_term(epoch.number))?;
 
-        durable::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)
+        marker::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)
     }
 
     async fn summarize_kept_data(&self) -> Result<Option<DataSummary>, StartError> {

@@ -34,18 +34,18 @@ pub async fn guard_files(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-/// Writes the node's identity files again if they were deleted. A node that leaves its cluster marks that
-/// before it deletes its identity, so this does not undo it.
+/// Writes the node's identity files again if they were deleted or changed.
 pub fn restore_identity(node: &Node, cluster: &Cluster) {
-    // Do not put back a key that is just being replaced.
-    let Ok(_unchanged) = cluster.replacing_key.try_lock() else { return };
-    if node.identity.is_complete() || cluster.fence.is_fenced() || node.has_left() {
+    // An operator may be emptying the directory of a removed node.
+    if cluster.fence.is_fenced() {
         return;
     }
 
-    let restored = node.identity.adopt(&node.tls.identity()).map_err(std::io::Error::other);
-    let restored = restored.map_err(UpkeepError::Lost);
-    cluster.files.report(restored.map(|()| vec![node.config.data_dir.join("tls")]));
+    match node.identity.restore() {
+        Ok(false) => {}
+        Ok(true) => cluster.files.report(Ok(vec![node.config.data_dir.join("tls")])),
+        Err(error) => cluster.files.report(Err(UpkeepError::Lost(std::io::Error::other(error)))),
+    }
 }
 
 pub async fn reclaim_space(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {

@@ -3,6 +3,7 @@
 mod clients;
 mod clocks;
 mod copies;
+mod copying_tools;
 mod files;
 mod jobs;
 mod node_keys;

@@ -312,7 +312,7 @@ async fn what_a_node_writes_is_for_its_owner_alone() {
         for entry in std::fs::read_dir(&folder).unwrap() {
             let path = entry.unwrap().path();
             // A certificate is public, and says by its mode that it may be read.
-            if path.is_symlink() || is_certificate(&path) {
+            if is_certificate(&path) {
                 continue;
             }
             // RocksDB may have deleted it meanwhile.

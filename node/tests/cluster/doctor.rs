@@ -350,6 +350,8 @@ async fn a_check_works_beside_its_node_and_leaves_its_files_alone() {
     let before = files_below(&node.data_dir);
     shell.run(&line, 0);
     assert_eq!(files_below(&node.data_dir), before);
-    fs::write(node.data_dir.join("tls/current/node.pem"), "damaged").unwrap();
+    for file in ["whole.json", "node.pem"] {
+        fs::write(node.data_dir.join("tls/identity-current").join(file), "damaged").unwrap();
+    }
     assert!(shell.run(&line, 2).contains("Error: data_dir: the identity file"));
 }

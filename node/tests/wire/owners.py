@@ -175,7 +175,7 @@ class Recorder(http.server.BaseHTTPRequestHandler):
 
 
 def proof_by_data(host: Host, path: str, nonce: str) -> dict[str, str]:
-    key = hashlib.sha256(b"conclave/recover-root/1" + (host.data / "tls/current/node-key.pem").read_bytes()).digest()
+    key = hashlib.sha256(b"conclave/recover-root/1" + (host.data / "tls/identity-current/node-key.pem").read_bytes()).digest()
     text = b"\0" + b"".join(len(part).to_bytes(8, "big") + part.encode() for part in (path, nonce))
     return {"nonce": nonce, "mac": hmac.new(key, text, "sha256").hexdigest()}
 
