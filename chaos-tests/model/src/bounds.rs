@@ -22,6 +22,8 @@ pub struct Budget {
     pub delays: u8,
     /// Measurements that change the length of the lease.
     pub distances: u8,
+    /// Nodes that come to believe that they reach more voters than any other node.
+    pub precedences: u8,
     pub writes: u8,
     pub promotions: u8,
     /// Surveys that find a leader. A node withdraws from a promotion after two.
@@ -36,6 +38,7 @@ impl Budget {
         restarts: 0,
         delays: 0,
         distances: 0,
+        precedences: 0,
         writes: 0,
         promotions: 0,
         sightings: 0,
@@ -66,6 +69,7 @@ pub fn small() -> Vec<Bounds> {
         Bounds::new("handover", "---", 3, Budget { handovers: 1, delays: 1, ..none }).with_leases(1),
         Bounds::new("two-voters", "--", 2, Budget { elections: 2, handovers: 1, changes: 1, ..none })
             .with_leases(1),
+        Bounds::new("precedence", "---", 3, Budget { elections: 1, precedences: 3, ..none }),
         Bounds::new("promotion", "-bbb", 1, Budget { elections: 1, writes: 1, promotions: 1, ..none }),
         Bounds::new(
             "power-cut",
@@ -97,6 +101,7 @@ pub fn large() -> Vec<Bounds> {
             .with_leases(1),
         Bounds::new("changes", "---", 3, Budget { elections: 1, handovers: 1, changes: 1, ..none })
             .with_leases(1),
+        Bounds::new("precedences", "---", 3, Budget { elections: 2, precedences: 3, ..none }),
         Bounds::new("four-nodes", "----", 3, Budget { elections: 1, changes: 1, ..none }).with_leases(1),
         Bounds::new(
             "two-voters-long",

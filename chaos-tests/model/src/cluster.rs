@@ -45,6 +45,8 @@ pub enum Event {
     SuspectLeader,
     GetPreVote(u64),
     MeasureDistance(Duration),
+    /// From now on the node believes that it reaches more voters than any other node, rightly or not.
+    ClaimPrecedence,
     Restart(Settings),
     Write,
     Resign,
@@ -163,8 +165,10 @@ impl Cluster {
                 require(self.node(voter).epoch.admits(asker.epoch.active()))?;
                 let last = Some(asker.raft.last());
                 let asked = self.idle(voter)?;
-                require(asked.machine.grants_pre_vote(&asked.situation(bounds, true), last))?;
-                self.idle(id)?.machine.count_pre_vote(voter);
+                // A refusal is a move too, because it can begin the voter's precedence.
+                if asked.machine.grants_pre_vote(&asked.situation(bounds, true), id, last) {
+                    self.idle(id)?.machine.count_pre_vote(voter);
+                }
             }
             Event::MeasureDistance(distance) => {
                 spend(&mut self.budget.distances)?;
@@ -172,6 +176,11 @@ impl Cluster {
                 let before = lease.clone();
                 lease.follow(distance);
                 require(*lease != before)?;
+            }
+            Event::ClaimPrecedence => {
+                spend(&mut self.budget.precedences)?;
+                require(!self.node(id).outreaches_all)?;
+                self.node_mut(id).outreaches_all = true;
             }
             Event::Restart(settings) => {
                 spend(&mut self.budget.restarts)?;

@@ -45,6 +45,7 @@ impl Bounds {
             vec![Event::CarryOutAction, Event::ReleaseVote, Event::SuspectLeader, Event::EndChange];
         events.extend(self.settings.iter().copied().map(Event::Restart));
         events.extend(others.iter().map(Event::GetPreVote));
+        events.push(Event::ClaimPrecedence);
 
         let kinds: &[Kind] = match node.raft.role {
             Role::Follower => &[],

@@ -9,7 +9,7 @@ use conclave_consensus::{
 };
 
 use crate::bounds::Bounds;
-use crate::raft::{Membership, Payload, Raft, Role};
+use crate::raft::{Membership, Nodes, Payload, Raft, Role};
 
 /// A timeout that ends with the next tick. Any number of other moves may come first.
 const NEXT_TICK: Duration = Duration::from_nanos(1);
@@ -27,6 +27,8 @@ pub struct Node {
     pub change: Option<Change>,
     /// The cluster's time when this node last founded an epoch.
     pub now_ms: u64,
+    /// Whether this node's measurements say that every other node reaches fewer voters.
+    pub outreaches_all: bool,
 }
 
 /// The progress of a membership change that the machine has allowed.
@@ -42,13 +44,24 @@ impl Node {
         if !bounds.has_leases() {
             machine.advance(PROMISE_MAX);
         }
-        Self { machine, raft, epoch, action: None, held_vote: None, change: None, now_ms: 0 }
+        Self {
+            machine,
+            raft,
+            epoch,
+            action: None,
+            held_vote: None,
+            change: None,
+            now_ms: 0,
+            outreaches_all: false,
+        }
     }
 
     /// Returns what the server's driver would show the machine about this node.
     pub fn situation(&self, bounds: &Bounds, is_leader_lost: bool) -> Situation {
         let raft = &self.raft;
         let (committed_at, committed) = raft.committed();
+        let others = bounds.nodes().without(raft.id);
+        let outreached = if self.outreaches_all { others } else { Nodes::default() };
         Situation {
             raft: RaftState {
                 vote: raft.vote,
@@ -66,7 +79,8 @@ impl Node {
             measured: Measurements {
                 is_leader_lost,
                 is_leader_confirmed: raft.is_established(),
-                reached: bounds.nodes().without(raft.id).iter().collect(),
+                reached: others.iter().collect(),
+                outreached: outreached.iter().collect(),
                 canvass_timeout: NEXT_TICK,
                 handover_timeout: NEXT_TICK,
                 now_ms: self.now_ms,

@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, Event, Move};
 use crate::raft::Nodes;
 
 /// The rounds that recovery may take, each ending with a tick. They are enough for a failed handover, a
-/// promise and two elections.
+/// promise, a precedence and two elections.
 const ROUNDS: usize = 12;
 
 /// Returns whether the cluster recovers from this state: with all nodes, and with any one node dead if the

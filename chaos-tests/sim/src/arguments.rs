@@ -36,6 +36,9 @@ pub struct Trouble {
     /// Simulate only lasting faults, during which availability is judged.
     #[arg(long, conflicts_with = "only_first_start")]
     pub only_availability: bool,
+    /// Draw no lasting faults. Slow down all disks, and then cut a link of the leader.
+    #[arg(long, requires = "only_availability")]
+    pub cut_on_slow_disks: bool,
     /// Simulate only the drills of clusters that span sites.
     #[arg(long, conflicts_with_all = ["only_first_start", "only_availability", "bug"])]
     pub only_sites: bool,

@@ -39,19 +39,19 @@ pub fn one(one: &One) -> Result<bool> {
     let name = format!("conclave-sim-{}-{}", one.seed, std::process::id());
     let directory = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent)?;
 
-    let Trouble { trouble_ms, bug, only_first_start, only_availability, only_sites, only_churn, drill } =
-        one.trouble.clone();
     // The simulation gets its own thread, so that its hash maps do not depend on what the main thread did.
     let path = directory.path().to_owned();
+    let trouble = &one.trouble;
     let plan = Plan {
         seed: one.seed,
-        trouble_ms,
-        bug,
-        only_first_start,
-        only_availability,
-        only_sites,
-        only_churn,
-        drill,
+        trouble_ms: trouble.trouble_ms,
+        bug: trouble.bug,
+        only_first_start: trouble.only_first_start,
+        only_availability: trouble.only_availability,
+        cut_on_slow_disks: trouble.cut_on_slow_disks,
+        only_sites: trouble.only_sites,
+        only_churn: trouble.only_churn,
+        drill: trouble.drill,
     };
 
     // The runtime would catch the panic of a task, and with it a failed assertion.
@@ -198,6 +198,7 @@ fn spawn(seed: u64, trouble: &Trouble) -> Result<Report> {
     }
     command.args(trouble.only_first_start.then_some("--only-first-start"));
     command.args(trouble.only_availability.then_some("--only-availability"));
+    command.args(trouble.cut_on_slow_disks.then_some("--cut-on-slow-disks"));
     command.args(trouble.only_sites.then_some("--only-sites"));
     command.args(trouble.only_churn.then_some("--only-churn"));
     command.args(trouble.drill.map(|drill| format!("--drill={}", drill.name())));

@@ -61,6 +61,7 @@ pub struct Plan {
     pub bug: Option<Bug>,
     pub only_first_start: bool,
     pub only_availability: bool,
+    pub cut_on_slow_disks: bool,
     pub only_sites: bool,
     pub only_churn: bool,
     pub drill: Option<Drill>,
@@ -250,7 +251,7 @@ impl World {
     fn live(&mut self, plan: Plan, clients: &mut Clients, report: &mut Report) -> Result<()> {
         self.found().context("founding the cluster")?;
         if plan.only_availability {
-            availability::run(self, clients, &mut report.availability)?;
+            availability::run(self, plan, clients, &mut report.availability)?;
             self.heal(clients)?;
             ensure!(self.hosts.iter().all(|host| !host.lost), "a node has taken its data for damaged");
             return Ok(());

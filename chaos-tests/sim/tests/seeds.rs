@@ -86,6 +86,17 @@ fn clients_are_served_during_lasting_faults() {
     serve_their_clients(1..=6);
 }
 
+/// If the follower that has lost its link wins the election, it must hand over, and clients wait too long.
+#[test]
+fn one_election_is_enough_when_a_link_is_cut_on_slow_disks() {
+    // The last of these seeds has five nodes.
+    for seed in [2, 4, 13] {
+        let report = run(seed, TROUBLE_MS, &["--only-availability", "--cut-on-slow-disks"]);
+        assert_eq!(report["violation"], Value::Null, "seed {seed}");
+        assert_eq!(report["availability"]["lasting_faults"], 2, "seed {seed}");
+    }
+}
+
 fn serve_their_clients(seeds: impl Iterator<Item = u64>) {
     let reports: Vec<_> = seeds.map(|seed| run(seed, TROUBLE_MS, &["--only-availability"])).collect();
     assert!(reports.iter().all(|report| report["violation"].is_null()), "{reports:?}");

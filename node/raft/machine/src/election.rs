@@ -1,7 +1,7 @@
 //! Decides when this node stands for election. Raft counts and stores the votes.
 //!
 //! Once the leader is lost, the voters stand in turns. Each first asks the others whether they would vote (pre-vote), so a node that is
-//! merely cut off deposes no leader.
+//! merely cut off deposes no leader. A voter that reaches more voters than the candidate takes precedence for a while.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,31 @@ const DOUBLINGS_MAX: u64 = 3;
 const ROUND_TRIPS: u32 = 3;
 
 impl Machine {
-    /// Whether this node grants a pre-vote to a candidate whose log ends with `their_last`. The candidate's
+    /// Whether this node grants a pre-vote to `candidate`, whose log ends with `their_last`. The candidate's
     /// term does not matter: if the term is too low, the candidate learns that in its election.
-    pub fn grants_pre_vote(&mut self, situation: &Situation, their_last: Option<LogId>) -> bool {
+    pub fn grants_pre_vote(
+        &mut self,
+        situation: &Situation,
+        candidate: u64,
+        their_last: Option<LogId>,
+    ) -> bool {
         self.observe(situation);
-        self.needs_leader(situation) && their_last >= situation.raft.last()
+        let Situation { raft, measured, .. } = situation;
+        if !self.needs_leader(situation) || their_last < raft.last() {
+            return false;
+        }
+
+        // A candidate that reaches fewer voters would have to hand over, which takes a second election. So
+        // this node stands first, if the candidate could vote for it.
+        let is_better_candidate = measured.outreached.contains(&candidate)
+            && their_last == raft.last()
+            && self.may_stand(situation);
+        if !is_better_candidate {
+            return true;
+        }
+
+        // This node may be unable to win, so its precedence lasts for only one attempt.
+        self.precedence.get_or_insert(measured.turn + measured.canvass_timeout).is_zero()
     }
 
     pub fn count_pre_vote(&mut self, voter: u64) {
@@ -79,6 +99,11 @@ impl Machine {
         if matches!(self.role, Role::Electing { left } | Role::Canvassing { left, .. } if left.is_zero()) {
             self.role = Role::Following;
         }
+
+        // Only a leader renews the precedence. If failed elections did, they could block a candidate for ever.
+        if !measured.is_leader_lost || matches!(self.role, Role::Leading(_)) {
+            self.precedence = None;
+        }
     }
 
     /// Moves a node without a leader towards an election: it waits for its turn, asks for pre-votes, and
@@ -126,3 +151,6 @@ impl Machine {
             && (epoch.is_committed() || self.promoter.is_unopposed)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -50,6 +50,9 @@ pub struct Machine {
     vote: Vote,
     /// The newest term that is known to have had a leader.
     led_term: u64,
+    /// How much longer this node refuses candidates that reach fewer voters. `None` if it has refused none
+    /// since it last had a leader.
+    precedence: Option<Duration>,
     pub promise: Promise,
     pub lease: Lease,
     promoter: Promoter,
@@ -106,6 +109,7 @@ impl Machine {
             role: Role::Following,
             vote: Vote { leader: vote, is_committed: false },
             led_term: vote.term,
+            precedence: None,
             promise: Promise::after_start(settings.promise, vote, saved_promise),
             lease: Lease::new(node_id, settings),
             promoter: Promoter::default(),
@@ -117,7 +121,8 @@ impl Machine {
     pub fn advance(&mut self, elapsed: Duration) {
         self.promise.advance(elapsed);
         self.lease.advance(elapsed);
-        for left in self.role.timer().into_iter().chain(&mut self.promoter.withdraws_in) {
+        let timers = [self.role.timer(), self.precedence.as_mut(), self.promoter.withdraws_in.as_mut()];
+        for left in timers.into_iter().flatten() {
             *left = left.saturating_sub(elapsed);
         }
     }

@@ -101,6 +101,8 @@ pub struct Measurements {
     pub is_leader_confirmed: bool,
     /// The other members that answer, the fittest first.
     pub reached: Vec<u64>,
+    /// The other members that reach fewer voters than this node does.
+    pub outreached: BTreeSet<u64>,
     /// The longest round trip to a voter.
     pub round_trip: Duration,
     /// How long this node lets other voters stand for election first.

@@ -296,7 +296,7 @@ impl RaftRpc for PeerService {
     }
 
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
-        self.candidacy(&request)?;
+        let candidate = self.candidacy(&request)?.vote.leader_id.node_id;
         let their_last = request.get_ref().last_log_id;
         let answer = self
             .leadership
@@ -307,7 +307,11 @@ impl RaftRpc for PeerService {
                     ..types::Vote::new(own.leader.term, own.leader.node_id)
                 };
                 let last = situation.raft.last().as_ref().map(log_id_from_proto);
-                types::VoteResponse::new(vote, last, machine.grants_pre_vote(situation, their_last))
+                types::VoteResponse::new(
+                    vote,
+                    last,
+                    machine.grants_pre_vote(situation, candidate, their_last),
+                )
             })
             .await?;
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))

@@ -67,7 +67,7 @@ impl Driver {
     }
 
     fn measurements(&self, raft: &RaftState) -> Measurements {
-        let Dependencies { roster, silence, clock, reader, .. } = &self.dependencies;
+        let Dependencies { node_id, roster, silence, clock, reader, .. } = &self.dependencies;
         let grace = roster.health.call_grace();
         let mut reached = Vec::from_iter(roster.health.reached());
         reached.sort_by_key(|(_, report)| report.as_ref().map(|report| (report.sealed, report.sync_ms)));
@@ -76,6 +76,7 @@ impl Driver {
             is_leader_lost: silence.is_over(),
             is_leader_confirmed: self.read_index.age().is_some_and(|age| age < LEADER_MEMORY + grace),
             reached: reached.into_iter().map(|(member, _)| member).collect(),
+            outreached: roster.health.outreached(*node_id, |member| raft.effective.votes(member)),
             round_trip: roster.health.longest_round_trip(),
             turn: self.turn(raft),
             canvass_timeout: CANVASS_TIMEOUT + grace,

@@ -262,6 +262,24 @@ impl PeerHealth {
             peers.iter().filter(|(_, peer)| peer.answered.elapsed() < REACHED_FOR + 2 * peer.round_trip());
         reached.map(|(id, peer)| (*id, peer.report.clone())).collect()
     }
+
+    /// Returns the members that report reaching fewer voters than this node, `own`, reaches. Each node counts
+    /// as reaching itself.
+    pub fn outreached(&self, own: u64, is_voter: impl Fn(u64) -> bool) -> BTreeSet<u64> {
+        let reach = |node_id: u64, others: &[u64]| {
+            others.iter().chain([&node_id]).filter(|member| is_voter(**member)).count()
+        };
+
+        // A dead voter is overdue here before any report drops it, so its death gives no node an advantage.
+        let reports = self.reached();
+        let punctual: Vec<u64> = reports.keys().copied().filter(|member| !self.is_overdue(*member)).collect();
+        let own_reach = reach(own, &punctual);
+
+        reports
+            .into_iter()
+            .filter_map(|(member, report)| (reach(member, &report?.reached) < own_reach).then_some(member))
+            .collect()
+    }
 }
 
 pub fn sync_of(report: &PingResponse) -> Duration {
@@ -293,6 +311,22 @@ mod tests {
         assert_eq!((health.call_grace(), health.peak_call_grace()), (Duration::ZERO, 3000 * MS));
         tokio::time::advance(SLOW_PING_MEMORY).await;
         assert_eq!(health.peak_call_grace(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cut_link_lessens_a_members_reach_and_a_dead_voter_does_not() {
+        let health = PeerHealth::default();
+        let report = |reached: &[u64]| Some(PingResponse { reached: reached.to_vec(), ..Default::default() });
+        let outreached = || Vec::from_iter(health.outreached(2, |member| member <= 3));
+        health.hear(1, MS, None);
+        health.hear(3, MS, report(&[1, 2]));
+        assert!(outreached().is_empty(), "an earlier release reports nothing");
+        health.hear(3, MS, report(&[2, 4]));
+        assert_eq!(outreached(), [3], "node 4 is no voter");
+
+        tokio::time::advance(2 * PING_INTERVAL).await;
+        health.hear(3, MS, report(&[2]));
+        assert!(outreached().is_empty(), "node 1 answers nobody");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::host::Host;
 use crate::net::{Conditions, Net};
 use crate::random::Dice;
 
-const SYNC_US: (u64, u64) = (100_000, 2_000_000);
+pub const SYNC_US: (u64, u64) = (100_000, 2_000_000);
 const ROUND_TRIP_US: (u64, u64) = (40_000, 400_000);
 /// A throttled node runs for a tenth of each such period.
 pub const THROTTLE_PERIOD_US: u64 = 100_000;

@@ -10,8 +10,8 @@ use conclave_faults::Checker;
 use http::Method;
 use serde_json::{Value, json};
 
-use self::fault::{Damage, Fault, THROTTLE_PERIOD_US};
-use super::World;
+use self::fault::{Damage, Fault, SYNC_US, THROTTLE_PERIOD_US};
+use super::{Plan, World};
 use crate::clients::Clients;
 use crate::host::{Host, Slot};
 use crate::net::Conditions;
@@ -20,6 +20,8 @@ use crate::request;
 const SECOND_US: u64 = 1_000_000;
 /// The pause between an answer and the client's next request.
 const PAUSE_US: u64 = 50_000;
+/// The time after which all writing probes wait for disks that have become slow.
+const STALL_US: u64 = 200_000;
 
 /// How much was judged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -46,19 +48,34 @@ struct Judge<'a> {
     damage: Damage,
     /// The time by which the cluster must have dealt with the last fault.
     settled_us: u64,
+    /// Until this time, only the probes send requests.
+    quiet_until_us: u64,
+    /// The faults so far, each with its time in milliseconds.
+    faults: Vec<(u64, Fault)>,
 }
 
 /// Inflicts the faults on a cluster that serves, judges it, and ends them. `clients` work meanwhile, for the oracle.
-pub(super) fn run(world: &mut World, clients: &mut Clients, counts: &mut Counts) -> Result<()> {
+pub(super) fn run(world: &mut World, plan: Plan, clients: &mut Clients, counts: &mut Counts) -> Result<()> {
     world.insist(0, &Method::PUT, "secret/data/read", &json!({ "data": { "a": 1 } }))?;
     let nodes: Vec<u64> = world.hosts.iter().map(|host| host.node_id).collect();
     let both =
         |node: &u64| [false, true].map(|writes| Probe { node: *node, writes, begins_us: 0, slot: None });
     let probes = nodes.iter().flat_map(both).collect();
-    let mut judge = Judge { world, clients, counts, nodes, probes, damage: Damage::default(), settled_us: 0 };
+    let mut judge = Judge {
+        world,
+        clients,
+        counts,
+        nodes,
+        probes,
+        damage: Damage::default(),
+        settled_us: 0,
+        quiet_until_us: 0,
+        faults: Vec::new(),
+    };
 
-    let mut faults = Vec::new();
-    judge.judge(&mut faults).with_context(|| format!("during {faults:?}"))?;
+    let inflicted =
+        if plan.cut_on_slow_disks { judge.cut_on_slow_disks(plan.seed) } else { judge.draw_faults() };
+    inflicted.and_then(|()| judge.judge()).with_context(|| format!("during {:?}", judge.faults))?;
 
     // A power cut matters here, because nodes with slow disks have applied more than they have synced.
     let cuts_power = world.dice.chance(300);
@@ -79,9 +96,8 @@ pub(super) fn run(world: &mut World, clients: &mut Clients, counts: &mut Counts)
 }
 
 impl Judge<'_> {
-    /// Inflicts one or two faults and judges the cluster. Appends each fault to `faults`, with its time in
-    /// milliseconds.
-    fn judge(&mut self, faults: &mut Vec<(u64, Fault)>) -> Result<()> {
+    /// Inflicts one or two random faults, while the probes are served.
+    fn draw_faults(&mut self) -> Result<()> {
         for pause_us in
             [SECOND_US, 4 * SECOND_US].into_iter().take(if self.world.dice.chance(700) { 2 } else { 1 })
         {
@@ -89,14 +105,50 @@ impl Judge<'_> {
             self.serve_until(begins_us)?;
             let leader = self.leader().map_or(1, |(_, leader)| leader);
             let fault = Fault::draw(&mut self.world.dice, &self.nodes, leader);
-            fault.inflict(&mut self.world.hosts, &self.world.net, &mut self.damage);
-            faults.push((begins_us / 1_000, fault));
-            self.counts.lasting_faults += 1;
-            self.settled_us = begins_us + self.takeover_us();
-            let working = self.damage.working(&self.nodes);
-            self.probes.retain(|probe| working.contains(&probe.node));
+            self.inflict(begins_us, fault);
         }
+        Ok(())
+    }
 
+    /// Slows down all disks, and cuts the link between the leader and a follower once all writes have stalled.
+    /// So that follower has the whole log, and can stand while the leader's successor still waits for its disk.
+    fn cut_on_slow_disks(&mut self, seed: u64) -> Result<()> {
+        // A write of another client between the cut and the election would put the follower behind.
+        self.quiet_until_us = self.world.now_us + 5 * SECOND_US;
+        self.serve_until(self.world.now_us + SECOND_US)?;
+        self.inflict(self.world.now_us, Fault::SlowDisks { nodes: self.nodes.clone(), sync_us: SYNC_US.1 });
+        self.serve_until(self.world.now_us + STALL_US)?;
+
+        let (_, leader) = self.leader().context("there is no leader")?;
+        let followers: Vec<u64> = self.nodes.iter().copied().filter(|node| *node != leader).collect();
+        let follower = followers[seed as usize % followers.len()];
+        self.inflict(self.world.now_us, Fault::Cut(vec![(leader, follower), (follower, leader)]));
+
+        // If that follower stands, only chance decides whether it wins and clients wait for two elections.
+        while self.world.now_us < self.settled_us {
+            self.serve_until(self.settled_us.min(self.world.now_us + PAUSE_US))?;
+            let cluster =
+                self.world.hosts[follower as usize - 1].cluster().context("the follower is down")?;
+            ensure!(
+                cluster.raft_metrics().vote.leader_id.node_id != follower,
+                "{}: node {follower} stands for election, although another node reaches more voters",
+                Checker::Availability
+            );
+        }
+        Ok(())
+    }
+
+    fn inflict(&mut self, begins_us: u64, fault: Fault) {
+        fault.inflict(&mut self.world.hosts, &self.world.net, &mut self.damage);
+        self.faults.push((begins_us / 1_000, fault));
+        self.counts.lasting_faults += 1;
+        self.settled_us = begins_us + self.takeover_us();
+        let working = self.damage.working(&self.nodes);
+        self.probes.retain(|probe| working.contains(&probe.node));
+    }
+
+    /// Judges how the cluster deals with the faults that were inflicted.
+    fn judge(&mut self) -> Result<()> {
         // Once the cluster has settled, only a node that is fit to lead may lead.
         self.serve_until(self.settled_us)?;
         for (_, leader) in self.leaders() {
@@ -179,7 +231,7 @@ impl Judge<'_> {
                     })?;
                 self.counts.served_in_time += u64::from(served);
             }
-            self.world.tick(Some((self.clients, true)))?;
+            self.world.tick(Some((self.clients, now_us >= self.quiet_until_us)))?;
         }
         Ok(())
     }
