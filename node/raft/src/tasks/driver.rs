@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use conclave_consensus::{Action, Machine, NOBODY, Situation};
 use conclave_storage::convert::log_id_from_proto;
-use conclave_storage::types::{Fatal, LeaderId, LogId, Vote, VoteRequest, VoteResponse};
+use conclave_storage::types::{Fatal, LeaderId, LogId, Vote, VoteRequest};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -126,16 +126,8 @@ impl Driver {
         let raft = &situation.raft;
         let vote = Vote::new(raft.vote.leader.term + 1, node_id);
         let ask = |&voter: &u64| {
-            let network = self.network.clone();
             let request = VoteRequest::new(vote, raft.last().as_ref().map(log_id_from_proto));
-            async move {
-                while !network.pre_vote(voter, &request).await.is_ok_and(|answer| supports(&answer, &request))
-                {
-                    sleep(REPEAT).await;
-                }
-                voter
-            }
-            .boxed()
+            await_support(self.network.clone(), voter, request).boxed()
         };
 
         raft.effective
@@ -166,13 +158,25 @@ pub async fn watch_leader(dependencies: Dependencies, dialer: Dialer) {
     }
 }
 
-/// Whether `answer` counts as a granted pre-vote.
+/// Asks `voter` for its pre-vote until it supports `request`, and returns the voter's id.
 ///
 /// Earlier releases also refuse a pre-vote because its term is too low. Such a refusal counts as support: an
-/// election cannot disturb that voter, and is the way to learn its term.
-fn supports(answer: &VoteResponse, request: &VoteRequest) -> bool {
-    answer.vote_granted
-        || answer.vote.leader_id > request.vote.leader_id && answer.last_log_id <= request.last_log_id
+/// election in that term cannot disturb the voter, and is the way to learn its term. But it counts only once
+/// it is repeated, because the voter may have just begun an election. Its request for votes could then raise
+/// this node's term at the last moment, and this node's election would undo the voter's.
+async fn await_support(network: Network, voter: u64, request: VoteRequest) -> u64 {
+    let mut was_term_too_low = false;
+    loop {
+        if let Ok(answer) = network.pre_vote(voter, &request).await {
+            let is_term_too_low =
+                answer.vote.leader_id > request.vote.leader_id && answer.last_log_id <= request.last_log_id;
+            if answer.vote_granted || is_term_too_low && was_term_too_low {
+                return voter;
+            }
+            was_term_too_low = is_term_too_low;
+        }
+        sleep(REPEAT).await;
+    }
 }
 
 pub(crate) fn failed(error: impl std::fmt::Display) -> Status {
