@@ -84,3 +84,93 @@ impl DriftLog {
 fn is_off(ahead_ms: i64) -> bool {
     ahead_ms.unsigned_abs() > SLACK_MS
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::{BufMut as _, BytesMut};
+    use conclave_proto::log;
+    use conclave_storage::convert::stored_membership_from_proto;
+    use futures::future::{BoxFuture, FutureExt as _, ready};
+    use http::{HeaderMap, Request, Response};
+    use http_body_util::{BodyExt as _, Full};
+    use prost::Message as _;
+    use tonic::body::Body;
+
+    use super::*;
+    use crate::roster::fence::Fence;
+    use crate::timing::clock::{WallClock, runtime_clock};
+    use crate::transport::channel::{BoxError, Purpose, Transport};
+    use crate::transport::dial::Dialer;
+
+    const NOON_MS: u64 = 1_800_000_000_000;
+    const REQUEST_DELAY: Duration = Duration::from_millis(900);
+
+    /// A link that holds up each request, as at the end of a partition. The answer returns at once, with the
+    /// time of this clock.
+    struct SlowRequests(WallClock);
+
+    impl Transport for SlowRequests {
+        fn call(
+            &self,
+            _: u64,
+            _: Purpose,
+            _: Request<Body>,
+        ) -> BoxFuture<'static, Result<Response<Body>, BoxError>> {
+            let wall = Arc::clone(&self.0);
+            Box::pin(async move {
+                tokio::time::sleep(REQUEST_DELAY).await;
+                Ok(grpc_response(&StatusResponse { wall_clock_ms: wall(), ..Default::default() }))
+            })
+        }
+
+        fn is_refused(&self, _: u64) -> BoxFuture<'static, bool> {
+            ready(false).boxed()
+        }
+    }
+
+    fn grpc_response(status: &StatusResponse) -> Response<Body> {
+        let mut frame = BytesMut::new();
+        frame.put_u8(0);
+        frame.put_u32(status.encoded_len().try_into().unwrap());
+        status.encode(&mut frame).unwrap();
+
+        let mut trailers = HeaderMap::new();
+        trailers.insert("grpc-status", 0_u16.into());
+        Response::new(Body::new(Full::new(frame.freeze()).with_trailers(ready(Some(Ok(trailers))))))
+    }
+
+    fn roster_of(voters: &[u64]) -> Arc<Roster> {
+        let membership = stored_membership_from_proto(log::StoredMembership {
+            log_id: Some(log::LogId { term: 1, node_id: 1, index: 1 }),
+            membership: Some(log::Membership {
+                configs: vec![log::membership::Config { voters: voters.to_vec() }],
+                nodes: voters.iter().map(|voter| (*voter, log::Node::default())).collect(),
+            }),
+        });
+        let roster = Roster::new();
+        roster.vouch(membership.unwrap(), roster.epochs.current());
+        roster
+    }
+
+    /// A time that is ahead would make a promotion claim writes that it lacks.
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_answer_does_not_set_the_clusters_time_ahead() {
+        let steady = runtime_clock();
+        let wall_from = |start_ms: u64| -> WallClock {
+            let steady = Arc::clone(&steady);
+            Arc::new(move || start_ms + u64::try_from(steady().as_millis()).unwrap())
+        };
+        // This node's own clock is behind, so the right time can come only from the other voters' answers.
+        let right = wall_from(NOON_MS);
+        let clock = Arc::new(ClusterClock::new(wall_from(NOON_MS - 3_000), Arc::clone(&steady)));
+
+        let dir = tempfile::tempdir().unwrap();
+        let roster = roster_of(&[1, 2, 3]);
+        let dialer = Dialer::over(Arc::new(SlowRequests(Arc::clone(&right))), Arc::clone(&roster));
+        let peers = Peers::new(dialer, Arc::new(Fence::open(dir.path(), 1).unwrap()));
+        tokio::spawn(run(1, roster, peers, Arc::clone(&clock)));
+
+        tokio::time::sleep(TIMEOUT).await;
+        assert_eq!(clock.lead_ms(0), right());
+    }
+}

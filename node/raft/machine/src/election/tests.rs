@@ -103,3 +103,15 @@ fn a_node_that_cannot_get_the_candidates_vote_takes_no_precedence() {
     fenced.situation.is_fenced = true;
     assert!(fenced.grants(3));
 }
+
+#[test]
+fn a_handover_keeps_its_deadline_if_its_leader_is_elected_again() {
+    let mut leader = Voter::new(1, &[]);
+    leader.machine.hand_over(&leader.situation, 2);
+    assert_eq!(leader.step_after(Duration::ZERO), Some(Action::Transfer { to: 2 }));
+
+    // Raft wins another term before it gets the order to hand over, and then takes no more writes.
+    leader.situation.raft.vote.leader.term = 2;
+    assert_eq!(leader.step_after(MS), None);
+    assert_eq!(leader.step_after(HANDOVER_TIMEOUT), Some(Action::Resign { term: 3 }));
+}
