@@ -15,6 +15,8 @@ def typescript(schema: Any, needed: set[str], indent: str = "") -> str:
     """Adds the names that the type refers to to `needed`."""
     if schema is True:
         return "Json"
+    if schema.get("enum") == [None]:
+        return "null"
     if "$ref" in schema:
         text = schema["$ref"].rpartition("/")[2]
         needed.add(text)
@@ -36,7 +38,7 @@ def typescript(schema: Any, needed: set[str], indent: str = "") -> str:
         text = f"Record<string, {typescript(schema['additionalProperties'], needed, indent)}>"
     else:
         text = SCALARS[schema.get("type")]
-    return f"{text} | null" if schema.get("nullable") and text != "Json" else text
+    return f"{text} | null" if schema.get("nullable") else text
 
 
 def laid_out(schema: Any, needed: set[str], indent: str) -> str:
@@ -46,7 +48,7 @@ def laid_out(schema: Any, needed: set[str], indent: str) -> str:
         return f" {text}"
     parts = [typescript(part, needed, indent + "    ") for part in schema["anyOf"]]
     choices = [part.removesuffix(" | null") for part in parts]
-    if schema.get("nullable") or choices != parts:
+    if choices != parts and "null" not in choices:
         choices.append("null")
     return "".join(f"\n{indent}  | {choice}" for choice in choices)
 

@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import Any
 
 from openapi_node import Node, running
+from openapi_schema_validator import OAS30Validator
 from openapi_spec_validator import validate
 
 
@@ -82,6 +83,15 @@ def login(node: Node, root: Client, models: Any) -> None:
     assert shop("system.read_sys_seal_status").sealed is False
 
 
+def strict_validation(node: Node) -> None:
+    """A validator that gives `nullable` the meaning of OpenAPI 3.0.3 accepts responses with `null` in them."""
+    document = node.description(by_type=True)
+    for described, path in (("/{kv_v2_mount_path}/data/{path}", "secret/data/shop/db"), ("/auth/token/lookup-self", "auth/token/lookup-self")):
+        name = document["paths"][described]["get"]["responses"]["200"]["$ref"].rpartition("/")[2]
+        schema = document["components"]["responses"][name]["content"]["application/json"]["schema"]
+        OAS30Validator(schema | {"components": document["components"]}).validate(node.ask(path))
+
+
 def main() -> None:
     with running() as node:
         validate(node.description(by_type=False))
@@ -90,6 +100,7 @@ def main() -> None:
         secrets(root, models)
         keys(root, models)
         login(node, root, models)
+        strict_validation(node)
 
 
 if __name__ == "__main__":

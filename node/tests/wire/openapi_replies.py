@@ -43,4 +43,7 @@ class Replies:
             strict.setdefault("additionalProperties", False)
         if ENVELOPE in schema.get("allOf", []):
             strict["allOf"][1] |= {"additionalProperties": True, "required": ["data"]}
-        return {"if": {"type": "null"}, "else": strict} if schema.get("nullable") else strict
+        # In OpenAPI 3.0, `nullable` only widens the `type` beside it. All other keywords still apply to `null`.
+        if schema.get("nullable"):
+            strict["type"] = [schema["type"], "null"]
+        return strict

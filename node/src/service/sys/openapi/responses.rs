@@ -51,7 +51,7 @@ impl Responses {
         let mut schema = self.any_of(&declared);
         if !rows[0].is_bare {
             // An answer that is wrapped, or has only warnings, has no data.
-            let data = json!({ "type": "object", "properties": { "data": with(schema, "nullable", true) } });
+            let data = json!({ "type": "object", "properties": { "data": or_null(schema) } });
             schema = json!({ "allOf": [reference("schemas", "Answer"), data] });
         }
         let name = format!("{}Response", capitalized_words(operation_id));
@@ -73,12 +73,12 @@ impl Responses {
 
     fn describe(&mut self, schema: &Schema) -> Value {
         match *schema {
-            Schema::Any => json!({ "nullable": true }),
+            Schema::Any => json!({}),
             Schema::Boolean => json!({ "type": "boolean" }),
             Schema::Integer => json!({ "type": "integer", "format": "int64" }),
             Schema::Number => json!({ "type": "number" }),
             Schema::Text => json!({ "type": "string" }),
-            Schema::Nullable(inner) => with(self.describe(inner), "nullable", true),
+            Schema::Nullable(inner) => or_null(self.describe(inner)),
             Schema::List(items) => json!({ "type": "array", "items": self.describe(items) }),
             Schema::Map(values) => json!({ "type": "object", "additionalProperties": self.describe(values) }),
             Schema::Either(left, right) => self.any_of(&[left, right]),
@@ -151,6 +151,25 @@ impl Responses {
         }
         if member.presence == Presence::Always { vec![member.name] } else { Vec::new() }
     }
+}
+
+/// Makes a schema accept `null` too. In OpenAPI 3.0, `nullable` counts only beside `type`, and there is no type
+/// for `null`. So a reference or a choice gets a branch whose only value is `null`.
+fn or_null(mut schema: Value) -> Value {
+    let only_null = json!({ "type": "object", "nullable": true, "enum": [null] });
+    if schema.get("$ref").is_some() {
+        return json!({ "anyOf": [schema, only_null] });
+    }
+
+    // A schema without a type and without choices accepts every value already.
+    if schema.get("type").is_some() {
+        schema["nullable"] = true.into();
+    } else if let Some(Value::Array(choices)) = schema.get_mut("anyOf")
+        && !choices.contains(&only_null)
+    {
+        choices.push(only_null);
+    }
+    schema
 }
 
 /// Adds a keyword to a schema. A reference is wrapped in `allOf` first, because OpenAPI 3.0 ignores keywords

@@ -181,6 +181,18 @@ fn the_document_is_one_that_programs_can_read() {
     }
 }
 
+/// Strict validators ignore `nullable` in any other place, or refuse the document.
+#[test]
+fn nullable_stands_only_beside_a_type() {
+    let document = served(true);
+    let mut waiting = vec![&document];
+    while let Some(value) = waiting.pop() {
+        assert!(value["nullable"] != true || value["type"].is_string(), "{value}");
+        waiting.extend(value.as_object().into_iter().flat_map(|members| members.values()));
+        waiting.extend(value.as_array().into_iter().flatten());
+    }
+}
+
 /// Where one answer is for all and another is not, the description could say only one of the two.
 #[test]
 fn what_is_told_as_one_needs_a_token_or_not() {
