@@ -57,6 +57,15 @@ pub struct Name {
     reply_key: Option<Zeroizing<[u8; 32]>>,
 }
 
+/// What is stored under a [`Name`].
+pub enum Recalled {
+    Nothing,
+    /// This very call has made its change, and got this reply.
+    Reply(Reply),
+    /// Another call with the same signature has made a change.
+    SpentSignature,
+}
+
 impl Name {
     /// Returns the name of `call`, or `None` if it has neither an idempotency key nor an attempt ID.
     pub fn of(ctx: &Context<'_>, call: &Call) -> Option<Self> {
@@ -100,17 +109,17 @@ impl Name {
         Some(Self { key, fingerprint, ttl, is_signature: signed.is_some(), reply_key })
     }
 
-    /// Returns the stored reply, if this change has already been made.
-    pub fn recall(&self, ctx: &Context<'_>) -> Result<Option<Reply>, Failure> {
-        let Some(record) = ctx.view.get(&self.key)? else { return Ok(None) };
+    /// Looks up whether a change has already been made under this name.
+    pub fn recall(&self, ctx: &Context<'_>) -> Result<Recalled, Failure> {
+        let Some(record) = ctx.view.get(&self.key)? else { return Ok(Recalled::Nothing) };
         if record.expires_at_ms <= ctx.now_ms {
-            return Ok(None);
+            return Ok(Recalled::Nothing);
         }
 
         let opened = ctx.barrier.open(&self.key, &record.sealed)?;
         let (fingerprint, rest) = split(&opened.payload, 32)?;
         if fingerprint != self.fingerprint && self.is_signature {
-            return Err(Failure::invalid(REPLAYED));
+            return Ok(Recalled::SpentSignature);
         }
         if fingerprint != self.fingerprint {
             return Err(Failure::invalid(
@@ -119,12 +128,12 @@ impl Name {
         }
 
         let Some((key, encrypted)) = self.reply_key.as_ref().zip(rest.strip_prefix(ENCRYPTED)) else {
-            return decode_reply(rest).map(Some);
+            return decode_reply(rest).map(Recalled::Reply);
         };
         let (nonce, text) = encrypted.split_first_chunk::<NONCE_BYTES>().ok_or_else(damaged)?;
         let mut text = Zeroizing::new(text.to_vec());
         decrypt_in_place(&cipher(key), nonce, b"", &mut text).map_err(|_| damaged())?;
-        decode_reply(&text).map(Some)
+        decode_reply(&text).map(Recalled::Reply)
     }
 
     /// Adds the record of `plan`'s reply to its transaction.

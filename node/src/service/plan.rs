@@ -43,7 +43,7 @@ use super::access::{Target, permit};
 use super::audited::{AuditCaller, AuditContext, Trace};
 use super::call::Call;
 use super::decided::{Decided, envelope};
-use super::idempotency::Name;
+use super::idempotency::{Name, REPLAYED, Recalled};
 use super::queueing;
 use super::route::{Handler, Route, Special};
 use super::sys;
@@ -482,8 +482,20 @@ impl Decision<'_> {
         decide: impl FnOnce(&mut Context<'_>) -> Result<Decided, Failure>,
     ) -> Result<Decided, Failure> {
         let name = Name::of(ctx, self.call);
-        if let Some(reply) = name.as_ref().map(|name| name.recall(ctx)).transpose()?.flatten() {
-            return Ok(Decided::new(reply.into(), self.route.shape));
+        match name.as_ref().map_or(Ok(Recalled::Nothing), |name| name.recall(ctx))? {
+            Recalled::Nothing => {}
+            Recalled::Reply(reply) => return Ok(Decided::new(reply.into(), self.route.shape)),
+            Recalled::SpentSignature => {
+                // AWS's handlers recognize a repeat by its token, and answer it without a change. The stored
+                // reply is not used, because it would also acknowledge a change that has been undone since.
+                if self.call.json()?.contains_key("ClientRequestToken") {
+                    let decided = decide(ctx)?;
+                    if decided.plan.txn.is_empty() && !decided.is_blocked() {
+                        return Ok(decided);
+                    }
+                }
+                return Err(Failure::invalid(REPLAYED));
+            }
         }
 
         let mut decided = decide(ctx)?;

@@ -118,6 +118,30 @@ def replays() -> None:
         equal(secrets.describe_secret(SecretId="replayed")["Tags"], [{"Key": "k", "Value": value}], "the tag")
 
 
+def repeats_with_a_token() -> None:
+    """Each request is sent with one signature, as an SDK does within one second."""
+    secrets = client()
+    requests = {}
+    for action, name in (("CreateSecret", "Name"), ("PutSecretValue", "SecretId"), ("UpdateSecret", "SecretId")):
+        body = json.dumps({name: "repeated", "SecretString": action, "ClientRequestToken": action.ljust(32, "0")})
+        requests[action] = sign(action, body), body
+        first, *repeats = (request(url, "POST", "/", body, None, requests[action][0]) for url in [LEADER, *FOLLOWERS, LEADER])
+        equal([(one.status, one.json) for one in repeats], [(200, first.json)] * 3, f"the repeats of {action}")
+
+    equal(send(*requests["PutSecretValue"]), "OK", "a repeat after a newer version")
+    equal(secrets.get_secret_value(SecretId="repeated")["SecretString"], "UpdateSecret", "the value after the repeats")
+    equal(len(secrets.list_secret_version_ids(SecretId="repeated", IncludeDeprecated=True)["Versions"]), 3, "the versions")
+
+    # A token does not let a signature make a second change.
+    body = json.dumps({"SecretId": "repeated", "Description": "first", "ClientRequestToken": "1" * 32})
+    captured = sign("UpdateSecret", body)
+    equal(send(captured, body), "OK", "the first description")
+    secrets.update_secret(SecretId="repeated", Description="second")
+    check(send(captured, body).startswith("ThrottlingException"), "a replay has changed the description")
+    secrets.delete_secret(SecretId="repeated", ForceDeleteWithoutRecovery=True)
+    check(send(*requests["CreateSecret"]).startswith("ThrottlingException"), "a replay has created the secret again")
+
+
 def access_keys() -> None:
     entity = api("POST", "identity/entity", {"name": "shop", "policies": ["shop"]})["id"]
     printed = conclave("access-key", "create", "-entity=shop", "-description=the shop", "-format=env")
@@ -283,7 +307,7 @@ def main() -> None:
     api("PUT", "sys/policies/acl/shop", {"policy": 'path "secret/data/shop/*" { capabilities = ["read"] }'})
     for name in ("shop/db", "bank"):
         client().create_secret(Name=name, SecretString="s3cret")
-    for part in (bad_signatures, replays, access_keys, keys_of_roles, regions, audit_records):
+    for part in (bad_signatures, replays, repeats_with_a_token, access_keys, keys_of_roles, regions, audit_records):
         part()
     with tempfile.TemporaryDirectory() as folder:
         web_identity(Path(folder))
