@@ -42,6 +42,7 @@ def clones(ann: Person) -> None:
 
 def omissions(ann: Person) -> None:
     ann.sh("mkdir empty; conclave scan empty", "no file to scan", code=1)
+    ann.sh("echo clean > ../clean; conclave scan ../clean empty", "no file to scan")
     for name, create in (
         ("module", "git -c protocol.file.allow=always submodule -q add $PWD/../bare module"),
         ("dump.gz", "echo a | gzip > dump.gz"),

@@ -23,6 +23,31 @@ def mistyped_names(root: Person) -> None:
     root.sh("conclave token revoke -role=idel", "no user, role or entity", code=2)
 
 
+def names_whose_work_is_done(root: Person) -> None:
+    """A cleanup can be run twice, and an empty folder is no mistake."""
+    root.sh("conclave auth enable userpass")
+    for user in ("cy", "di", "ed", "flo"):
+        api(f"auth/userpass/users/{user}", password="long enough")
+    entity_id = api("auth/userpass/login/cy", password="long enough")["auth"]["entity_id"]
+    api(f"identity/entity/id/{entity_id}", name="Cyrus")
+    api("auth/userpass/login/di", password="long enough")
+    root.sh("conclave token revoke -user=di; conclave delete auth/userpass/users/di; conclave trash purge -yes auth/userpass/users/di")
+    root.sh("conclave identity offboard -yes cy; conclave identity offboard -yes flo")
+    root.sh("conclave delete auth/userpass/users/ed; conclave delete auth/token/roles/idle")
+    for selection in ("-user=cy", "-entity=Cyrus", "-user=di", "-user=Ed", "-user=flo", "-role=idle"):
+        root.sh(f"conclave token revoke {selection}", "Nothing was revoked", "No token matches")
+    for selection in ("-user=cz", "-entity=Cyril"):
+        root.sh(f"conclave token revoke {selection}", code=2)
+
+    api("secret/data/emptied/db", data={"password": "a"})
+    root.sh("conclave project create blog; conclave kv metadata delete secret/emptied/db")
+    for search in ("search nothing ", "report ", "find-value -path="):
+        for folder in ("blog", "blog/dev/", "emptied"):
+            root.sh(f"echo b | conclave kv {search}secret/{folder}", "has no secret")
+        for folder in ("blog/dve", "emptie"):
+            root.sh(f"echo b | conclave kv {search}secret/{folder}", "Check the path", code=2)
+
+
 def globs_of_token_roles(root: Person) -> None:
     for name, capability in (("ci-read", "read"), ("ci-deny", "deny"), ("ci-barred", "delete")):
         api(f"sys/policies/acl/{name}", policy=f'path "secret/data/shop/*" {{ capabilities = ["{capability}"] }}')
@@ -69,6 +94,7 @@ def main() -> None:
         Path(name, "root/code").mkdir(parents=True)
         root = Person(Path(name, "root"), ROOT | {"CONCLAVE_ADDR": NODES[0]["api_addr"]})
         mistyped_names(root)
+        names_whose_work_is_done(root)
         globs_of_token_roles(root)
         audit_files(root)
         a_removed_node(root, times_without_a_device(root))

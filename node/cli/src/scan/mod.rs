@@ -164,9 +164,11 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
 
     let progress = Progress::start("Scanning");
     let mut outcome = Ok(());
+    let mut has_no_file = false;
     let results = conclave_scan::search(&known.matcher, &mut |feed| match source {
         Sources::Files(paths) => {
-            paths.iter().for_each(|top| sources::walk(top, args.ignored, feed, &mut gaps))
+            paths.iter().for_each(|top| sources::walk(top, args.ignored, feed, &mut gaps));
+            has_no_file = gaps.empty.len() == paths.len();
         }
         Sources::Git(objects) => outcome = objects.read(feed, &mut gaps),
     });
@@ -189,7 +191,7 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
     }
     Ok(match unasked {
         Some(failure) if args.offline != Some(Offline::Warn) => report.with_code(failure.code()),
-        _ if !gaps.unreadable.is_empty() => report.with_code(CODE_LOCAL),
+        _ if has_no_file || !gaps.unreadable.is_empty() => report.with_code(CODE_LOCAL),
         Some(failure) if is_run_by_pre_commit() => {
             report.with_code(failure.code()).with_hint(HIDDEN_BY_PRE_COMMIT)
         }
@@ -201,7 +203,7 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
 fn omissions(results: &Results, known: &Known, gaps: &Gaps) -> Vec<String> {
     let mut warnings = [&known.warnings[..], &gaps.warnings].concat();
     for (files, remedy) in [
-        (Vec::from_iter(&gaps.unreadable), ""),
+        (Vec::from_iter(gaps.unreadable.iter().chain(&gaps.empty)), ""),
         (
             Vec::from_iter(&gaps.repositories),
             ". Scan each submodule or repository by itself: conclave scan -history PATH",

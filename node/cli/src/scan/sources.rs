@@ -19,6 +19,8 @@ pub struct Gaps {
     pub ignored: u64,
     /// The paths that could not be read, each with its reason. Any of them fails the scan.
     pub unreadable: Vec<String>,
+    /// The named folders that have no file to scan. They fail the scan only if no other path has a file.
+    pub empty: Vec<String>,
     /// Submodules and bare repositories.
     pub repositories: BTreeSet<String>,
     pub warnings: Vec<String>,
@@ -80,7 +82,7 @@ pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
     }
 
     if !has_files {
-        gaps.unreadable.push(format!("{} (it has no file to scan)", top.display()));
+        gaps.empty.push(format!("{} (it has no file to scan)", top.display()));
     }
 }
 

@@ -56,6 +56,9 @@ pub struct RevokedTokens {
     /// All matching tokens. Null after the first batch.
     pub total: Option<u64>,
     pub revoked: u64,
+    /// If no token matches: the given names that no user, role or entity has, and no deleted entity had.
+    #[api(omit_empty)]
+    pub unknown_names: Vec<String>,
     /// The value of `after` for the next batch. Null after the last one.
     pub next: Option<String>,
 }

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use conclave_api::kv::{FolderRequest, SecretSearchRequest};
+use conclave_api::kv::{FolderRequest, SecretSearchRequest, TrashList};
 use conclave_api::system::MountInfo;
-use conclave_client::{Client, Error, Request};
+use conclave_api::teams::ProjectList;
+use conclave_client::{Client, Error, Method, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
 
-use super::pages::{counted, with_query};
+use super::pages::{Pages, counted, with_query};
 use crate::terminal::Progress;
 
 /// Maximum number of a folder's secrets that are counted by lists, for a message.
@@ -20,28 +22,53 @@ pub fn kv_version(mount: &MountInfo) -> Option<Version> {
     matches!(mount.r#type.as_str(), "kv" | "generic").then_some(version)
 }
 
-/// Fails if `path` has no secrets, as with a mistyped folder. Callers use this after a search in `path` has
-/// found nothing.
-pub async fn require_secrets(client: &Client, path: Option<&str>) -> Result<(), Failure> {
-    let Some(path) = path else { return Ok(()) };
-    let Ok(location) = Location::find(client, None, path).await else { return Ok(()) };
+/// Checks the `path` of a search that has found nothing. Fails if the path seems to be mistyped, and returns a
+/// warning if it is a folder that is known to be empty.
+pub async fn check_searched_folder(client: &Client, path: Option<&str>) -> Result<Option<String>, Failure> {
+    let Some(path) = path else { return Ok(None) };
+    let Ok(location) = Location::find(client, None, path).await else { return Ok(None) };
 
     // Search for the folder's name, which is part of the name of each secret in it. A whole mount needs no
     // check, because the first search has refused a mistyped mount already.
     let text = location.key().trim_matches('/').to_owned();
     if text.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
 
     let search =
         SecretSearchRequest { text, words: false, folder: FolderRequest { path: Some(path.to_owned()) } };
     let request = with_query(Request::get("sys/secrets/search"), &search.to_body()).query("limit", "1");
-    match client.send(request.long_running()).await {
-        Ok(answer) if answer.data()["total"] == 0 => Err(Failure::refused(format!(
-            "{path} has no secret that you may list. Check the path, and write it without data/"
-        ))),
-        _ => Ok(()),
+    if !client.send(request.long_running()).await.is_ok_and(|answer| answer.data()["total"] == 0) {
+        return Ok(None);
     }
+
+    let empty = format!("{path} has no secret that you may list");
+    let folder = location.shown();
+    let deleted = trashed_paths(client, &folder).await.unwrap_or_default();
+    let was_emptied = deleted.iter().any(|path| *path == folder || path.starts_with(&format!("{folder}/")));
+    if was_emptied || is_in_project(client, &folder).await {
+        return Ok(Some(empty));
+    }
+    Err(Failure::refused(format!("{empty}. Check the path, and write it without data/")))
+}
+
+/// Whether `folder` is that of one of the caller's projects, or of one of its environments.
+async fn is_in_project(client: &Client, folder: &str) -> bool {
+    let Ok(answer) = client.send(Request::get("sys/projects")).await else { return false };
+    let Ok(list) = ProjectList::from_json(answer.data()) else { return false };
+
+    list.projects.key_info.values().any(|project| {
+        let top = format!("{}/{}", project.mount.trim_matches('/'), project.name);
+        folder == top
+            || project.environments.iter().any(|environment| folder == format!("{top}/{}", environment.name))
+    })
+}
+
+/// Returns the paths of the trash's entries that begin with `prefix`, or `None` if the trash cannot be listed.
+pub async fn trashed_paths(client: &Client, prefix: &str) -> Option<Vec<String>> {
+    let fields = FolderRequest { path: Some(prefix.to_owned()) }.to_body();
+    let found = Pages::ask(client, (Method::Get, "sys/trash"), fields, "entries").await.ok()?;
+    Some(TrashList::from_json(&found.data).ok()?.entries.into_iter().map(|entry| entry.path).collect())
 }
 
 /// Counts the secrets below a folder, as in "2 secrets". Returns `None` if the caller may not list the

@@ -13,7 +13,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use crate::command::audit::query;
-use crate::command::common::folders::require_secrets;
+use crate::command::common::folders::check_searched_folder;
 use crate::command::common::pages::{Pages, cell, table_or, time_cell};
 use crate::input;
 use crate::output::Report;
@@ -61,9 +61,10 @@ fn with_unit(duration: &str) -> Result<String, String> {
 pub async fn search(args: Search, client: &Client) -> Result<Report, Failure> {
     let request =
         SecretSearchRequest { text: args.text, words: false, folder: FolderRequest { path: args.path } };
-    let found = Pages::ask(client, (Method::Get, "sys/secrets/search"), request.to_body(), "secrets").await?;
+    let mut found =
+        Pages::ask(client, (Method::Get, "sys/secrets/search"), request.to_body(), "secrets").await?;
     if found.rows().is_empty() {
-        require_secrets(client, request.folder.path.as_deref()).await?;
+        found.warnings.extend(check_searched_folder(client, request.folder.path.as_deref()).await?);
     }
 
     let cells = |secret: &SecretMatch| {
@@ -91,7 +92,7 @@ pub async fn report(args: AgeReport, client: &Client) -> Result<Report, Failure>
     let mut found =
         Pages::ask(client, (Method::Get, "sys/secrets/report"), request.to_body(), "secrets").await?;
     if found.rows().is_empty() {
-        require_secrets(client, request.folder.path.as_deref()).await?;
+        found.warnings.extend(check_searched_folder(client, request.folder.path.as_deref()).await?);
     }
 
     let written = |secret: &SecretUsage| secret.written_time.as_ref()?.parse::<jiff::Timestamp>().ok();
@@ -134,7 +135,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
     let mut found =
         Pages::ask(client, (Method::Post, "sys/secrets/find-value"), request.to_body(), "versions").await?;
     if found.rows().is_empty() {
-        require_secrets(client, request.folder.path.as_deref()).await?;
+        found.warnings.extend(check_searched_folder(client, request.folder.path.as_deref()).await?);
     }
 
     let cells = |row: &ValueMatch| {

@@ -4,12 +4,13 @@ use clap::Args;
 use conclave_api::review::{
     MatchingToken, MatchingTokens, RevokeMatchingRequest, RevokedTokens, TokenFilter,
 };
-use conclave_client::{Client, ErrorCode, Method, Request};
+use conclave_client::{Client, Method, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::{CODE_REFUSED, Failure};
 use serde_json::json;
 
 use crate::command::access::expiry_cell;
+use crate::command::common::folders::trashed_paths;
 use crate::command::common::lock_out::{self, Guard};
 use crate::command::common::pages::{Pages, cell, counted, table_or, time_cell};
 use crate::output::Report;
@@ -47,20 +48,18 @@ impl Selection {
     pub fn is_empty(&self) -> bool {
         [&self.user, &self.role, &self.entity, &self.mount].into_iter().all(Option::is_none)
     }
+}
 
-    /// Whether the selection has a name that the server does not know. This tells a mistyped name from one
-    /// whose tokens are gone already. Returns false if the caller may not ask.
-    async fn has_unknown_name(&self, client: &Client) -> bool {
-        for name in [&self.user, &self.role, &self.entity].into_iter().flatten() {
-            let Err(error) = client.send(Request::get(format!("sys/access/of/{name}"))).await else {
-                continue;
-            };
-            if error.code() == Some(ErrorCode::UnknownItem) {
-                return true;
-            }
-        }
-        false
+/// Whether one of these names, which the server does not know, is not that of a user or role in the trash
+/// either. Returns false if the trash cannot be listed.
+async fn has_mistyped_name(unknown_names: &[String], client: &Client) -> bool {
+    if unknown_names.is_empty() {
+        return false;
     }
+    let Some(deleted) = trashed_paths(client, "auth/").await else { return false };
+    let is_deleted =
+        |name: &String| deleted.iter().any(|path| path.to_lowercase().ends_with(&format!("/{name}")));
+    !unknown_names.iter().all(is_deleted)
 }
 
 pub async fn list(selection: &Selection, client: &Client) -> Result<Report, Failure> {
@@ -99,6 +98,7 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
     let mut progress = Some(Progress::start("Revoking tokens"));
     let mut total = None;
     let mut revoked = 0;
+    let mut unknown_names = Vec::new();
     loop {
         let request = Request::post("auth/token/revoke-matching", fields.to_body()).long_running();
         let answer =
@@ -112,6 +112,7 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
         let batch = RevokedTokens::from_json(answer.data())?;
         total = total.or(batch.total);
         revoked += batch.revoked;
+        unknown_names.extend(batch.unknown_names);
         if let Some(progress) = &progress {
             progress.set(format!("Revoked {revoked} of {} tokens", total.unwrap_or_default()));
         }
@@ -128,7 +129,7 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
         let mut report =
             Report::new("Nothing was revoked: 0 tokens\n", &json!({ "changed": false, "revoked": 0 }));
         report.warn(NO_MATCH);
-        if selection.has_unknown_name(client).await {
+        if has_mistyped_name(&unknown_names, client).await {
             return Ok(report
                 .with_code(CODE_REFUSED)
                 .with_hint("There is no user, role or entity of that name."));

@@ -10,9 +10,9 @@ use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
-use super::principal::Entities;
+use super::principal::{Entities, PrincipalKind};
 use super::{Review, owned};
-use crate::identity;
+use crate::identity::{self, Entity, former};
 use crate::token::live::{self, LiveToken};
 use crate::token::{Method, end_all};
 
@@ -93,15 +93,22 @@ impl Filter {
     }
 }
 
-/// Returns the IDs of the entity with this name or ID, including merged ones. An ID that no entity has any
-/// more still selects its tokens, whose leases live on.
+/// Returns the IDs of the entity with this name or ID, including merged ones. The name or ID of a deleted
+/// entity still selects its tokens, whose leases live on.
 fn entity_ids(ctx: &Context<'_>, name_or_id: &str) -> Result<BTreeSet<String>, Error> {
-    let found = identity::entity(ctx, name_or_id)?.or(identity::entity_by_name(ctx, name_or_id)?);
-    match found.map(|found| found.value) {
-        Some(entity) => Ok(entity.merged_ids.into_iter().chain([entity.id]).collect()),
-        None if uuid::Uuid::parse_str(name_or_id).is_ok() => Ok(BTreeSet::from([name_or_id.to_owned()])),
-        None => Err(Error::invalid(format!("there is no entity with the name or ID {name_or_id:?}"))),
+    if let Some(found) = identity::entity(ctx, name_or_id)?.or(identity::entity_by_name(ctx, name_or_id)?) {
+        return Ok(found.value.ids().cloned().collect());
     }
+    if uuid::Uuid::parse_str(name_or_id).is_ok() {
+        return Ok(BTreeSet::from([name_or_id.to_owned()]));
+    }
+
+    let name = name_or_id.to_lowercase();
+    let deleted = former::select(ctx, &|entity| entity.name.to_lowercase() == name)?;
+    if deleted.is_empty() {
+        return Err(Error::invalid(format!("there is no entity with the name or ID {name_or_id:?}")));
+    }
+    Ok(deleted.iter().flat_map(Entity::ids).cloned().collect())
 }
 
 pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
@@ -155,9 +162,37 @@ pub fn plan_revoke(
         next = end_rolled_back(ctx, &mut txn, from.as_deref(), &|token| filter.selects(token))?;
     }
 
-    let reply =
-        Reply::of(&RevokedTokens { total, revoked: tokens.len() as u64, next: next.map(hex::encode) });
+    let unknown_names = if total == Some(0) { unknown_names(ctx, review, &filter)? } else { Vec::new() };
+    let revoked = tokens.len() as u64;
+    let reply = Reply::of(&RevokedTokens { total, revoked, unknown_names, next: next.map(hex::encode) });
     Ok(Plan { txn, reply })
+}
+
+/// Returns the filter's user and role if nothing is known by their names. This tells a mistyped name from one
+/// whose tokens are gone. Returns no name if the caller may not list all principals.
+fn unknown_names(ctx: &Context<'_>, review: Review<'_>, filter: &Filter) -> Result<Vec<String>, Error> {
+    let mut unknown = Vec::from_iter(filter.user.iter().chain(&filter.role).cloned());
+    let is_named = |entity: &Entity, name: &str| {
+        entity.name.to_lowercase() == name
+            || entity.aliases.iter().any(|alias| alias.name.to_lowercase() == name)
+    };
+
+    // The entity of a user outlives the user's deletion.
+    let hidden = review.each_principal(ctx, &PrincipalKind::NAMED, &mut |principal| {
+        unknown.retain(|name| {
+            principal.name.to_lowercase() != *name
+                && !principal.identity.iter().any(|identity| is_named(&identity.entity, name))
+        });
+        Ok(())
+    })?;
+    if hidden.is_some() {
+        return Ok(Vec::new());
+    }
+
+    for entity in former::select(ctx, &|entity| unknown.iter().any(|name| is_named(entity, name)))? {
+        unknown.retain(|name| !is_named(&entity, name));
+    }
+    Ok(unknown)
 }
 
 /// Ends a batch of the selected tokens that a restore has removed, so that undoing the restore does not bring
