@@ -1,5 +1,6 @@
 //! Access reviews, the tokens of a user or role, and offboarding.
 
+use conclave_access::review::counters::{self, Counters, EntityCounters, TokenCounters};
 use conclave_api::review::{
     MatchingTokens, OffboardReport, OffboardRequest, PathAccess, PolicyDryRun, PolicyDryRunRequest,
     ReachReport, ReachRequest, RevokeMatchingRequest, RevokedTokens, TokenFilter,
@@ -8,7 +9,7 @@ use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::sorted_page::PageRequest;
 
-use super::super::Label::{Identity, Policy, TokenLookup, TokenRevoke};
+use super::super::Label::{Identity, Policy, Sys, TokenLookup, TokenRevoke};
 use super::super::row::Format::Any;
 use super::super::row::{Route, Special, route};
 use crate::service::plan::{access_review, review};
@@ -68,6 +69,14 @@ pub(super) const ROUTES: &[Route] = &[
     .sudo()
     .in_lower_case()
     .scanning(),
+    route(Sys, &[Read], "sys/internal/counters/entities", "Count the entities.")
+        .reply(|ctx, _| counters::entities(ctx))
+        .returns::<Counters<EntityCounters>>()
+        .scanning(),
+    route(Sys, &[Read], "sys/internal/counters/tokens", "Count the valid service tokens.")
+        .reply(|ctx, _| counters::tokens(ctx))
+        .returns::<Counters<TokenCounters>>()
+        .scanning(),
 ];
 
 const WHO: &[Field] = &[text("path", "An API path, or a secret as `kv get` takes it.")];
