@@ -188,8 +188,9 @@ upgrade: build-tools ## a cluster of the release FROM (30e50363) becomes today's
 		cargo test --locked --workspace --test cluster $(TEST_FEATURES) \
 		upgrade:: -- --ignored --nocapture --test-threads 1
 
-record: build-tools ## keep what this release stores and offers: RELEASE names its folder below node/tests/released
+record: setup ## keep what this release stores and offers: RELEASE names its folder below node/tests/released
 	CONCLAVE_RELEASE="$(RELEASE)" cargo test --locked --workspace --test cluster a_release_is_recorded -- --ignored
+	"$(VENV)/bin/python" node/tests/manual/released_guides.py --record "$(RELEASE)"
 
 audit: build-tools ## licences, sources, bans and, where its database can be reached, advisories
 	@deploy/build/audit

@@ -6,6 +6,11 @@ use crate::suite::Suite::External;
 use crate::suite::installed;
 
 #[test]
+fn the_commands_of_earlier_guides_that_need_outside_servers_exit_as_they_did() {
+    External.run_alone("../manual/released_guides.py --external");
+}
+
+#[test]
 fn snapshots_of_openbao_bring_everything_and_then_the_difference() {
     External.run_on_one_node(&["moving_stores.py openbao"]);
 }

@@ -25,7 +25,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -175,23 +175,33 @@ def run_command(shell: Shell, command: Command, replacements: dict[str, str]) ->
         time.sleep(0.2)
 
 
-def run_page(page: Path) -> bool:
+def run_commands(name: str, found: list[Command], stand_in: Callable[[Sandbox], None] | None) -> bool:
+    """Runs the commands of one page in a new sandbox, and prints the result. `name` ends in the page's file name."""
     began = time.monotonic()
     try:
-        found = commands(page.read_text())
         with new_sandbox() as sandbox:
-            if page not in (TUTORIAL, REGIONS):
+            if Path(name).name not in (TUTORIAL.name, REGIONS.name):
                 start_cluster(sandbox)
-            if page.name in STAND_INS:
-                STAND_INS[page.name](sandbox)
+            if stand_in:
+                stand_in(sandbox)
             with contextlib.closing(Shell(sandbox)) as shell:
                 for command in found:
                     run_command(shell, command, sandbox.replacements)
     except PageError as error:
-        print(f"FAILED: {page.relative_to(DOCS)}: {error}", flush=True)
+        print(f"FAILED: {name}: {error}", flush=True)
         return False
-    print(f"{page.relative_to(DOCS)}: {len(found)} commands in {time.monotonic() - began:.1f} s", flush=True)
+    print(f"{name}: {len(found)} commands in {time.monotonic() - began:.1f} s", flush=True)
     return True
+
+
+def run_page(page: Path) -> bool:
+    name = str(page.relative_to(DOCS))
+    try:
+        found = commands(page.read_text())
+    except PageError as error:
+        print(f"FAILED: {name}: {error}", flush=True)
+        return False
+    return run_commands(name, found, STAND_INS.get(page.name))
 
 
 def selected_pages(arguments: list[str]) -> list[Path]:
