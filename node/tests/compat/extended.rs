@@ -143,6 +143,12 @@ fn identity_tokens_and_openid_providers_are_those_of_openbao_but_for_the_listed_
     Extended.run(&["same_oidc.py"]);
 }
 
+/// To draw other requests by hand: `SPELLINGS_SEED=7`.
+#[test]
+fn spellings_of_values_are_stored_as_in_openbao_but_for_the_listed_differences() {
+    Extended.run_on_one_node(&["same_spellings.py"]);
+}
+
 #[test]
 fn templates_are_rendered_as_by_the_agent_of_openbao() {
     Extended.run(&["same_agent.py"]);
