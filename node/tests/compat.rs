@@ -334,6 +334,16 @@ fn the_commands_of_the_tutorial_and_the_guides_work_as_shown() {
 }
 
 #[test]
+fn the_commands_of_the_guides_of_earlier_releases_exit_as_they_did() {
+    Basic.run_alone("../manual/released_guides.py");
+}
+
+#[test]
+fn nulls_blanks_and_lists_of_objects_are_read_and_lift_no_restriction() {
+    Basic.run_on_one_node(&["spellings.py"]);
+}
+
+#[test]
 fn bao_makes_root_tokens_replaces_keys_and_unwraps() {
     Basic.run(&["bao_roots.py"]);
 }

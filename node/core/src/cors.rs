@@ -102,7 +102,7 @@ impl Cors {
 
 /// Parses a list of texts that are valid in a header.
 fn entries(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Invalid> {
-    let entries = lenient::texts(body, name)?.unwrap_or_default();
+    let entries = lenient::filled_texts(body, name)?.unwrap_or_default();
     let fits = |entry: &String| {
         (1..=ENTRY_BYTES_MAX).contains(&entry.len()) && entry.bytes().all(|byte| byte.is_ascii_graphic())
     };

@@ -27,7 +27,7 @@ pub fn of_policies(
 ) -> Result<(), Error> {
     let mut missing = Vec::new();
     for field in POLICY_FIELDS.into_iter().filter(|field| body.contains_key(*field) && known.has(field)) {
-        let named = lenient::texts(body, field).ok().flatten().unwrap_or_default();
+        let named = lenient::filled_texts(body, field).ok().flatten().unwrap_or_default();
         for policy in
             named.iter().take(POLICIES_MAX).filter_map(|policy| name::normalised(policy.trim()).ok())
         {

@@ -39,6 +39,7 @@ All paths are below `/v1/`. `{mount}` is the path at which an engine or a login 
 - PUT is the same as POST. To list, send LIST, or GET with `?list=true`.
 - Most lists take `after`, the last name of the page before, and `limit`.
 - A duration is a number of seconds, or text such as `1h30m`. A time is RFC 3339. Most lists of strings may be one string with commas.
+  [Other spellings](requests.md#spellings-of-values) are read as Vault reads them.
 - A field that names no default is empty, 0 or false. Vault's fields that set nothing here are left out: see the [differences](../start/coming-from-vault.md).
 - [Headers, warnings and stale reads](requests.md) are the same for all paths.
 
@@ -48,7 +49,7 @@ All paths are below `/v1/`. `{mount}` is the path at which an engine or a login 
 
 `sys/internal/specs/openapi` returns this page as OpenAPI 3.0, with the responses. Where engines share a path, its body and response are any of theirs.
 To generate a client, add `?generic_mount_paths=true`: then each engine and login method has paths of its own, such as
-`/{pki_mount_path}/issue/{role}`. Requests are typed. Of answers only the envelope is, so `data` is a plain object.
+`/{pki_mount_path}/issue/{role}`. Requests and responses are typed.
 The tests generate a client with `openapi-python-client`."""
 
 COMMANDS_INTRODUCTION = """\

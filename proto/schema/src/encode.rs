@@ -122,6 +122,7 @@ views! {
     f64 => |value| View::Float(*value);
     String, Cow<'_, str> => |value| View::Text(value);
     Object => |value| object(value);
+    Cow<'_, Object> => |value| object(value.iter());
     Value => |value| match value {
         Value::Null => View::Null,
         Value::Bool(value) => value.view(),

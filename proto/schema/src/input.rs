@@ -1,5 +1,6 @@
 //! The types that a request's fields can have.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
@@ -24,6 +25,8 @@ pub struct Plain;
 pub struct Duration;
 /// The format of `#[api(time)]`.
 pub struct Time;
+/// The format of `#[api(drop_blanks)]`.
+pub struct DropBlanks;
 
 macro_rules! inputs {
     ($($ty:ty, $format:ty => $kind:ident, $read:expr;)*) => {$(
@@ -48,9 +51,11 @@ inputs! {
     String, Plain => Text, lenient::text;
     Zeroizing<String>, Plain => Secret, |body, name| Ok(lenient::text(body, name)?.map(Zeroizing::new));
     Vec<String>, Plain => Texts, lenient::texts;
+    Vec<String>, DropBlanks => Texts, lenient::filled_texts;
     Vec<IpNet>, Plain => Texts, lenient::networks;
     BTreeMap<String, String>, Plain => Pairs, lenient::pairs;
-    &'body Object, Plain => Object, lenient::object;
+    Cow<'body, Object>, Plain => Object, lenient::object;
+    &'body Object, Plain => Object, lenient::single_object;
     &'body Value, Plain => Object, |body, name| Ok(body.get(name));
 }
 

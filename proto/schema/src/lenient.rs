@@ -2,8 +2,10 @@
 //! but anything that is neither is refused. Error messages name fields, which are known words,
 //! never values.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::LazyLock;
 
 use conclave_proto::duration;
 use ipnet::IpNet;
@@ -154,19 +156,51 @@ pub fn text_of(value: &Value) -> Option<String> {
     }
 }
 
-/// Reads a list of strings, or one string with commas. `null` counts as empty.
+/// Reads a list of strings, or one string with commas. Items are trimmed, and a number counts as its digits.
+/// `null` and the empty string count as an empty list.
+///
+/// Blank items are dropped, but a list that has nothing else is read as `[""]`. An empty list often means "no
+/// restriction", and a template whose variable is unset must not have that effect. The empty item matches
+/// nothing, or is refused by the handler that parses it. [`filled_texts`] is for lists without that risk.
 pub fn texts(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
+    let Some(mut items) = items(body, name)? else { return Ok(None) };
+    if items.iter().all(String::is_empty) {
+        items.truncate(1);
+    } else {
+        items.retain(|item| !item.is_empty());
+    }
+    Ok(Some(items))
+}
+
+/// Reads a list like [`texts`], but drops every blank item, even if that leaves the list empty.
+pub fn filled_texts(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
+    let Some(mut items) = items(body, name)? else { return Ok(None) };
+    items.retain(|item| !item.is_empty());
+    Ok(Some(items))
+}
+
+/// Reads the trimmed items of a list, including the blank ones.
+fn items(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
     let refuse =
         || Invalid::new(format!("error converting input for field {name:?}: expected a list of strings"));
-    let list = |value: &Value| match value {
-        Value::Null => Some(Vec::new()),
-        Value::Array(items) => items.iter().map(|item| item.as_str().map(str::to_owned)).collect(),
-        Value::String(text) => {
-            Some(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
-        }
-        _ => None,
+    let item = |value: &Value| match value {
+        // Vault stores `false` as "0". In a list it comes from an unquoted word in YAML, such as the country NO.
+        Value::Bool(_) => None,
+        Value::String(text) => Some(text.trim().to_owned()),
+        other => text_of(other),
     };
-    body.get(name).map(|value| list(value).ok_or_else(refuse)).transpose()
+
+    let items = match body.get(name) {
+        None => return Ok(None),
+        Some(Value::Null) => Some(Vec::new()),
+        Some(Value::String(text)) if text.is_empty() => Some(Vec::new()),
+        Some(Value::String(text)) => Some(text.split(',').map(|item| item.trim().to_owned()).collect()),
+        Some(Value::Array(items)) => items.iter().map(item).collect(),
+        // Some encoders have one type for lists and maps, and send an empty one as `{}`.
+        Some(Value::Object(object)) => object.is_empty().then(Vec::new),
+        Some(single) => item(single).map(|item| vec![item]),
+    };
+    items.map(Some).ok_or_else(refuse)
 }
 
 /// Reads a list of keys in PEM, without the white space around each.
@@ -175,43 +209,65 @@ pub fn pems(body: &Object, name: &str) -> Result<Vec<String>, Invalid> {
     Ok(given.into_iter().map(|pem| pem_without_boms(pem).trim().to_owned()).collect())
 }
 
-/// Reads an object. `null` counts as absent.
-pub fn object<'a>(body: &'a Object, name: &str) -> Result<Option<&'a Object>, Invalid> {
-    match body.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::Object(object)) => Ok(Some(object)),
-        Some(_) => {
-            Err(Invalid::new(format!("error converting input for field {name:?}: expected an object")))
+/// Reads an object, in any form that [`object_of`] accepts. `null` counts as absent.
+pub fn object<'a>(body: &'a Object, name: &str) -> Result<Option<Cow<'a, Object>>, Invalid> {
+    let given = body.get(name).filter(|value| !value.is_null());
+    given.map(|value| object_of(value).ok_or_else(|| no_object(name))).transpose()
+}
+
+/// Reads an object like [`object`], for a handler that borrows it. A list must not have several objects.
+pub fn single_object<'a>(body: &'a Object, name: &str) -> Result<Option<&'a Object>, Invalid> {
+    match object(body, name)? {
+        None => Ok(None),
+        Some(Cow::Borrowed(object)) => Ok(Some(object)),
+        Some(Cow::Owned(_)) => Err(no_object(name)),
+    }
+}
+
+/// Converts a value to an object. A list of objects counts as their union, in which later members win: PHP
+/// sends an empty map as `[]`, and HCL's blocks become a list of objects.
+pub fn object_of(value: &Value) -> Option<Cow<'_, Object>> {
+    static EMPTY: LazyLock<Object> = LazyLock::new(Object::new);
+    let Value::Array(parts) = value else { return value.as_object().map(Cow::Borrowed) };
+    match parts.as_slice() {
+        [] => Some(Cow::Borrowed(&*EMPTY)),
+        [only] => only.as_object().map(Cow::Borrowed),
+        several => {
+            let mut union = Object::new();
+            for part in several {
+                union.extend(part.as_object()?.clone());
+            }
+            Some(Cow::Owned(union))
         }
     }
 }
 
-/// Reads a map of strings. Accepts an object, a list of objects as HCL produces it, or a list of `name=value`
-/// strings. `null` counts as absent.
+/// Returns the error for a field that is not an object.
+pub fn no_object(name: &str) -> Invalid {
+    Invalid::new(format!("error converting input for field {name:?}: expected an object"))
+}
+
+/// Reads a map of strings. Accepts the forms of [`object_of`], and a list of `name=value` strings. `null`
+/// counts as empty.
 pub fn pairs(body: &Object, name: &str) -> Result<Option<BTreeMap<String, String>>, Invalid> {
     let refuse = || {
         let message = format!("error converting input for field {name:?}: expected an object of strings");
         Invalid::new(message)
     };
-    let pair = |(key, value): (&String, &Value)| Some((key.clone(), text_of(value)?));
+    let Some(given) = body.get(name) else { return Ok(None) };
 
-    match body.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::Object(object)) => {
-            object.iter().map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+    let mut pairs = BTreeMap::new();
+    if let Some(object) = object_of(given) {
+        for (key, value) in object.iter() {
+            pairs.insert(key.clone(), text_of(value).ok_or_else(refuse)?);
         }
-        Some(Value::Array(objects)) if objects.iter().all(Value::is_object) => {
-            let entries = objects.iter().filter_map(Value::as_object).flatten();
-            entries.map(pair).collect::<Option<_>>().map(Some).ok_or_else(refuse)
-        }
-        Some(_) => {
-            let split = |pair: String| {
-                pair.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
-            };
-            let listed = texts(body, name).map_err(|_| refuse())?.unwrap_or_default();
-            listed.into_iter().map(split).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+    } else {
+        for pair in texts(body, name).map_err(|_| refuse())?.unwrap_or_default() {
+            let (key, value) = pair.split_once('=').ok_or_else(refuse)?;
+            pairs.insert(key.trim().to_owned(), value.trim().to_owned());
         }
     }
+    Ok(Some(pairs))
 }
 
 /// Reads a list of networks, such as `10.0.0.0/8`, or single addresses.
@@ -225,7 +281,7 @@ pub fn networks(body: &Object, name: &str) -> Result<Option<Vec<IpNet>>, Invalid
     if listed.len() > NETWORKS_MAX {
         return Err(Invalid::new(format!("{name} has at most {NETWORKS_MAX} networks")));
     }
-    listed.iter().map(|text| network(text.trim())).collect::<Option<_>>().map(Some).ok_or_else(refuse)
+    listed.iter().map(|text| network(text)).collect::<Option<_>>().map(Some).ok_or_else(refuse)
 }
 
 /// Reads an ID or an accessor that a caller has chosen. It must not contain a character that has a meaning in
@@ -311,10 +367,40 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_texts_come_as_lists_or_with_commas() {
-        assert_eq!(texts(&body(&json!("a, b,,c")), "field").unwrap().unwrap(), ["a", "b", "c"]);
-        assert_eq!(texts(&body(&json!(["a", "b"])), "field").unwrap().unwrap(), ["a", "b"]);
-        assert!(texts(&body(&json!([1])), "field").is_err());
+    fn the_items_of_a_list_are_trimmed_and_may_be_numbers() {
+        for value in [json!("a, 1,,"), json!(["a", "1"]), json!([" a\n", 1, "", null, " "])] {
+            assert_eq!(texts(&body(&value), "field").unwrap().unwrap(), ["a", "1"], "{value}");
+        }
+        assert_eq!(texts(&body(&json!(1)), "field").unwrap().unwrap(), ["1"]);
+        for wrong in [json!([false]), json!(true), json!([["a"]]), json!({"a": 1})] {
+            assert!(texts(&body(&wrong), "field").is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn blank_items_do_not_empty_a_list_that_may_restrict() {
+        for empty in [json!(null), json!(""), json!([]), json!({})] {
+            assert_eq!(texts(&body(&empty), "field"), Ok(Some(Vec::new())), "{empty}");
+        }
+        for blank in [json!([""]), json!([null, " "]), json!(","), json!(" ")] {
+            assert_eq!(texts(&body(&blank), "field").unwrap().unwrap(), [""], "{blank}");
+            assert!(networks(&body(&blank), "field").is_err(), "{blank}");
+            assert_eq!(filled_texts(&body(&blank), "field"), Ok(Some(Vec::new())), "{blank}");
+        }
+    }
+
+    #[test]
+    fn a_list_of_objects_is_their_union() {
+        for (value, expected) in [
+            (json!([]), json!({})),
+            (json!([{"a": [1]}]), json!({"a": [1]})),
+            (json!([{"a": 1, "b": 1}, {"b": 2}]), json!({"a": 1, "b": 2})),
+        ] {
+            assert_eq!(object_of(&value).as_deref(), expected.as_object(), "{value}");
+        }
+        for wrong in [json!([1]), json!([{}, null]), json!([[]]), json!("")] {
+            assert_eq!(object_of(&wrong), None, "{wrong}");
+        }
     }
 
     #[test]
@@ -328,8 +414,9 @@ mod tests {
         ] {
             assert_eq!(pairs(&body(&value), "field").unwrap().unwrap(), expected, "{value}");
         }
-        assert_eq!(pairs(&body(&json!(null)), "field"), Ok(None));
-        assert_eq!(pairs(&body(&json!({})), "field"), Ok(Some(BTreeMap::new())));
+        for empty in [json!(null), json!({}), json!([]), json!("")] {
+            assert_eq!(pairs(&body(&empty), "field"), Ok(Some(BTreeMap::new())), "{empty}");
+        }
         for wrong in [json!("canary"), json!(["canary"]), json!({"a": {"canary": 1}}), json!([1]), json!(3)] {
             let error = pairs(&body(&wrong), "field").unwrap_err().to_string();
             assert!(error.contains("field") && !error.contains("canary"), "{error}");

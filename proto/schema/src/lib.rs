@@ -25,12 +25,14 @@
 //! | on the struct | |
 //! |---|---|
 //! | `ignored = "a b"` | see [`field::ignored`] |
-//! | `settings` | adds `updated(self, body)`: an absent field keeps its value, and `null` restores that of `Self::default()` |
+//! | `settings` | adds `updated(self, body)`: an absent field keeps its value. As in Vault, `null` keeps a duration, turns a `bool` off and empties a list. It restores any other field to that of `Self::default()` |
 //! | `client` | adds `to_body(&self)`, which leaves out `None`, and empty values of fields without `default` |
 //!
 //! | on a field | |
 //! |---|---|
 //! | `duration`, `time` | the number is seconds, also as `1h30m`; or Unix milliseconds, from RFC 3339 or seconds |
+//! | `drop_blanks` | `[""]` is an empty list. Only for lists that lift no restriction by being empty: see [`lenient::texts`] |
+//! | `null_is_default` | in `settings`, `null` restores the default of this duration, `bool` or list too |
 //! | `default = VALUE` | for an absent field |
 //! | `bytes_max = N` | longer text is refused |
 //! | `with = FUNCTION` | reads the field instead: `fn(&Object, name: &str) -> Result<FieldType, Invalid>` |

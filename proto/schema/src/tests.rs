@@ -102,12 +102,12 @@ fn a_refusal_names_the_field_and_not_its_value() {
 }
 
 #[test]
-fn an_update_keeps_absent_settings_and_resets_null_ones() {
+fn an_update_keeps_absent_settings_and_reads_null_as_vault_does() {
     let role =
         Role::parse(object(&json!({ "ttl": "1h", "hosts": "a, b", "key": "k", "version": 7 }))).unwrap();
-    let role = role.updated(object(&json!({ "ttl": null }))).unwrap();
+    let role = role.updated(object(&json!({ "ttl": null, "hosts": null }))).unwrap();
     assert_eq!(role.key, "k");
-    assert_eq!(role.view().to_bytes(), br#"{"hosts":["a","b"],"ttl":30}"#);
+    assert_eq!(role.view().to_bytes(), br#"{"hosts":[],"ttl":3600}"#);
 }
 
 #[test]

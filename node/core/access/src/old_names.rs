@@ -66,9 +66,26 @@ impl OldNames {
         let AllOldFields { ttls, period, cidrs, num_uses } = AllOldFields::parse(body)?;
 
         for old in names.iter().copied() {
-            // A name counts as used even if its value is `null`.
-            let has_new = body.contains_key(&format!("token_{old}"));
-            let has_old = body.contains_key(old);
+            // A duration that is `null` is absent. For the other settings, `null` is an empty value.
+            let is_duration = matches!(old, "ttl" | "max_ttl" | "period");
+            let find = |name: &str| body.get(name).filter(|value| !(is_duration && value.is_null()));
+            let new_value = find(&format!("token_{old}"));
+            let has_new = new_value.is_some();
+            let has_old = find(old).is_some();
+
+            if new_value.is_some_and(Value::is_null) {
+                let hides_limit = match old {
+                    "bound_cidrs" => !cidrs.bound_cidrs.get()?.is_empty(),
+                    "num_uses" => num_uses.get()? != 0,
+                    _ => false,
+                };
+                if hides_limit {
+                    return Err(Error::invalid(format!(
+                        "token_{old} is null, which would lift the limit in {old}: send only one of the two"
+                    )));
+                }
+            }
+
             if has_new || has_old {
                 self.0.retain(|name| name != old);
             }

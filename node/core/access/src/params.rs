@@ -44,6 +44,7 @@ pub struct TokenParams {
 #[derive(Request)]
 pub struct TokenRequest {
     /// Policies of the tokens.
+    #[api(drop_blanks)]
     token_policies: Option<Vec<String>>,
     /// Lifetime of a token at first. Default: the mount's.
     #[api(duration)]
@@ -69,6 +70,7 @@ pub struct TokenRequest {
     /// A token works only from the address that has logged in.
     token_strictly_bind_ip: Option<bool>,
     /// Older name of `token_policies`.
+    #[api(drop_blanks)]
     pub(crate) policies: Deferred<Vec<String>>,
     /// The custom metadata of an alias that a login creates.
     alias_metadata: Option<BTreeMap<String, String>>,

@@ -60,7 +60,7 @@ pub const METHODS: LoginMethods = LoginMethods(&[
 /// Returns the storage format that introduced the settings in `body`, or `None` if all releases know them.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
     let lists =
-        ["policies", "value"].into_iter().filter_map(|name| lenient::texts(body, name).ok().flatten());
+        ["policies", "value"].into_iter().filter_map(|name| lenient::filled_texts(body, name).ok().flatten());
     if lists.flatten().any(|name| name == HELD_BACK) {
         Some(format::IMPORTED_LOGINS)
     } else {

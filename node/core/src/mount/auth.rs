@@ -9,6 +9,7 @@ use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, TOKEN_TYPE, TOKEN_TY
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_proto::log::Txn;
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
 use super::change::{drop_mount, expect_operation, mount_path, new_record, plan_insert};
@@ -60,7 +61,11 @@ pub(super) fn plan_method(
     mount.engine_type = method.name().to_owned();
 
     // Look at the body itself, because parsing treats `null` as absent, and even that is refused.
-    if body.get("config").is_some_and(|config| config.get("user_lockout_config").is_some()) {
+    if body
+        .get("config")
+        .and_then(lenient::object_of)
+        .is_some_and(|config| config.contains_key("user_lockout_config"))
+    {
         return Err(Error::invalid(
             "user_lockout_config cannot be set here: tune the mount after it is enabled",
         ));

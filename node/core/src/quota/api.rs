@@ -170,7 +170,7 @@ fn configure(quotas: &mut Quotas, body: &Map<String, Value>) -> Result<(), Error
 }
 
 fn exempt_paths(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Invalid> {
-    let paths = lenient::texts(body, name)?.unwrap_or_default();
+    let paths = lenient::filled_texts(body, name)?.unwrap_or_default();
     if paths.len() > EXEMPT_PATHS_MAX {
         return Err(Invalid::new(format!("at most {EXEMPT_PATHS_MAX} paths can be exempt")));
     }

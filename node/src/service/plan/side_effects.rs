@@ -2,6 +2,7 @@
 //! the answers to others stay as Vault's, and cost no further reads.
 
 use conclave_access::token::Identified;
+use conclave_api::kv::WriteSecretRequest;
 use conclave_api::system::RemountRequest;
 use conclave_core::lease::warnings;
 use conclave_core::mount::UPGRADE_WARNING;
@@ -87,8 +88,11 @@ impl Decision<'_> {
                 if RecordingView::of(ctx.view, caller, ctx.now_ms).is_some() {
                     return Ok(None);
                 }
-                let Some(fields) = body.get("data") else { return Ok(None) };
-                conclave_kv::unencrypted_warning(ctx, mount, path, fields)
+                let Ok(fields) = WriteSecretRequest::parse(body).and_then(|write| write.checked_data())
+                else {
+                    return Ok(None);
+                };
+                conclave_kv::unencrypted_warning(ctx, mount, path, &fields)
             }
             _ => Ok(None),
         }

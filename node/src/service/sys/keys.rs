@@ -68,7 +68,7 @@ impl Rotation {
 #[derive(Request)]
 pub struct KeyRotationRequest {
     /// Rotate the encryption key automatically. Default: true.
-    #[api(with = enabled)]
+    #[api(with = conclave_kernel::fields::unless_null)]
     enabled: Option<bool>,
     /// Rotate a key of this age, at least 24h. Default: age does not count.
     #[api(kind = Duration, with = interval)]
@@ -126,13 +126,8 @@ pub fn plan_config(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<T
     Ok(rotation.plan(ctx, revision)?)
 }
 
-fn enabled(body: &Map<String, Value>, name: &str) -> Result<Option<bool>, Invalid> {
-    let Some(given) = body.get(name) else { return Ok(None) };
-    given.as_bool().map(Some).ok_or_else(|| Invalid::new("'enabled' must be true or false"))
-}
-
 fn interval(body: &Map<String, Value>, name: &str) -> Result<Option<Duration>, Invalid> {
-    let Some(given) = body.get(name) else { return Ok(None) };
+    let Some(given) = body.get(name).filter(|given| !given.is_null()) else { return Ok(None) };
     let interval = duration::from_json_s(given)
         .ok()
         .and_then(|seconds| u64::try_from(seconds).ok())

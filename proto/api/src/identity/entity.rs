@@ -23,6 +23,7 @@ pub struct EntitySettings {
     /// Notes, which policy templates and identity tokens can use.
     pub metadata: Option<BTreeMap<String, String>>,
     /// Policies for all tokens of the entity.
+    #[api(drop_blanks)]
     pub policies: Option<Vec<String>>,
     /// Refuse the entity's tokens and logins.
     pub disabled: Option<bool>,

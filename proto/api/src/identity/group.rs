@@ -15,12 +15,15 @@ pub struct GroupRequest {
     #[api(flatten)]
     pub settings: GroupSettings,
     /// All subgroups of an internal group.
+    #[api(drop_blanks)]
     pub member_group_ids: Option<Vec<String>>,
     /// Members to add, instead of `member_entity_ids`.
     ///
     /// With this field and the next, two concurrent writes do not undo each other.
+    #[api(drop_blanks)]
     pub add_member_entity_ids: Vec<String>,
     /// Members to remove, instead of `member_entity_ids`.
+    #[api(drop_blanks)]
     pub remove_member_entity_ids: Vec<String>,
 }
 
@@ -34,10 +37,12 @@ pub struct GroupSettings {
     /// Notes, which policy templates can use.
     pub metadata: Option<BTreeMap<String, String>>,
     /// Policies for all members, and for those of its subgroups.
+    #[api(drop_blanks)]
     pub policies: Option<Vec<String>>,
     /// All members of an internal group.
     ///
     /// An import that updates a group does not read them.
+    #[api(drop_blanks)]
     pub member_entity_ids: Deferred<Option<Vec<String>>>,
 }
 

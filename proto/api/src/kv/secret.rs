@@ -1,5 +1,6 @@
 //! `data/` of KV v2. The engine writes these responses by hand, so that it need not parse a secret.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use conclave_schema::encode::{Members, View};
@@ -20,12 +21,15 @@ pub struct WriteSecretRequest<'a> {
 }
 
 impl<'a> WriteSecretRequest<'a> {
-    /// Returns `data` if it is an object or `null`, and refuses it otherwise. `null` is kept as it is.
-    pub fn checked_data(&self) -> Result<&'a Value, Invalid> {
+    /// Returns `data` as an object, or refuses it. `null` is kept as it is.
+    pub fn checked_data(&self) -> Result<Cow<'a, Value>, Invalid> {
         match self.data {
             None => Err(Invalid::new("no data provided")),
-            Some(data @ (Value::Object(_) | Value::Null)) => Ok(data),
-            Some(_) => Err(Invalid::new("error converting input for field \"data\": expected an object")),
+            Some(data @ (Value::Object(_) | Value::Null)) => Ok(Cow::Borrowed(data)),
+            Some(other) => {
+                let fields = lenient::object_of(other).ok_or_else(|| lenient::no_object("data"))?;
+                Ok(Cow::Owned(Value::Object(fields.into_owned())))
+            }
         }
     }
 }
@@ -57,7 +61,7 @@ impl Input<'_> for WriteOptions {
     const TYPE: Type = Type::Object;
 
     fn read(body: &Object, name: &str) -> Result<Option<Self>, Invalid> {
-        lenient::object(body, name)?.map(Self::parse).transpose()
+        lenient::object(body, name)?.as_deref().map(Self::parse).transpose()
     }
 }
 

@@ -11,10 +11,13 @@ pub struct NameFields {
     /// The common name (CN) of the subject.
     pub common_name: String,
     /// Further host names and email addresses.
+    #[api(drop_blanks)]
     pub alt_names: Deferred<Vec<String>>,
     /// IP addresses, as alternative names.
+    #[api(drop_blanks)]
     pub ip_sans: Deferred<Vec<String>>,
     /// URIs, as alternative names.
+    #[api(drop_blanks)]
     pub uri_sans: Deferred<Vec<String>>,
     /// The attribute `serialNumber` of the subject, not the certificate's number.
     pub serial_number: Deferred<String>,
@@ -28,6 +31,7 @@ pub struct NameFields {
 #[api(client)]
 pub struct OtherNames {
     /// Other alternative names, each as `OID;UTF8:VALUE`.
+    #[api(drop_blanks)]
     pub other_sans: Vec<String>,
 }
 
@@ -72,13 +76,15 @@ pub struct ValidityFields {
 #[api(settings, client)]
 pub struct UsageFields {
     /// Key usages, such as `DigitalSignature`. Default: the usual ones.
+    #[api(null_is_default)]
     pub key_usage: Vec<String>,
     /// Extended key usages, such as `ServerAuth`.
     pub ext_key_usage: Vec<String>,
     /// Further extended key usages, as OIDs.
+    #[api(drop_blanks)]
     pub ext_key_usage_oids: Vec<String>,
     /// Size of the signature's hash: 256, 384 or 512. Default: what suits the key.
-    #[api(duration, kind = Integer)]
+    #[api(null_is_default, duration, kind = Integer)]
     pub signature_bits: u64,
     /// An RSA key signs with PSS.
     pub use_pss: bool,

@@ -82,12 +82,16 @@ pub struct ImportIssuersRequest {
 #[api(settings, client)]
 pub struct UrlLists {
     /// URLs of the issuer's certificate.
+    #[api(drop_blanks)]
     pub issuing_certificates: Vec<String>,
     /// URLs of the CRL.
+    #[api(drop_blanks)]
     pub crl_distribution_points: Vec<String>,
     /// URLs of the delta CRL.
+    #[api(drop_blanks)]
     pub delta_crl_distribution_points: Vec<String>,
     /// URLs of the OCSP responder.
+    #[api(drop_blanks)]
     pub ocsp_servers: Vec<String>,
 }
 

@@ -14,6 +14,7 @@ pub struct SshCertificateFields {
     #[api(choice = "user host")]
     pub cert_type: String,
     /// User or host names. Default for users: `default_user` of the role.
+    #[api(drop_blanks)]
     pub valid_principals: Deferred<Option<Vec<String>>>,
     /// Its lifetime. Default: the role's.
     #[api(duration)]

@@ -61,12 +61,16 @@ pub struct MountConfigRequest {
     /// Only `tune` reads it.
     pub user_lockout_config: Deferred<Option<UserLockoutRequest>>,
     /// Fields of requests that audit records show in clear.
+    #[api(drop_blanks)]
     pub audit_non_hmac_request_keys: Option<Vec<String>>,
     /// Fields of responses that audit records show in clear.
+    #[api(drop_blanks)]
     pub audit_non_hmac_response_keys: Option<Vec<String>>,
     /// Only stored and shown.
+    #[api(drop_blanks)]
     pub allowed_response_headers: Option<Vec<String>>,
     /// Only stored and shown.
+    #[api(drop_blanks)]
     pub passthrough_request_headers: Option<Vec<String>>,
     /// Only stored and shown.
     pub force_no_cache: Option<bool>,
@@ -102,7 +106,7 @@ macro_rules! nested {
             const TYPE: Type = Type::Object;
 
             fn read(body: &Object, name: &str) -> Result<Option<Self>, Invalid> {
-                lenient::object(body, name)?.map(Self::parse).transpose()
+                lenient::object(body, name)?.as_deref().map(Self::parse).transpose()
             }
         }
 

@@ -37,7 +37,6 @@ pub struct TokenCreateRequest {
     /// A name for lookups and audit records.
     pub display_name: Option<String>,
     /// Notes for lookups and audit records.
-    #[api(with = meta)]
     pub meta: BTreeMap<String, String>,
     /// Give the token the entity of this alias. The role must allow it.
     pub entity_alias: Option<String>,
@@ -49,16 +48,6 @@ pub struct TokenCreateRequest {
 fn uses(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
     let uses = lenient::integer(body, name)?.map(u64::try_from);
     uses.transpose().map_err(|_| Invalid::new("number of uses cannot be negative"))
-}
-
-/// Reads a token's metadata. Unlike other maps of strings, it cannot be sent as a list.
-fn meta(body: &Object, name: &str) -> Result<BTreeMap<String, String>, Invalid> {
-    let refuse = || Invalid::new("the metadata of a token must be an object of strings");
-    let mut meta = BTreeMap::new();
-    for (key, value) in lenient::object(body, name)?.into_iter().flatten() {
-        meta.insert(key.clone(), lenient::text_of(value).ok_or_else(refuse)?);
-    }
-    Ok(meta)
 }
 
 #[derive(Request)]

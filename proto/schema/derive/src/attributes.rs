@@ -38,6 +38,7 @@ pub struct Options {
     pub bytes_max: Option<Expr>,
     pub only_for: Option<Ident>,
     pub required: bool,
+    pub null_is_default: bool,
     pub flatten: bool,
     pub omit_empty: bool,
     pub not_in_request: bool,
@@ -78,6 +79,15 @@ impl Field {
         let name = options.rename.as_ref().map_or_else(|| ident.unraw().to_string(), LitStr::value);
         Ok(Self { ident, ty: field.ty, name, help: help(&field.attrs), options })
     }
+
+    pub fn is_boolean_or_list(&self) -> bool {
+        let Type::Path(ty) = &self.ty else { return false };
+        ty.path.segments.last().is_some_and(|name| name.ident == "bool" || name.ident == "Vec")
+    }
+
+    pub fn is_duration(&self) -> bool {
+        self.options.format.as_ref().is_some_and(|format| format.to_string() == "Duration")
+    }
 }
 
 impl Options {
@@ -86,6 +96,8 @@ impl Options {
             "rename" => self.rename = Some(meta.value()?.parse()?),
             "duration" => self.format = Some(quote!(Duration)),
             "time" => self.format = Some(quote!(Time)),
+            "drop_blanks" => self.format = Some(quote!(DropBlanks)),
+            "null_is_default" => self.null_is_default = true,
             "kind" => {
                 let kind: Ident = meta.value()?.parse()?;
                 self.kind = Some(quote!(#kind));

@@ -121,9 +121,18 @@ fn settings_parser(fields: &[&Field]) -> TokenStream {
             return quote!(self.#ident.update_with_defaults(body, &defaults.#ident)?;);
         }
         let value = value(field);
+        let on_null = if field.is_boolean_or_list() && !options.null_is_default {
+            quote!(self.#ident = Default::default())
+        } else if field.is_duration() && !options.null_is_default {
+            quote!({})
+        } else {
+            quote!(self.#ident = Clone::clone(&defaults.#ident))
+        };
         quote! {
-            if let Some(given) = body.get(#name) {
-                self.#ident = if given.is_null() { Clone::clone(&defaults.#ident) } else { #value };
+            match body.get(#name) {
+                None => {}
+                Some(::conclave_schema::Value::Null) => #on_null,
+                Some(_) => self.#ident = #value,
             }
         }
     });
@@ -142,7 +151,7 @@ fn settings_parser(fields: &[&Field]) -> TokenStream {
         pub fn update_with_defaults(
             &mut self,
             body: &::conclave_schema::Object,
-            defaults: &Self,
+            #[allow(unused_variables)] defaults: &Self,
         ) -> ::core::result::Result<(), ::conclave_schema::Invalid> {
             #(#updates)*
             Ok(())

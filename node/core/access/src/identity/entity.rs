@@ -43,6 +43,7 @@ impl<'a> Selector<'a> {
 #[derive(Request)]
 pub struct BatchDeleteRequest {
     /// The entities to delete.
+    #[api(drop_blanks)]
     entity_ids: Vec<String>,
 }
 

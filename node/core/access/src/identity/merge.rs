@@ -30,6 +30,7 @@ pub struct MergeRequest {
     #[api(required)]
     to_entity_id: String,
     /// The aliases that stay where two are of one auth mount.
+    #[api(drop_blanks)]
     conflicting_alias_ids_to_keep: Vec<String>,
     /// It is about the secrets of second factors, which a merge does not touch.
     #[api(hidden, rename = "force")]

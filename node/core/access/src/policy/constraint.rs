@@ -269,7 +269,12 @@ impl Values {
         self.0.is_empty()
             || is_listed(given)
             || reading.members(given).any(|member| is_listed(&member))
-            || given.as_array().is_some_and(|items| items.iter().any(|item| self.deny(item, reading)))
+            || given.as_array().is_some_and(|items| items.iter().any(|item| self.deny_item(item, reading)))
+    }
+
+    /// Whether these values deny an item of a list. All endpoints trim such items, those of engines too.
+    fn deny_item(&self, item: &Value, reading: Reading) -> bool {
+        self.deny(item, reading) || item.as_str().is_some_and(|text| self.deny(&text.trim().into(), reading))
     }
 }
 

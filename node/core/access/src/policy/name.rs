@@ -62,6 +62,17 @@ pub fn checked(name: &str) -> Result<&str, Error> {
     Ok(name)
 }
 
+/// Refuses a list of policies that has only a blank item, for a field in which an empty list grants more than
+/// a filled one. `if_empty` says what an empty list would do.
+pub fn refuse_blank(names: &[String], field: &str, if_empty: &str) -> Result<(), Error> {
+    if names == [""] {
+        return Err(Error::invalid(format!(
+            "{field} has only empty names, and without them {if_empty}: name a policy, or send an empty list"
+        )));
+    }
+    Ok(())
+}
+
 /// Whether the policy cannot be written.
 pub fn is_fixed(name: &str) -> bool {
     matches!(name, ROOT | RESPONSE_WRAPPING | HELD_BACK)

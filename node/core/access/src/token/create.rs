@@ -387,6 +387,7 @@ fn own_id(id: &str) -> Result<Secret<String>, Error> {
 
 /// Normalizes the requested policy names, and checks that they can be assigned.
 pub(crate) fn policies(asked: Vec<String>) -> Result<Vec<String>, Error> {
+    name::refuse_blank(&asked, "policies", "the token would get all policies of its role or creator")?;
     if asked.len() > POLICIES_MAX {
         return Err(Error::invalid(format!("a token has at most {POLICIES_MAX} policies")));
     }

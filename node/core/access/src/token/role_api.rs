@@ -27,10 +27,13 @@ pub struct TokenRoleRequest {
     /// As `allowed_policies`, with `*` for any text.
     allowed_policies_glob: Option<Vec<String>>,
     /// Policies that tokens must not have.
+    #[api(drop_blanks)]
     disallowed_policies: Option<Vec<String>>,
     /// As `disallowed_policies`, with `*` for any text.
+    #[api(drop_blanks)]
     disallowed_policies_glob: Option<Vec<String>>,
     /// The values that `entity_alias` may have, with `*` for any text.
+    #[api(drop_blanks)]
     allowed_entity_aliases: Option<Vec<String>>,
     /// Tokens outlive their creator's.
     orphan: Option<bool>,
@@ -206,6 +209,13 @@ pub fn write(
 }
 
 fn change_lists(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Error> {
+    for (field, given) in [
+        ("allowed_policies", &request.allowed_policies),
+        ("allowed_policies_glob", &request.allowed_policies_glob),
+    ] {
+        name::refuse_blank(given.as_deref().unwrap_or_default(), field, "the role would not limit policies")?;
+    }
+
     for (field, given, list) in [
         ("allowed_policies", &request.allowed_policies, &mut role.allowed_policies),
         ("disallowed_policies", &request.disallowed_policies, &mut role.disallowed_policies),
@@ -225,8 +235,7 @@ fn change_lists(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Error
     ] {
         if let Some(given) = given {
             check_length(field, given)?;
-            let pattern = |pattern: &String| pattern.trim().to_lowercase();
-            *list = given.iter().map(pattern).filter(|pattern| !pattern.is_empty()).collect();
+            *list = given.iter().map(|pattern| pattern.to_lowercase()).collect();
             if list.iter().any(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
                 let message = format!("a pattern in {field} has at most {PATTERN_BYTES_MAX} bytes");
                 return Err(Error::Invalid(message));

@@ -47,7 +47,7 @@ pub fn plan<'c>(
     }
 
     // Find the newest version with these fields, and note another that has them in a different form.
-    let json = JsonText::of(write.checked_data()?).into_bytes();
+    let json = JsonText::of(&*write.checked_data()?).into_bytes();
     let details = meta.details()?;
     let mut newest = None::<(u64, Value)>;
     let mut other = None;

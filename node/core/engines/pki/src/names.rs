@@ -15,6 +15,7 @@ use crate::x509::template::{Identity, NAMES_MAX};
 #[derive(Request)]
 pub struct UserIds {
     /// The attributes `UID` of the subject.
+    #[api(drop_blanks)]
     user_ids: Vec<String>,
 }
 

@@ -21,6 +21,8 @@ pub const PERMIT: &str = "permit";
 pub const BACKDATING_S: u64 = 30;
 
 /// Its fields have the names and types that the API has. Durations are seconds.
+///
+/// Vault reads `null` as false. The flags that restrict a certificate keep their default instead.
 #[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 #[api(settings, ignored = "name backend allow_token_displayname")]
@@ -52,6 +54,7 @@ pub struct Role {
     /// Allow names such as `*.example.com`. Default: true.
     pub allow_wildcard_certificates: bool,
     /// Names must be well-formed host names. Default: true.
+    #[api(null_is_default)]
     pub enforce_hostnames: bool,
     /// Allow IP addresses. Default: true.
     pub allow_ip_sans: bool,
@@ -68,8 +71,10 @@ pub struct Role {
     /// Allowed values of the subject's `UID`, as globs.
     pub allowed_user_ids: Vec<String>,
     /// Each certificate needs a common name. Default: true.
+    #[api(null_is_default)]
     pub require_cn: bool,
     /// What it may be: `hostname`, `email` (default: both), or `disabled` for any text.
+    #[api(null_is_default)]
     pub cn_validations: Vec<String>,
     /// Take the common name from a CSR. Default: true.
     pub use_csr_common_name: bool,
@@ -84,11 +89,13 @@ pub struct Role {
     #[api(choice = "rsa ec ed25519 any")]
     pub key_type: String,
     /// Size of new keys, and the least in a CSR. Default: 2048 for RSA, 256 for EC.
-    #[api(duration, kind = Integer)]
+    #[api(null_is_default, duration, kind = Integer)]
     pub key_bits: u64,
     /// Certificates are for TLS servers. Default: true.
+    #[api(null_is_default)]
     pub server_flag: bool,
     /// Certificates are for TLS clients. Default: true.
+    #[api(null_is_default)]
     pub client_flag: bool,
     /// Certificates are for signing code.
     pub code_signing_flag: bool,
@@ -138,7 +145,7 @@ fn policy_identifiers(body: &Object, name: &str) -> Result<Vec<String>, Invalid>
         Some(Ok(policies)) => {
             Ok(policies.iter().map(|policy| serde_json::to_string(policy).unwrap_or_default()).collect())
         }
-        _ => Ok(lenient::texts(body, name)?.unwrap_or_default()),
+        _ => Ok(lenient::filled_texts(body, name)?.unwrap_or_default()),
     }
 }
 

@@ -83,7 +83,9 @@ impl Rules<'_> {
     fn principals(&self, cert_type: CertType) -> Result<BTreeSet<String>, Error> {
         let role = self.role;
         let is_host = cert_type == CertType::Host;
-        let (wanted, has_source) = match self.given.valid_principals.get()? {
+        // An empty list is no choice: hvac sends one by default.
+        let given = self.given.valid_principals.get()?.filter(|given| !given.is_empty());
+        let (wanted, has_source) = match given {
             Some(given) => (self.list(&given.join(","), false), false),
             None if is_host => (BTreeSet::new(), false),
             None => {

@@ -128,7 +128,7 @@ pub struct RoleInfo {
 /// Parses the allowed sizes for each type of key: a number, an array, or a comma-separated string.
 fn key_lengths(body: &Object, name: &str) -> Result<BTreeMap<String, Vec<i64>>, Invalid> {
     let mut by_type = BTreeMap::new();
-    for (key_type, lengths) in lenient::object(body, name)?.into_iter().flatten() {
+    for (key_type, lengths) in lenient::object(body, name)?.unwrap_or_default().iter() {
         let lengths: Option<Vec<i64>> = match lengths {
             Value::Array(lengths) => lengths.iter().map(lenient::integer_of).collect(),
             Value::String(lengths) => items(lengths).map(|length| length.parse().ok()).collect(),

@@ -226,7 +226,7 @@ fn what_is_verified(body: &Map<String, Value>, batch_input: Option<&Value>) -> R
         _ => Vec::new(),
     };
     let has = |name: &str| match items.len() {
-        0 => usize::from(body.get(name).is_some_and(|value| !value.is_null())),
+        0 => usize::from(body.get(name).is_some_and(|value| !value.is_null() && *value != "")),
         _ => items.iter().filter(|item| !item[name].is_null()).count(),
     };
 

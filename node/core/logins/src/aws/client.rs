@@ -63,6 +63,7 @@ pub struct ClientRequest {
     /// Logins must sign `X-Vault-AWS-IAM-Server-ID` with this value.
     iam_server_id_header_value: Option<String>,
     /// Further `X-Amz-` headers that a signed request may have.
+    #[api(drop_blanks)]
     allowed_sts_header_values: Option<Vec<String>>,
     #[api(hidden)]
     max_retries: Option<i64>,

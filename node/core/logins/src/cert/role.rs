@@ -222,8 +222,10 @@ impl Role {
 
         self.old_names.apply(&mut self.params, body, &OLD_NAMES)?;
         // `lease` is an even older name of `ttl`. It may exceed `token_max_ttl`, which limits each token anyway.
-        if !body.contains_key("token_ttl")
-            && !body.contains_key("ttl")
+        let is_given = |name: &str| body.get(name).is_some_and(|value| !value.is_null());
+        if is_given("lease")
+            && !is_given("token_ttl")
+            && !is_given("ttl")
             && let Some(lease_s) = given.lease.get()?
         {
             self.params.ttl_s = lifetime_s(lease_s, "lease")?;

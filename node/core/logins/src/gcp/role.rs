@@ -63,8 +63,10 @@ pub struct RoleRequest {
 #[api(ignored = "name")]
 pub struct AccountsRequest {
     /// Service accounts that may log in from now on.
+    #[api(drop_blanks)]
     add: Vec<String>,
     /// Service accounts that no longer may.
+    #[api(drop_blanks)]
     remove: Vec<String>,
 }
 

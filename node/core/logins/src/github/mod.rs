@@ -110,7 +110,7 @@ struct MappingResponse {
 
 /// Parses a list of policies, and also returns its text, because reads return the list as it was written.
 fn list_and_text(body: &Map<String, Value>, name: &str) -> Result<(Vec<String>, String), Invalid> {
-    let list = lenient::texts(body, name)?.unwrap_or_default();
+    let list = lenient::filled_texts(body, name)?.unwrap_or_default();
     let text = lenient::text(body, name)?.unwrap_or_default();
     Ok((list, text))
 }

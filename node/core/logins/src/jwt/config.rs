@@ -56,6 +56,7 @@ pub struct ConfigRequest {
     #[api(choice = "query form_post", bytes_max = TEXT_BYTES_MAX)]
     oidc_response_mode: String,
     /// Only `code` is possible.
+    #[api(drop_blanks)]
     oidc_response_types: Vec<String>,
     /// URL of the issuer's JSON Web Key Set.
     #[api(bytes_max = TEXT_BYTES_MAX)]
@@ -176,7 +177,10 @@ pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
     if is_public_client || jwks_pairs(body, "jwks_pairs").is_ok_and(|pairs| !pairs.is_empty()) {
         return Some(format::IMPORTED_LOGINS);
     }
-    if body.get("provider_config").is_some_and(|config| config.get("provider").is_some())
+    if body
+        .get("provider_config")
+        .and_then(lenient::object_of)
+        .is_some_and(|config| config.contains_key("provider"))
         || body.get("callback_mode").is_some_and(|mode| mode == "device")
     {
         return Some(PROVIDERS_SINCE_FORMAT);

@@ -1,5 +1,6 @@
 //! Roles: which users can log in, which claims become metadata, and the settings of their tokens.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::old_names::OldNames;
@@ -66,6 +67,7 @@ pub struct RoleRequest<'a> {
     /// Where the provider may send users back to. The type `oidc` needs one.
     allowed_redirect_uris: Option<Vec<String>>,
     /// Scopes to ask for besides `openid`.
+    #[api(drop_blanks)]
     oidc_scopes: Option<Vec<String>>,
     /// How long ago the user may have logged in at the provider. Default: any time.
     #[api(duration)]
@@ -92,7 +94,7 @@ pub struct RoleRequest<'a> {
 #[derive(Request)]
 struct ClaimsRequest<'a> {
     /// Claims that tokens must have, each with a value or a list of allowed values.
-    bound_claims: Option<&'a Map<String, Value>>,
+    bound_claims: Option<Cow<'a, Map<String, Value>>>,
     /// How they are compared. Default, also in updates: `string`.
     #[api(choice = "string glob")]
     bound_claims_type: Option<String>,
@@ -360,6 +362,14 @@ impl Role {
         };
         self.poll_interval_s = given.poll_interval.unwrap_or(self.poll_interval_s);
 
+        // Vault clears the claims. Clients that send `null` for every unset field would open the role to all users.
+        let has_bound_claims = self.bound_claims.as_ref().is_some_and(|claims| !claims.is_empty());
+        if has_bound_claims && body.get("bound_claims").is_some_and(Value::is_null) {
+            return Err(Error::invalid(
+                "bound_claims is null, which would let more users log in: leave it out to keep the role's \
+                 claims, or send {} to remove them",
+            ));
+        }
         self.apply_claims(given.claims)?;
         FIXED.iter().try_for_each(|(name, values)| fixed(body, name, values))
     }

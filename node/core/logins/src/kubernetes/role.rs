@@ -159,7 +159,7 @@ impl Role {
 
         update(&mut self.audience, given.audience);
         match given.alias_name_source.as_deref() {
-            None => {}
+            None | Some("") => {}
             Some("serviceaccount_uid") => self.alias_source = AliasSource::Uid,
             Some("serviceaccount_name") => self.alias_source = AliasSource::Name,
             Some(_) => {

@@ -94,12 +94,14 @@ const ENDPOINTS: &[Endpoint] = &[
 #[api(ignored = "name")]
 struct PoliciesRequest {
     /// Policies that are added to the tokens.
+    #[api(drop_blanks)]
     policies: Vec<String>,
 }
 
 #[derive(Request)]
 struct GroupsRequest {
     /// Groups of the user, beside those in the directory.
+    #[api(drop_blanks)]
     groups: Vec<String>,
 }
 

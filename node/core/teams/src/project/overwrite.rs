@@ -61,7 +61,7 @@ fn dropped(mut keys: Vec<String>, body: &Map<String, Value>) -> Option<String> {
         return None;
     }
 
-    let fields = write.data?;
+    let fields = write.checked_data().ok()?;
     keys.retain(|key| fields.get(key).is_none());
     let mut named: Vec<_> =
         keys.iter().take(NAMED_MAX).map(|key| if key == "*" { "all inherited keys" } else { key }).collect();

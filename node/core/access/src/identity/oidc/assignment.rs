@@ -13,8 +13,10 @@ use crate::identity::ResolvedEntity;
 #[api(settings, ignored = "name")]
 pub struct Assignment {
     /// The entities that may log in.
+    #[api(drop_blanks)]
     pub entity_ids: Vec<String>,
     /// The groups whose members may log in.
+    #[api(drop_blanks)]
     pub group_ids: Vec<String>,
 }
 

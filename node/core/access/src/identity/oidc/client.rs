@@ -28,8 +28,10 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 #[api(ignored = "name")]
 pub struct ClientRequest {
     /// The URLs to which users may be sent back.
+    #[api(drop_blanks)]
     redirect_uris: Option<Vec<String>>,
     /// The assignments that say who may log in, or `allow_all`.
+    #[api(drop_blanks)]
     assignments: Option<Vec<String>>,
     /// The name of the signing key, which cannot be changed. Default: `default`.
     key: Option<String>,

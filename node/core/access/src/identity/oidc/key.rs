@@ -39,6 +39,7 @@ pub struct KeyRequest {
     #[api(choice = "RS256 RS384 RS512 ES256 ES384 ES512 EdDSA")]
     algorithm: String,
     /// The client IDs that may use the key, or `*` for all.
+    #[api(drop_blanks)]
     allowed_client_ids: Option<Vec<String>>,
     /// How often a new key pair takes over. Default: 24h.
     #[api(duration, with = seconds)]

@@ -18,8 +18,10 @@ use super::{OidcCall, check_name};
 #[api(ignored = "name")]
 pub struct ProviderRequest {
     /// The clients that may use the provider, or `*` for all.
+    #[api(drop_blanks)]
     allowed_client_ids: Option<Vec<String>>,
     /// The scopes that clients may ask for, beside `openid`.
+    #[api(drop_blanks)]
     scopes_supported: Option<Vec<String>>,
 }
 

@@ -166,7 +166,7 @@ pub(crate) fn write_from(
     write: &WriteSecretRequest<'_>,
     base: Option<u64>,
 ) -> Result<Plan, Error> {
-    let data = write.checked_data()?;
+    let data = &*write.checked_data()?;
     let json = JsonText::of(data).into_bytes();
     let meta = slot.meta.as_ref();
     meta.map_or(Ok(()), Meta::check_not_deleted)?;

@@ -123,16 +123,11 @@ fn custom_metadata(given: Option<&Value>, null_removes: bool) -> Result<Option<C
     let given = match given {
         None => return Ok(None),
         Some(Value::Null) => return Ok(Some(CustomMetadata::Clear)),
-        Some(Value::Object(given)) => given,
-        Some(_) => {
-            return Err(Error::invalid(
-                "error converting input for field \"custom_metadata\": expected an object",
-            ));
-        }
+        Some(given) => lenient::object_of(given).ok_or_else(|| lenient::no_object("custom_metadata"))?,
     };
 
     let mut names = BTreeMap::new();
-    for (name, value) in given {
+    for (name, value) in given.iter() {
         check_text(name, "key", CUSTOM_METADATA_KEY_BYTES_MAX)?;
         let value = if value.is_null() && null_removes {
             None

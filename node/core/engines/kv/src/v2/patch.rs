@@ -20,7 +20,7 @@ pub(super) fn patch(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let write = WriteSecretRequest::parse(request.body)?;
-    let patch = write.checked_data()?;
+    let patch = &*write.checked_data()?;
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let current = meta.version(meta.current()).ok_or(Error::NotFound)?;

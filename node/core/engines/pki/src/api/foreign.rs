@@ -156,14 +156,14 @@ fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value
 
     for id in authority.issuers.iter().map(|issuer| &issuer.id) {
         let Some(given) = lenient::object(body, id)? else { continue };
-        let given = ForeignName::parse(given)?;
+        let given = ForeignName::parse(&given)?;
         let mut chain = given.manual_chain.get()?;
         chain.retain(|link| authority.issuer_by_id(link).is_some());
         issuers::set_name_and_chain(&mut catalog, id, given.name, chain)?;
     }
     for (place, key) in authority.keys.iter().enumerate() {
         let Some(given) = lenient::object(body, &key.id)? else { continue };
-        let name = ForeignName::parse(given)?.name;
+        let name = ForeignName::parse(&given)?.name;
         catalog.check_key_name(&name, &key.id)?;
         catalog.keys[place].name = name;
     }

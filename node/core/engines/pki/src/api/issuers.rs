@@ -30,6 +30,7 @@ pub struct Settings {
     /// A name to use in place of the issuer's ID.
     issuer_name: String,
     /// The issuers of its chain, itself first. Default: found automatically.
+    #[api(drop_blanks)]
     manual_chain: Vec<String>,
     /// What to do with a certificate that would outlast the issuer. Default: `err`.
     #[api(choice = "err truncate permit always_enforce_err")]

@@ -20,6 +20,7 @@ pub struct OcspSettingsRequest {
     /// Further authorities for responders' signatures and TLS, in PEM.
     ocsp_ca_certificates: Option<String>,
     /// URLs of responders, in place of those in the certificate.
+    #[api(drop_blanks)]
     ocsp_servers_override: Option<Vec<String>>,
     /// Accept the certificate if no responder gives a valid answer.
     ocsp_fail_open: Option<bool>,

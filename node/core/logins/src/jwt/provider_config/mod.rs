@@ -53,8 +53,7 @@ impl ProviderConfig {
     pub fn read(body: &Map<String, Value>, name: &str) -> Result<Self, Invalid> {
         let config = match body.get(name) {
             Some(Value::String(text)) if text.is_empty() => Self::default(),
-            Some(Value::Array(list)) if list.is_empty() => Self::default(),
-            _ => Self(lenient::object(body, name)?.cloned().unwrap_or_default()),
+            _ => Self(lenient::object(body, name)?.unwrap_or_default().into_owned()),
         };
         if !config.is_empty() {
             config.check().map_err(|cause| Invalid::new(format!("invalid provider_config: {cause}")))?;
