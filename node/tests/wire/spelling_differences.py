@@ -33,8 +33,8 @@ DIFFERENT = [
     (r"^sys/auth/{}/tune user_lockout_config .* accepted here", "an object without a known member changes nothing"),
 
     # Conclave checks values that OpenBao stores or ignores.
-    (r" (uri_sans|redirect_uris|ocsp_servers_override|ext_key_usage_oids|required_extensions|permitted_dns_domains|allowed_origins) "
-     r"\((number|only blanks)\) refused here", "an item that can never work is refused when it is written"),
+    (r" (uri_sans|redirect_uris|ocsp_servers_override|ext_key_usage_oids|required_extensions|permitted_dns_domains|allowed_origins) \((number|only blanks)\) refused here",
+     "an item that can never work is refused when it is written"),
     (r"^database/roles/{} credential_config .* refused here", "unknown members are refused, so that no setting only seems to apply"),
     (r"^pki/\S+ common_name \((null|empty)\) refused here", "a CA must have a subject"),
     (r"^identity/lookup/\w+ name \((null|empty)\) refused here", "an empty name is no query; OpenBao finds nothing"),
