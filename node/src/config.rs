@@ -198,7 +198,7 @@ impl Config {
         if args.recovery {
             return Err(fault(
                 "there is no recovery mode: 'conclave operator recover-root' gives a root token, and 'conclave \
-                 operator recover' makes one node a cluster",
+                 operator recover' goes on without lost nodes",
             ));
         }
 

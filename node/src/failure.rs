@@ -335,7 +335,7 @@ impl Failure {
                 "invalid token: it has expired, was revoked, or is not valid here: log in again".to_owned()
             }
             Self::NoTokenForOutage => "nobody can log in without a leader: set VAULT_TOKEN to a token that was valid when this \
-                 node last had one, and has no limit of uses. If there is none, use 'conclave operator recover'"
+                 node last had one, and has no limit of uses. If there is none, stop the nodes, and use 'conclave operator recover -data-dir=DIR'"
                 .to_owned(),
             Self::NotAllowed { advice: Some(advice), .. } => format!("{NOT_ALLOWED}: {advice}"),
             Self::NotAllowed { operation, path, advice: None } => {

@@ -29,7 +29,7 @@ use tokio_util::sync::DropGuard;
 use self::comparison::Comparisons;
 use self::entry::{OwnEntry, certificate_names};
 pub use self::error::StartError;
-use self::loss::{Data, open_storage};
+use self::loss::{Cause, Data, open_storage};
 pub use self::loss::{LOSS_FILE, Loss};
 use crate::audit::{Activities, AuditLog};
 use crate::certificates::ca::certificates_in;
@@ -396,8 +396,10 @@ impl Node {
         if let Some(former) = self.cluster.swap(None) {
             self.joined.send_replace(false);
             let reason = "it was removed from its cluster".to_owned();
+            let is_same_cluster = identity.peer().is_some_and(|peer| peer.cluster_id == former.cluster_id);
+            let cause = if is_same_cluster { Cause::Replaced } else { Cause::OtherCluster };
             if let Err(error) =
-                self.part(bootstrap, former, reason, &[crate::seal::MARKER, LEFT_MARKER]).await
+                self.part(bootstrap, former, cause, reason, &[crate::seal::MARKER, LEFT_MARKER]).await
             {
                 // The node is now neither the old member nor the new one. After a restart it belongs to no
                 // cluster, and can join one.

@@ -23,7 +23,8 @@ const DAMAGED_KEPT_MAX: usize = 2;
 /// Says how a folder is treated.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Note {
-    /// Damaged data is never opened, because that would discard what an operator could still repair.
+    /// Damaged data is never opened, because that would discard what an operator could still repair. The
+    /// data of another cluster counts as damaged too.
     pub is_damaged: bool,
     /// Whether the node has set the data aside by itself. Only then does it repeat the folder's revocations,
     /// or delete damaged data to make room.

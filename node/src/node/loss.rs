@@ -54,8 +54,10 @@ pub enum Cause {
     Diverged,
     /// A promotion has left the node behind, or the node has withdrawn from one.
     Departed,
-    /// The node becomes another member.
+    /// The node becomes another member of its cluster.
     Replaced,
+    /// The node joins another cluster, with which its data cannot be compared.
+    OtherCluster,
 }
 
 /// The causes that earlier releases can read.
@@ -97,7 +99,7 @@ impl Loss {
             Cause::FailsToOpen => StoredCause::FailsToOpen,
             Cause::OlderCopy => StoredCause::OlderCopy,
             Cause::Diverged => StoredCause::Diverged,
-            Cause::Damaged | Cause::Departed | Cause::Replaced => StoredCause::Other,
+            Cause::Damaged | Cause::Departed | Cause::Replaced | Cause::OtherCluster => StoredCause::Other,
         };
 
         let mut loss = Self {
@@ -142,7 +144,7 @@ impl Loss {
     /// # Errors
     /// The directory is in use, or the disk failed.
     pub fn set_data_aside(&self, data_dir: &Path) -> Result<(), StartError> {
-        let is_damaged = matches!(self.cause(), Cause::FailsToOpen | Cause::Damaged);
+        let is_damaged = matches!(self.cause(), Cause::FailsToOpen | Cause::Damaged | Cause::OtherCluster);
         aside::set_aside(data_dir, &self.aside, Note { is_damaged, is_automatic: true })
     }
 
@@ -185,7 +187,9 @@ impl Loss {
         let cause = match self.cause() {
             Cause::OlderCopy => "its data is an older copy",
             Cause::Diverged => "its data has diverged from its cluster's",
-            Cause::FailsToOpen | Cause::Damaged | Cause::Replaced => "it has lost its data",
+            Cause::FailsToOpen | Cause::Damaged | Cause::Replaced | Cause::OtherCluster => {
+                "it has lost its data"
+            }
             Cause::Departed => &self.reason,
         };
         format!("{cause}; {obstacle}")

@@ -101,7 +101,7 @@ impl Node {
         former.watchers.close();
         // Keep the seal's marker. No operator has asked for this step, so a node that an operator has sealed
         // stays sealed.
-        self.part(&mut bootstrap, former, departure.reason(), &[]).await.map(Some)
+        self.part(&mut bootstrap, former, Cause::Departed, departure.reason(), &[]).await.map(Some)
     }
 
     /// Stops taking part as `former`, sets its data aside and gets ready to be another member.
@@ -109,12 +109,13 @@ impl Node {
         &self,
         bootstrap: &mut Bootstrap,
         former: Arc<Cluster>,
+        cause: Cause,
         reason: String,
         ended_markers: &[&str],
     ) -> Result<Loss, StartError> {
         let data_dir = &self.config.data_dir;
         // Record the loss first, so that the data is never opened for Raft again.
-        let loss = Loss::declare(data_dir, former.node_id, Cause::Replaced, reason)?;
+        let loss = Loss::declare(data_dir, former.node_id, cause, reason)?;
         former.stop().await;
         drop(former);
 

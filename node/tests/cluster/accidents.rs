@@ -7,6 +7,7 @@ mod copying_tools;
 mod files;
 mod jobs;
 mod node_keys;
+mod restores;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -101,6 +102,11 @@ fn folders_aside(cluster: &Cluster, node: usize) -> Vec<String> {
     conclave_node::node::aside::folders(&cluster.nodes[node].data_dir).unwrap()
 }
 
+async fn token(cluster: &Cluster) -> String {
+    let created = cluster.call(0, "POST", "auth/token/create", json!({})).await.expect(200).json();
+    created["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
 /// A secret that was written and a token that was revoked.
 struct Acknowledged {
     name: String,
@@ -109,8 +115,10 @@ struct Acknowledged {
 
 impl Acknowledged {
     async fn write(cluster: &Cluster, name: &str) -> Self {
-        let created = cluster.call(0, "POST", "auth/token/create", json!({})).await.expect(200).json();
-        let revoked = created["auth"]["client_token"].as_str().unwrap().to_owned();
+        Self::revoking(cluster, name, token(cluster).await).await
+    }
+
+    async fn revoking(cluster: &Cluster, name: &str, revoked: String) -> Self {
         cluster.put(0, name, name).await.expect(200);
         cluster.call(0, "POST", "auth/token/revoke", json!({ "token": revoked })).await.expect(204);
         Self { name: name.to_owned(), revoked }

@@ -75,7 +75,7 @@ async fn raft_id(cluster: &Cluster, asked: usize, name: &str) -> Option<u64> {
 
 fn set_aside(data_dir: &Path) -> usize {
     let names = fs::read_dir(data_dir).unwrap().map(|entry| entry.unwrap().file_name());
-    names.filter(|name| name.to_string_lossy().starts_with("damaged-")).count()
+    names.filter(|name| name.to_string_lossy().starts_with("superseded-")).count()
 }
 
 /// Waits until the node `victim` votes again, under another id than `former`, while others write;

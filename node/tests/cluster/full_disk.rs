@@ -400,7 +400,7 @@ async fn nodes_outlast_a_lack_of_inodes(nodes: usize) {
     }
     let examine = format!("conclave doctor -data-dir={}", cluster.nodes[0].data_dir.display());
     let report = Shell::at(&cluster, 0, "").run(&format!("{examine} || true"), 0);
-    assert!(report.contains("operator recover") && !report.contains("No space"), "{report}");
+    assert!(report.contains("Start all nodes") && !report.contains("No space"), "{report}");
     (0..nodes).for_each(|node| cluster.restart(node));
     for node in 0..nodes {
         unseal(&cluster, node).await;

@@ -95,10 +95,11 @@ async fn a_removed_node_joins_again_and_its_old_data_is_set_aside() {
         assert_eq!(cluster.get(removed, "x").await.as_deref(), Some("1"));
         cluster.put(removed, "x", "1").await.expect(200);
     }
-    let entries = std::fs::read_dir(&cluster.nodes[removed].data_dir).unwrap();
-    let aside =
-        entries.filter(|entry| entry.as_ref().unwrap().file_name().to_string_lossy().starts_with("damaged-"));
-    assert_eq!(aside.count(), 2);
+    eventually("the old data is deleted, since the cluster has all of it", async || {
+        conclave_node::node::aside::folders(&cluster.nodes[removed].data_dir).unwrap().is_empty()
+    })
+    .await;
+    assert_eq!(cluster.log_of(removed).matches("has set its data aside").count(), 2);
     // It is a member like any other after a restart as well.
     cluster.stop(removed).await;
     cluster.restart(removed);

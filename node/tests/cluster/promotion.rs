@@ -102,8 +102,12 @@ async fn the_second_site_goes_on_and_the_first_returns_as_the_second() {
     assert_eq!(back["data"]["epoch"], 2);
     cluster.call_as(0, &ending, "POST", PROMOTE, json!({ "zone": "a" })).await.expect(403);
 
+    // A folder of an earlier release that cannot be compared may have lost writes.
     std::fs::create_dir(cluster.nodes[0].data_dir.join("withdrawn-1")).unwrap();
-    assert!(cluster.call(0, "GET", "sys/doctor", Value::Null).await.text.contains("keeps withdrawn-1"));
+    eventually("the folder is reported", async || {
+        cluster.call(0, "GET", "sys/doctor", Value::Null).await.text.contains("lost-writes")
+    })
+    .await;
 
     cluster.call(0, "PUT", "sys/seal", Value::Null).await.expect(204);
     cluster.restart(1);

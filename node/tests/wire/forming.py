@@ -138,7 +138,7 @@ def grows_and_heals() -> None:
     n4.start()
     n5.start()
     n4.serves()
-    check(any(n4.data.glob("damaged-*")), "the old data is kept")
+    check("has set its data aside" in n4.log.read_text(), "the old data is set aside")
     n5.says("has barred the name n5")
     n1.run(CONCLAVE, "operator", "raft", "unbar", "n5", token=token)
     n1.has_voters(5, token)

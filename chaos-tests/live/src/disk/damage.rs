@@ -11,7 +11,7 @@ use crate::random::Random;
 const FLIPS_MAX: u64 = 8;
 
 /// Prefix of files that a server has set aside after it noticed damage: it never reads them again.
-const SET_ASIDE: &str = "damaged-";
+const SET_ASIDE: &str = "superseded-";
 
 /// A kind of the server's files, recognized by the names that RocksDB and the server give them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,8 +185,8 @@ mod tests {
     fn what_the_server_set_aside_is_left_alone() {
         let folder = folder("aside");
         let (data, older) = (folder.join("data"), folder.join("older"));
-        std::fs::create_dir_all(data.join("damaged-20261123T080300Z/state")).unwrap();
-        std::fs::write(data.join("damaged-20261123T080300Z/state/MANIFEST-000007"), [1; 300]).unwrap();
+        std::fs::create_dir_all(data.join("superseded-20261123T080300Z/state")).unwrap();
+        std::fs::write(data.join("superseded-20261123T080300Z/state/MANIFEST-000007"), [1; 300]).unwrap();
         assert_eq!(damage(&data, &older, Part::Manifest, Way::Flip, &mut Random::new(1)), None);
         std::fs::remove_dir_all(folder).unwrap();
     }

@@ -115,61 +115,19 @@ async fn a_node_that_has_diverged_stops_serving_and_its_write_can_be_recovered()
         true
     })
     .await;
-    wait_for_reason(&cluster, 0, "has diverged").await;
     let doctor = shell(&cluster, 2);
-    let finding = doctor.finding("diverged").await;
+    doctor.finding("lost-writes").await;
+    assert!(doctor.run("conclave operator lost", 0).contains("secret/x"));
     for node in 0..3 {
         cluster.kill(node).await;
     }
-    doctor.run(
-        &finding["commands"][0]
-            .as_str()
-            .unwrap()
-            .replace("COPY", cluster.nodes[0].data_dir.to_str().unwrap()),
-        0,
-    );
+    let (data_dir, folder) = (cluster.nodes[0].data_dir.display(), folders_aside(&cluster, 0).remove(0));
+    doctor.run(&format!("conclave operator recover -data-dir={data_dir} -from={folder} -apply"), 0);
     cluster.restart(0);
     unseal(&cluster, 0).await;
     assert_eq!(cluster.get(0, "x").await.as_deref(), Some("new"));
     cluster.grow("n4").await;
     cluster.wait_for_voters(0, 2).await;
-}
-
-#[tokio::test]
-async fn copies_from_different_moments_keep_their_data_and_the_newest_is_recovered() {
-    let mut cluster = Cluster::start(3);
-    let mut copies = Vec::new();
-    let mut last = None;
-    for node in 0..3 {
-        let acknowledged = Acknowledged::write(&cluster, &format!("before-{node}")).await;
-        acknowledged.check(&cluster, node).await;
-        last = Some(acknowledged);
-        let book = cluster.nodes[node].data_dir.join("peers.json");
-        let knows_restarts =
-            async || std::fs::read_to_string(&book).unwrap().matches(r#"{"starts":2"#).count() == node;
-        eventually("the node knows of the restarts", knows_restarts).await;
-        copies.push(snapshot(&cluster, node, &format!("copy-{node}")));
-        cluster.stop(node).await;
-        cluster.restart(node);
-        cluster.wait_for_health(node, SERVING).await;
-    }
-    for (node, older) in copies.iter().enumerate() {
-        cluster.kill(node).await;
-        copy(older, &cluster.nodes[node].data_dir);
-    }
-    for node in [2, 1, 0] {
-        cluster.restart(node);
-        wait_for_reason(&cluster, node, if node == 2 { "no majority" } else { "its data is an older copy" })
-            .await;
-    }
-    for node in 0..3 {
-        cluster.stop(node).await;
-        assert_eq!(folders_aside(&cluster, node), [""; 0]);
-    }
-    assert_eq!(recover_as_advised(&cluster, &[0, 1, 2]), 2);
-    cluster.restart(2);
-    unseal(&cluster, 2).await;
-    last.unwrap().check(&cluster, 2).await;
 }
 
 #[tokio::test]
