@@ -126,6 +126,10 @@ mod tests {
         fn is_refused(&self, _: u64) -> BoxFuture<'static, bool> {
             ready(false).boxed()
         }
+
+        fn node_at(&self, _: &str) -> Option<u64> {
+            None
+        }
     }
 
     fn grpc_response(status: &StatusResponse) -> Response<Body> {
