@@ -13,6 +13,7 @@ DIFFERENT = [
     (r"^kubernetes/roles/{} token_default_audiences \(only blanks\) stored otherwise", "tokens without an audience would be valid at the API server"),
     (r"^ssh/(sign|issue)/{} valid_principals \((null|empty)\) stored otherwise", "Vault signs for default_user too; OpenBao signs for every user"),
     (r"^sys/rotate/(keyring/)?config enabled \(null\)", "null does not turn off the rotation of the keyring"),
+    (r"^auth/cert/certs/{} lease \(null\) stored otherwise", "null keeps a lifetime under this name too; OpenBao removes it"),
     (r"^sys/quotas/rate-limit/{} (block_)?interval \((null|empty)\) stored otherwise", "an update of a quota keeps the times that it does not set"),
 
     # Blank items.
@@ -26,6 +27,10 @@ DIFFERENT = [
 
     # Conclave accepts more.
     (r"\((null|empty)\) accepted here", "an empty value selects the default or changes nothing; OpenBao refuses it"),
+    (r" (\w*metadata|claim_mappings|default_extensions) \(empty\) clears", "an empty string is an empty map; OpenBao refuses it"),
+    (r"^auth/approle/role/{}/[\w-]+ \w+ \(empty list\) (clears|accepted here)", "an empty list of networks is a choice, as in a write of the whole role"),
+    (r"^pki/(config/cluster \w+ \((null|empty)\)|roles/{} ext_key_usage_oids \(only blanks\)) clears", "a setting that restricts nothing can be removed"),
+    (r"^auth/token/lookup token \(null\) clears", "null stands for the caller's own token, as an empty string does at both servers"),
     (r"accepted here: .*unconvertible type", "every list may be an array, and every map of strings may be name=value"),
     (r"^identity/\S+ \w+ \(padded\) accepted here", "items are trimmed in all lists; OpenBao does not trim these"),
     (r"^pki/config/acme allowed_(issuers|roles) .* accepted here", "ACME's issuers and roles are looked up only once ACME is enabled"),

@@ -126,7 +126,7 @@ ENDPOINTS = [
     stored(r"auth/token/roles/{}|auth/approle/role/{}|identity/(entity|group)/name/{}|identity/oidc/(assignment|scope|provider)/{}"),
     stored(r"auth/userpass/users/{}", {"password": "x"}),
     stored(r"auth/userpass/users/{}/(password|policies)", {"password": "x"}, "x", read_at="auth/userpass/users/x"),
-    stored(r"auth/approle/role/{}/(period|policies|role-id|secret-id-(bound-cidrs|num-uses|ttl)|token-[\w-]+)", {}, "fields"),
+    stored(r"auth/approle/role/{}/(bound-cidr-list|period|policies|role-id|secret-id-(bound-cidrs|num-uses|ttl)|token-[\w-]+)", {}, "fields"),
     stored(r"auth/jwt/config", {"jwt_validation_pubkeys": [PUBLIC_KEY]}),
     stored(r"auth/jwt/role/{}", {"role_type": "jwt", "user_claim": "sub", "bound_subject": "x", "bound_audiences": "x"}),
     stored(r"auth/cert/certs/{}", {"certificate": "<certificate>"}),
@@ -187,7 +187,7 @@ LEFT_OUT = {
     r"pki/(config/ca|.*/import.*|intermediate/(set-signed|cross-sign)|.*/sign-self-issued|.*/resign-crls|keys/generate/kms)|auth/cert/crls/{}"
     r"|transit/(restore.*|derive-key/{}|keys/{}/(csr|import.*|set-certificate))":
         "a valid request needs key material that was made for it",
-    r"auth/approle/role/{}/(bind-secret-id|bound-cidr-list)": "OpenBao describes the path, but does not serve it",
+    r"auth/approle/role/{}/bind-secret-id": "OpenBao describes the path, but does not serve it",
 }
 
 # Two valid items for a list, by the first pattern that matches the field's name.

@@ -41,6 +41,9 @@ def nulls() -> None:
     stores(user, {"password": "y", "ttl": None, "max_ttl": None, "period": None}, token_ttl=600, token_max_ttl=3600)
     refuses(user, {"bound_cidrs": "10.0.0.0/8", "token_bound_cidrs": None}, "would lift the limit")
 
+    write("auth/approle/role/web", secret_id_bound_cidrs="10.0.0.0/8")
+    refuses("auth/approle/role/web/secret-id-bound-cidrs", {"secret_id_bound_cidrs": None}, "delete this path")
+
     role = "auth/jwt/role/web"
     stores(role, JWT_ROLE | {"bound_claims": None, "claim_mappings": {"a": "b"}}, claim_mappings={"a": "b"})
     stores(role, JWT_ROLE | {"bound_claims": {"a": "x"}, "claim_mappings": None}, claim_mappings=None)
@@ -122,7 +125,7 @@ def main() -> None:
     keep_connections()
     for engine in ("pki", "ssh"):
         write(f"sys/mounts/{engine}", type=engine)
-    for method in ("userpass", "jwt", "kubernetes"):
+    for method in ("userpass", "approle", "jwt", "kubernetes"):
         write(f"sys/auth/{method}", type=method)
     for part in (nulls, defaults_of_hvac, lists, maps, counters, described_responses):
         part()

@@ -220,6 +220,13 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             if body.is_empty() || role.role_id.is_empty() {
                 return Err(Error::invalid(format!("missing {}", field.names()[0])));
             }
+            // As in Vault, a script whose variable is unset does not lift the limit.
+            let limits_networks = matches!(field, RoleField::SecretIdBoundCidrs | RoleField::BoundCidrList);
+            if limits_networks && body.values().any(|value| value.is_null() || *value == "") {
+                let message =
+                    format!("missing {}: to allow all networks, delete this path", field.names()[0]);
+                return Err(Error::Invalid(message));
+            }
             role.apply(given, &body)?;
             // OpenBao does not keep the capitals of policy names that are written at this path.
             if field == RoleField::Policies {
