@@ -15,18 +15,18 @@ use metrics::gauge;
 use crate::cluster::Cluster;
 use crate::disk::Unit;
 use crate::fair::Resource;
-use crate::health::{self, Problem};
+use crate::health::{self, Problem, failure_tolerance};
 use crate::metrics::{HEAVY_CALLER, LEASES, QUEUED, QUOTA_LEASES, QUOTA_LEASES_MAX};
 use crate::node::Node;
 use crate::raft::membership::guard::SYNC_HUNG;
-use crate::service::sys::autopilot::{Settings, failure_tolerance};
 
 fn flag(value: bool) -> f64 {
     if value { 1.0 } else { 0.0 }
 }
 
-/// Reads all gauges, just before they are written out.
-pub fn observe(node: &Node) {
+/// Reads all gauges, just before they are written out. A member that lacks more than `lag_entries_max` entries
+/// is not healthy.
+pub fn observe(node: &Node, lag_entries_max: u64) {
     let problems = health::problems(node);
     let has = |codes: &[&str]| problems.iter().any(|problem| codes.contains(&problem.code()));
     let cluster = node.cluster();
@@ -61,7 +61,7 @@ pub fn observe(node: &Node) {
                 .set(flag(!warning.findings(node, &cluster).is_empty()));
         }
         observe_audit_devices(node, &cluster);
-        observe_members(&cluster, problems.is_empty());
+        observe_members(&cluster, &healthy_members(&cluster, problems.is_empty(), lag_entries_max));
         observe_seals(&cluster);
         observe_queues(&cluster);
         observe_cluster(&cluster);
@@ -103,21 +103,20 @@ fn observe_audit_devices(node: &Node, cluster: &Cluster) {
 
 /// Returns the members that could take over now. A sealed node votes here, but it does not in Vault, so alert
 /// rules for Vault rely on it not counting.
-fn healthy_members(cluster: &Cluster, is_serving: bool) -> BTreeSet<u64> {
-    let entries_max = Settings::of(cluster).unwrap_or_default().max_trailing_logs;
+fn healthy_members(cluster: &Cluster, is_serving: bool, lag_entries_max: u64) -> BTreeSet<u64> {
     let is_healthy = |node_id: &u64| {
         if *node_id == cluster.node_id {
             return is_serving && !cluster.seal.is_sealed();
         }
         let Some(contact) = cluster.contacts.of(*node_id) else { return false };
-        let is_behind = cluster.lag_of(*node_id).is_some_and(|lag| lag.entries > entries_max);
+        let is_behind = cluster.lag_of(*node_id).is_some_and(|lag| lag.entries > lag_entries_max);
         let is_hung = contact.sync_latency >= Some(SYNC_HUNG);
         contact.is_reached() && !contact.sealed && contact.reasons.is_empty() && !is_behind && !is_hung
     };
     cluster.members().iter().map(|member| member.node_id).filter(is_healthy).collect()
 }
 
-fn observe_members(cluster: &Cluster, is_serving: bool) {
+fn observe_members(cluster: &Cluster, healthy: &BTreeSet<u64>) {
     let reaches = |node_id: u64| node_id == cluster.node_id || cluster.contacts.is_reached(node_id);
     let members = cluster.members();
     gauge!("conclave_majority").set(flag(!cluster.is_cut_off()));
@@ -125,13 +124,11 @@ fn observe_members(cluster: &Cluster, is_serving: bool) {
     gauge!("conclave_members").set(members.len() as f64);
     let reached = BTreeSet::from_iter(members.iter().map(|member| member.node_id).filter(|id| reaches(*id)));
     gauge!("conclave_members_reachable").set(reached.len() as f64);
-
-    let healthy = healthy_members(cluster, is_serving);
     gauge!("conclave_members_healthy").set(healthy.len() as f64);
 
     let quorum_sets = cluster.membership.quorum_sets();
     gauge!("conclave_raft_failure_tolerance").set(failure_tolerance(&quorum_sets, &reached) as f64);
-    gauge!("conclave_healthy_failure_tolerance").set(failure_tolerance(&quorum_sets, &healthy) as f64);
+    gauge!("conclave_healthy_failure_tolerance").set(failure_tolerance(&quorum_sets, healthy) as f64);
 
     let remote = cluster.remote_from(cluster.node_id);
     for member in members {

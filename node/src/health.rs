@@ -4,6 +4,8 @@
 //! and does not make this one unhealthy while it has a leader. Elections take much less time than
 //! [`crate::cluster::contacts::SILENCE_MAX`].
 
+use std::collections::BTreeSet;
+
 use conclave_api::cluster::node::NodeProblem;
 use conclave_proto::peer::Reason;
 
@@ -154,6 +156,13 @@ fn advice(node: &Node) -> Option<Advice> {
         return None;
     }
     node.comparisons.advice.lock().clone()
+}
+
+/// Returns how many nodes may be lost, whichever they are. In the middle of a membership change, every set of
+/// voters needs its majority.
+pub fn failure_tolerance(quorum_sets: &[BTreeSet<u64>], healthy: &BTreeSet<u64>) -> usize {
+    let spare = |set: &BTreeSet<u64>| set.intersection(healthy).count().saturating_sub(set.len() / 2 + 1);
+    quorum_sets.iter().map(spare).min().unwrap_or(0)
 }
 
 fn own_problems(node: &Node) -> Vec<Problem> {

@@ -9,7 +9,7 @@ use rustls::CertificateError;
 
 use crate::certificate::{Certificate, Reader, SEQUENCE, SUBJECT_ALT_NAME};
 use crate::explain::{unverified, wrong_name};
-use crate::names::{DNS, IP};
+use crate::names::{DNS, IP, address_of};
 
 /// Checks that the certificate is valid for a host name or an IP address.
 ///
@@ -40,12 +40,6 @@ pub fn verify_name(certificate: &[u8], host: &str) -> Result<(), CertificateErro
         }
     }
     Err(unverified(&wrong_name(host, &presented)))
-}
-
-/// Parses the 4 or 16 bytes of an IP address.
-pub fn address_of(bytes: &[u8]) -> Option<IpAddr> {
-    let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    short.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// Whether `text` is a host name, with or without a dot at its end. Unlike on the public web, labels may

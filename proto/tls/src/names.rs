@@ -8,7 +8,6 @@ use rustls::CertificateError::{self, BadEncoding};
 
 use crate::certificate::{Certificate, NAME_CONSTRAINTS, OID, Reader, SEQUENCE, SUBJECT_ALT_NAME};
 use crate::explain::broken_limit;
-use crate::host::address_of;
 
 const OTHER: u8 = 0xa0;
 const EMAIL: u8 = 0x81;
@@ -291,6 +290,12 @@ impl fmt::Display for Name<'_> {
             None => formatter.write_str("a name of an unknown form"),
         }
     }
+}
+
+/// Parses the 4 or 16 bytes of an IP address.
+pub fn address_of(bytes: &[u8]) -> Option<IpAddr> {
+    let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    short.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// Whether the text is empty, or is printable ASCII without an empty label. With a dot at its end, a name

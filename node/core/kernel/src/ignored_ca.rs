@@ -3,7 +3,6 @@
 //! New settings of that kind are refused, or the CA wins. Those that an earlier release has stored keep working,
 //! because an upgrade must cause no outage, and `doctor` reports them.
 
-use crate::Request;
 use crate::error::Error;
 use crate::finding::Finding;
 
@@ -51,11 +50,11 @@ impl IgnoredCa {
     /// Like [`IgnoredCa::check`], for a request that may be part of an import. An import is never refused,
     /// because the settings work at the other server.
     pub fn check_request(
-        request: &Request<'_>,
+        is_import: bool,
         written: Option<Self>,
         stored: Option<Self>,
     ) -> Result<Option<String>, Error> {
-        let accepted = if request.is_import { written.clone() } else { stored };
+        let accepted = if is_import { written.clone() } else { stored };
         Self::check(written, accepted)
     }
 

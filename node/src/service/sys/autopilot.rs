@@ -20,6 +20,7 @@ use super::membership::{role_name, zone_of};
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
+use crate::health::failure_tolerance;
 use crate::raft::membership::guard::{STATUS_TIMEOUT, SYNC_HUNG, is_disk_full, sync_latency};
 use crate::raft::{Member, Role};
 use crate::service::answer::Answer;
@@ -216,13 +217,6 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
         state.redundancy_zones.insert(zone.name, AutopilotZone { servers, voters: zone.voters });
     }
     Ok(Answer::data(&state, Shape::Envelope))
-}
-
-/// Returns how many nodes may be lost, whichever they are. In the middle of a membership change, every set of
-/// voters needs its majority.
-pub fn failure_tolerance(quorum_sets: &[BTreeSet<u64>], healthy: &BTreeSet<u64>) -> usize {
-    let spare = |set: &BTreeSet<u64>| set.intersection(healthy).count().saturating_sub(set.len() / 2 + 1);
-    quorum_sets.iter().map(spare).min().unwrap_or(0)
 }
 
 fn server_state(member: &Member, status: Option<&StatusResponse>, healthy: bool) -> AutopilotServer {

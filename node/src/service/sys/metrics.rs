@@ -8,6 +8,7 @@ use std::sync::Arc;
 use conclave_schema::{Either, Encode as _, Request, Response};
 use hyper::header::ACCEPT;
 
+use super::autopilot::Settings;
 use crate::failure::Failure;
 use crate::metrics::vault_counters::{self, INTERVAL, Summary};
 use crate::service::Service;
@@ -136,7 +137,8 @@ fn render_answer(service: &Service, call: &Call, extent: Extent) -> Result<Answe
     };
 
     let node = service.node();
-    gauges::observe(node);
+    let autopilot = node.cluster().and_then(|cluster| Settings::of(&cluster).ok()).unwrap_or_default();
+    gauges::observe(node, autopilot.max_trailing_logs);
     let text = node.prometheus.as_ref().map(metrics::render).unwrap_or_default();
     let text = match extent {
         Extent::All => text,

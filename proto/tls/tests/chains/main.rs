@@ -14,7 +14,7 @@ use conclave_tls::{Roots, Usage, Verify};
 use draft::{Chain, Draft, LEAF_KEY};
 use judges::{OpenBao, bao_command, openssl, pem};
 use rustls::client::danger::ServerCertVerifier as _;
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{ServerName, UnixTime};
 
 /// `CHAINS_SEED` is the seed of the first chain, and `CHAINS_COUNT` their number.
 #[test]
@@ -85,8 +85,13 @@ fn hosts_match_names_as_in_openbao() {
         let verify = Verify::named(Roots::from_pem(pem(&chain.trusted).as_bytes()).unwrap(), host).unwrap();
         let connected_to = "other.example".try_into().unwrap();
         let here = verify.verify_server_cert(&chain.shown[0], &[], &connected_to, &[], UnixTime::now());
-        let there = bao_command(&chain, host);
-        assert_eq!([here.is_ok(), there.is_ok()], [is_match; 2], "{names} for {host}: {here:?}, {there:?}");
+        assert_eq!(here.is_ok(), is_match, "{names} for {host}: {here:?}");
+
+        // OpenBao asks for the host in its handshake, and the test's server takes only names that rustls can parse.
+        if ServerName::try_from(host).is_ok() {
+            let there = bao_command(&chain, host);
+            assert_eq!(there.is_ok(), is_match, "{names} for {host} at OpenBao: {there:?}");
+        }
     }
 }
 

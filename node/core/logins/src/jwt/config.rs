@@ -284,7 +284,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let skip = given.skip_jwks_validation;
     let config = Config::of(given, found.as_ref().map(|found| &found.value), &mut warnings)?;
     let ignored_before = found.as_ref().and_then(|found| found.value.ignored_ca());
-    let ca_warning = IgnoredCa::check_request(request, config.ignored_ca(), ignored_before)?;
+    let ca_warning = IgnoredCa::check_request(request.is_import, config.ignored_ca(), ignored_before)?;
 
     match provider::check(&config, request.responses()) {
         Ok(()) => {}

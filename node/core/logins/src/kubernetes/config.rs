@@ -172,7 +172,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut config = Config::of(ConfigRequest::parse(request.body)?)?;
     let ignored_before = found.and_then(|found| found.value.ignored_ca());
-    let ca_warning = IgnoredCa::check_request(request, config.ignored_ca(), ignored_before)?;
+    let ca_warning = IgnoredCa::check_request(request.is_import, config.ignored_ca(), ignored_before)?;
 
     // Annotations stay off until the storage format is new enough, because a login at a node of an earlier
     // release would remove the metadata again.

@@ -162,7 +162,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     OldNames::default().apply(&mut config.params, body, &["policies"])?;
     config.settings.complete();
     config.check()?;
-    let ca_warning = IgnoredCa::check_request(request, config.ignored_ca(), ignored_before)?;
+    let ca_warning = IgnoredCa::check_request(request.is_import, config.ignored_ca(), ignored_before)?;
 
     let mut warnings = config.params.warnings(mount);
     for (applies, warning) in [
