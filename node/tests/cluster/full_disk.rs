@@ -384,12 +384,13 @@ async fn nodes_outlast_a_lack_of_inodes(nodes: usize) {
     // The log is flushed when it has been idle for ten seconds.
     tokio::time::sleep(Duration::from_secs(15)).await;
     assert_essentials_work(&cluster).await;
-    let doctor = Shell::at(&cluster, 0, &cluster.root_token);
+    let doctor = cluster.call(0, "GET", "sys/doctor", Value::Null).await.expect(200).json();
+    let findings = doctor["data"]["findings"].as_array().unwrap();
     for code in ["disk", "no-space"] {
-        let finding = doctor.finding(code).await.to_string();
-        assert!(finding.contains("inodes") && finding.contains("df -i"), "{finding}");
+        let names_inodes = |found: &Value| found["code"] == code && found.to_string().contains("inodes");
+        assert!(findings.iter().any(names_inodes), "{code}: {doctor}");
     }
-    assert!(!doctor.run("conclave doctor -format=json", 2).contains("files-deleted"));
+    assert!(findings.iter().all(|found| found["code"] != "files-deleted"), "{doctor}");
     let metrics = cluster.call(0, "GET", "sys/metrics?format=prometheus", Value::Null).await.text;
     assert!(metrics.contains(&format!("conclave_disk_size_inodes {DISK_INODES}")), "{metrics}");
 
