@@ -24,7 +24,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// Says that a disk has run out of this unit, as the predicate of a sentence about the disk.
+    /// Says that a disk has run out of this unit. The text follows the name of the disk in a message.
     pub fn describe_lack(self) -> &'static str {
         match self {
             Self::Bytes => "is full",
@@ -106,6 +106,46 @@ impl Space {
 /// zero, and some network file systems report more free inodes than they have.
 fn reported_inodes(free: u64, size: u64) -> Option<Supply> {
     (size > 0 && free <= size).then_some(Supply { unit: Unit::Inodes, free, size })
+}
+
+/// How short the disks of a cluster are, by the majority with the most room.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    /// Heavy writers and large values are refused.
+    Low,
+    /// New data is refused.
+    Full(Unit),
+}
+
+impl Shortage {
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Low => {
+                "the cluster's disks are nearly full, so it refuses large writes and its heaviest writers"
+            }
+            Self::Full(Unit::Bytes) => "the cluster's disks are full, so it refuses new data",
+            Self::Full(Unit::Inodes) => "the cluster's disks are out of inodes, so it refuses new data",
+        }
+    }
+
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Low | Self::Full(Unit::Bytes) => {
+                "Enlarge the disks, or delete data and purge it from the trash: 'conclave doctor' names what grows"
+            }
+            Self::Full(Unit::Inodes) => FREE_INODES,
+        }
+    }
+}
+
+/// Returns how many bytes audit files and backups may still take on a member's data disk. Half a margin more
+/// than the writers' is left, so that audit files give way before any write is refused. Returns `None` if the
+/// member reports a lack of inodes instead of its bytes.
+pub fn spare_bytes(disk: &DiskSpace) -> Option<i64> {
+    if disk.headroom_bytes == NO_INODES {
+        return None;
+    }
+    Some(disk.headroom_bytes.saturating_sub(disk.margin_bytes / 2 * 3))
 }
 
 /// The last measurement of a disk, and its trends. Requests never measure, because a disk may hang.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use conclave_kernel::{Error, Operation};
 use conclave_proto::error_code::ErrorCode;
 
-use crate::cluster::space::Shortage;
+use crate::disk::Shortage;
 
 /// How soon a client may try again when the cluster has no leader.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

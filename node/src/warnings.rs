@@ -8,9 +8,8 @@ use conclave_kernel::time::time_text;
 
 use crate::cluster::Cluster;
 use crate::cluster::clock::ACCEPT_COMMAND;
-use crate::cluster::space::Shortage;
 use crate::cluster::writers::Volume;
-use crate::disk::{MIB, Unit};
+use crate::disk::{MIB, Shortage, Unit};
 use crate::node::Node;
 
 /// This many recent logins from one address at one mount are a flood. The count halves every ten minutes, so

@@ -12,7 +12,7 @@ use conclave_proto::peer::DiskSpace;
 use parking_lot::Mutex;
 
 use super::Cluster;
-use crate::disk::{FREE_INODES, Unit};
+use crate::disk::{Shortage, Unit};
 
 /// The headroom that a node reports if it has free bytes, but too few inodes. Releases that do not measure
 /// inodes take it for a full disk.
@@ -25,45 +25,6 @@ const POSITIONS_MAX: usize = 8;
 /// How many measurements must find this node's disk full before it knows whether the others' disks are full
 /// too.
 const FULL_ROUNDS: u64 = 4;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shortage {
-    /// Heavy writers and large values are refused.
-    Low,
-    /// New data is refused.
-    Full(Unit),
-}
-
-impl Shortage {
-    pub fn describe(self) -> &'static str {
-        match self {
-            Self::Low => {
-                "the cluster's disks are nearly full, so it refuses large writes and its heaviest writers"
-            }
-            Self::Full(Unit::Bytes) => "the cluster's disks are full, so it refuses new data",
-            Self::Full(Unit::Inodes) => "the cluster's disks are out of inodes, so it refuses new data",
-        }
-    }
-
-    pub fn remedy(self) -> &'static str {
-        match self {
-            Self::Low | Self::Full(Unit::Bytes) => {
-                "Enlarge the disks, or delete data and purge it from the trash: 'conclave doctor' names what grows"
-            }
-            Self::Full(Unit::Inodes) => FREE_INODES,
-        }
-    }
-}
-
-/// Returns how many bytes audit files and backups may still take on a member's data disk. Half a margin more
-/// than the writers' is left, so that audit files give way before any write is refused. Returns `None` if the
-/// member reports a lack of inodes instead of its bytes.
-pub fn spare_bytes(disk: &DiskSpace) -> Option<i64> {
-    if disk.headroom_bytes == NO_INODES {
-        return None;
-    }
-    Some(disk.headroom_bytes.saturating_sub(disk.margin_bytes / 2 * 3))
-}
 
 pub struct SpaceLimits {
     own: Mutex<Option<DiskSpace>>,

@@ -16,8 +16,8 @@ use conclave_storage::{StateView, StorageError};
 
 use crate::backup::slot::Slot;
 use crate::cluster::Cluster;
-use crate::cluster::space::Shortage;
 use crate::cluster::writers::Writer;
+use crate::disk::Shortage;
 use crate::failure::Failure;
 use crate::service::call::Call;
 use crate::service::queueing::caller_of;
