@@ -12,7 +12,7 @@ use conclave_tls::{Identity, Roots, Verify};
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::address::Address;
-use crate::client::Client;
+use crate::client::{Client, Connector};
 use crate::environment::{Environment, split_addresses};
 use crate::error::Error;
 use crate::offline::OfflineCache;
@@ -322,9 +322,6 @@ impl Builder {
 fn unusable(setting: &'static str) -> impl Fn(conclave_tls::Error) -> Error {
     move |error| Error::Configuration(format!("{setting} cannot be used: {error}"))
 }
-
-/// Makes HTTP clients that have the same settings, and share no connection.
-pub(crate) type Connector = Arc<dyn Fn() -> Result<reqwest::Client, Error> + Send + Sync>;
 
 fn connector(verify: Verify, identity: Option<&Identity>, local: bool) -> Connector {
     // Install the process-wide TLS provider. Programs that link this library may rely on it for their own

@@ -14,7 +14,6 @@ use tokio::time::timeout;
 use crate::address::{Address, EncodedPath};
 use crate::answer::{Answer, access_ttl};
 use crate::attempt::{Attempt, Failure};
-use crate::builder::Connector;
 use crate::error::{Error, NodeFailure, Outcome};
 use crate::intercept::{Interceptor, Outgoing};
 use crate::offline::OfflineCache;
@@ -29,6 +28,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// serves by then, the offline cache answers.
 const OFFLINE_DELAY: Duration = Duration::from_secs(1);
 const LINEARIZABLE: &str = "linearizable";
+
+/// Makes HTTP clients that have the same settings, and share no connection.
+pub(crate) type Connector = Arc<dyn Fn() -> Result<reqwest::Client, Error> + Send + Sync>;
 
 /// A client of a cluster. Cloning is cheap, and clones share their connections.
 #[derive(Clone)]

@@ -6,6 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{SmallDisk, on_small_disks};
+use crate::accidents::unseal;
 use crate::doctor::Shell;
 use crate::harness::{Cluster, eventually};
 
@@ -31,8 +32,10 @@ fn verify(shell: &Shell, folder: &Path) -> String {
 /// One node, whose audit folder is a small disk.
 async fn with_audit_disk() -> Option<(Cluster, SmallDisk)> {
     let disk = SmallDisk::mount()?;
-    let cluster = Cluster::start_with(1, &[("CONCLAVE_AUDIT_DIR", disk.folder.path().to_str().unwrap())]);
-    cluster.wait_for_newest_format().await;
+    let mut cluster = Cluster::start(1);
+    cluster.stop(0).await;
+    cluster.restart_with(0, &["--audit-dir", disk.folder.path().to_str().unwrap()]);
+    unseal(&cluster, 0).await;
     Some((cluster, disk))
 }
 
