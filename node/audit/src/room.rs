@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::rotation::{self, Surplus};
 
 const MIB: u64 = 1024 * 1024;
-/// A log of at most this size keeps its files, so that whoever fills the disk with something else does not
+/// A log of at most this size keeps its files, so that a client that fills the disk with other data does not
 /// erase the records of that. On a small disk the limit is lower.
 const SMALL_LOG_BYTES_MAX: u64 = 16 * MIB;
 const SMALL_LOG_BYTES_MIN: u64 = MIB / 8;

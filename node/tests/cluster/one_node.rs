@@ -113,7 +113,7 @@ async fn only_the_node_that_is_named_acts() {
     let shell = Shell::at(&cluster, 0, &cluster.root_token);
     let list = list_of(&cluster);
 
-    // The server refuses a request for another node, whoever has passed it on.
+    // The server refuses a request that is meant for another node.
     let misdirected = cluster.try_call(0, "PUT", "sys/seal", Value::Null, &[("X-Conclave-Node", "n2")]).await;
     assert!(misdirected.unwrap().expect(400).errors().contains("has reached n1"));
 
