@@ -1269,6 +1269,7 @@ export type RightsChange = {
 export type SealStatus = {
   cluster_id?: string;
   cluster_name?: string;
+  commands?: string[];
   hold?: HoldStatus;
   initialized: boolean;
   migration: boolean;
