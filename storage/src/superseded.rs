@@ -1,9 +1,11 @@
 //! Reads the data that a node has set aside because its cluster has gone on with another history.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::cache_budget::CacheBudget;
 use crate::chunk::{Chunk, ExpiryFloor};
+use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::format;
 use crate::log_store::{LogReader, READ_BYTES_MAX};
@@ -17,13 +19,16 @@ pub struct SupersededStore(Opened);
 
 impl SupersededStore {
     /// Opens the folder, and applies all remaining entries of its log. It is no longer known which of them
-    /// were committed, and any of them may have been acknowledged.
-    pub fn open(folder: &Path) -> Result<Self, StorageError> {
+    /// were committed, and any of them may have been acknowledged. `disk` is that of a simulation.
+    pub fn open(folder: &Path, disk: Option<Arc<dyn Disk>>) -> Result<Self, StorageError> {
         if format::of(folder)?.is_none() {
             return Err(StorageError::damaged("the file FORMAT is missing"));
         }
 
-        let store = Self(Store::open(folder, &Options { cache: CacheBudget::SMALLEST })?);
+        let store = Self(match disk {
+            None => Store::open(folder, &Options { cache: CacheBudget::SMALLEST })?,
+            Some(disk) => Store::open_with_disk(folder, disk)?,
+        });
         let shared = store.0.reader.shared();
         let (state, first) = (shared.state(), shared.applied_index() + 1);
         if store.first_index() > first {

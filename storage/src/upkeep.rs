@@ -71,6 +71,12 @@ impl Upkeep {
             let _deleted_or_failing = files::sync_file(&rocks.path().join(high_water::FILE));
         }
 
+        // Only the state shows which entries are committed. A restored machine snapshot needs that knowledge
+        // to win against older ones, so the state is synced within a round of each write.
+        if has_room && self.idle_rounds <= 1 {
+            let _next_write_reports_it = self.reader.shared().state().db().sync();
+        }
+
         let mut restored = self.guard()?;
 
         if has_room

@@ -1,4 +1,4 @@
-//! Drills for clusters that span sites: an operator loses, switches and promotes sites while clients work at every node.
+//! Drills: an operator loses, switches and promotes sites while clients work at every node, or restores machines.
 //!
 //! They use only the API, and run on a [`Testbed`]: simulated nodes in `make sim`, real ones in `make chaos`.
 
@@ -8,6 +8,7 @@ mod operator;
 mod placement;
 mod plan;
 mod promotion;
+mod restores;
 mod testbed;
 
 pub use findings::{Findings, Miss};
@@ -23,6 +24,7 @@ pub fn run(plan: &Plan, testbed: &mut dyn Testbed) -> Findings {
         Drill::Promotion => promotion::there_and_back,
         Drill::DisturbedPromotion => promotion::disturbed,
         Drill::RivalPromotions => promotion::rivals,
+        Drill::Restores => restores::machines,
         Drill::CrashedPromotion => promotion::crashed,
     };
 

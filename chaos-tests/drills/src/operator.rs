@@ -134,6 +134,11 @@ impl<'a> Operator<'a> {
         nodes.iter().try_for_each(|node| self.testbed.kill(*node))
     }
 
+    pub fn start(&mut self, node: usize) -> Result<()> {
+        self.killed.retain(|other| *other != node);
+        self.testbed.start(node)
+    }
+
     pub fn start_all(&mut self) -> Result<()> {
         self.killed.drain(..).try_for_each(|node| self.testbed.start(node))
     }

@@ -15,15 +15,18 @@ pub enum Drill {
     Promotion,
     DisturbedPromotion,
     RivalPromotions,
+    /// Machines are restored from snapshots. All are at one site.
+    Restores,
     /// For a testbed that ends and restarts nodes at a fail point. No seed draws it.
     CrashedPromotion,
 }
 
 impl Drill {
     /// The drills that seeds take in turns.
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Spares,
         Self::Promotion,
+        Self::Restores,
         Self::ThreeSites,
         Self::DisturbedPromotion,
         Self::Switch,
@@ -38,6 +41,7 @@ impl Drill {
             Self::Promotion => "promotion",
             Self::DisturbedPromotion => "disturbed-promotion",
             Self::RivalPromotions => "rival-promotions",
+            Self::Restores => "restores",
             Self::CrashedPromotion => "crashed-promotion",
         }
     }
@@ -84,6 +88,8 @@ impl Plan {
             Drill::Switch | Drill::Promotion | Drill::DisturbedPromotion | Drill::CrashedPromotion => {
                 ["aaa", "bbb", ""]
             }
+            Drill::Restores if random::next(&mut random).is_multiple_of(4) => ["aaaaa", "", ""],
+            Drill::Restores => ["aaa", "", ""],
             Drill::RivalPromotions => ["a", "bbbccc", ""],
         };
 

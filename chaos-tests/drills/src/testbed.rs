@@ -74,6 +74,17 @@ pub trait Testbed {
     /// Starts a node that was killed, and makes sure that it gets unsealed.
     fn start(&mut self, node: usize) -> Result<()>;
 
+    /// Gives a running node the key shares, if the cluster has no automatic seal.
+    fn unseal(&mut self, node: usize) -> Result<()>;
+
+    /// Copies the disk of a running node at one moment. `number` names the copy.
+    fn snapshot(&mut self, node: usize, number: usize) -> Result<()>;
+
+    /// Puts a copy in the place of a killed node's disk.
+    fn restore(&mut self, node: usize, number: usize) -> Result<()>;
+
+    fn api_addr(&self, node: usize) -> String;
+
     /// Returns whether a fenced node sets its data aside. If not, the testbed gives the node an empty disk.
     fn keeps_superseded_data(&self) -> bool;
 }

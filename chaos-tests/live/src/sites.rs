@@ -1,6 +1,6 @@
 //! Runs a drill on real servers, with long wires between their sites.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::sync_channel;
@@ -13,6 +13,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::availability::stalls::{self, STARVED, Sample};
 use crate::cluster::{Cluster, Health, NON_VOTER, SPARE, Variable, Way};
+use crate::disk::damage::copy;
 use crate::invariant::secrecy::Canary;
 use crate::invariant::{audit_logs, states};
 use crate::net::{Cuts, Net, Wire};
@@ -142,6 +143,10 @@ struct Sites {
 }
 
 impl Sites {
+    fn snapshot_folder(&self, number: usize) -> PathBuf {
+        self.cluster.folder().join(format!("snapshot-{number}"))
+    }
+
     fn restart_crashed(&mut self, way: Way) -> Result<()> {
         for node in 0..self.cluster.nodes() {
             let crashed = self.cluster.has_crashed(node, way, Random::part(self.seed, node as u64));
@@ -227,6 +232,28 @@ impl Testbed for Sites {
             }
         });
         Ok(())
+    }
+
+    fn unseal(&mut self, node: usize) -> Result<()> {
+        // The node may have stopped waiting for shares meanwhile. If it still waits, it says so again.
+        let _refused = Handle::current().block_on(self.cluster.unseal(node));
+        Ok(())
+    }
+
+    fn snapshot(&mut self, node: usize, number: usize) -> Result<()> {
+        self.cluster.halt(node)?;
+        Handle::current().block_on(self.cluster.rest(node))?;
+        copy(&self.cluster.data(node), &self.snapshot_folder(number))?;
+        self.cluster.resume(node)
+    }
+
+    fn restore(&mut self, node: usize, number: usize) -> Result<()> {
+        std::fs::remove_dir_all(self.cluster.data(node))?;
+        copy(&self.snapshot_folder(number), &self.cluster.data(node))
+    }
+
+    fn api_addr(&self, node: usize) -> String {
+        self.cluster.url(node)
     }
 
     fn keeps_superseded_data(&self) -> bool {

@@ -130,6 +130,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         Bug::OldSiteNotFenced | Bug::EpochsMixed | Bug::PromotedWhileAnswering | Bug::PromotedFromBehind => {
             vec![Way::Drill("promotion")]
         }
+        Bug::DataNotCompared | Bug::LostWritesDeleted => vec![Way::Drill("restores")],
         Bug::MemoryLeaked => vec![Way::Soak],
         Bug::ObjectsUnprotected => vec![OBJECTS],
         Bug::CrlUnguarded

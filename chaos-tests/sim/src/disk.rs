@@ -101,7 +101,7 @@ impl SimDisk {
         Arc::new(Handle(Arc::clone(self)))
     }
 
-    /// Returns another disk with the same content. No process may have this disk open.
+    /// Returns another disk with the same content.
     pub fn copy(&self) -> Arc<Self> {
         let state = State { slowness_us: 0, ..self.state.lock().clone() };
         Arc::new(Self { state: Mutex::new(state), bug: self.bug })

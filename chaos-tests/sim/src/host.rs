@@ -196,16 +196,16 @@ impl Host {
         Ok(())
     }
 
-    /// Copies the data of a server that is down. The copy replaces the previous one.
-    pub fn copy_data(&self) -> Result<Arc<SimDisk>> {
-        replace_folder(&self.directory.with_extension("copy"), &self.directory)?;
+    /// Copies the machine's data. The copy replaces an earlier one with the same number.
+    pub fn copy_data(&self, number: usize) -> Result<Arc<SimDisk>> {
+        replace_folder(&self.directory.with_extension(format!("copy{number}")), &self.directory)?;
         Ok(self.disk.copy())
     }
 
-    /// Gives a server that is down the data of the last [`Host::copy_data`].
-    pub fn put_back(&mut self, copy: Arc<SimDisk>) -> Result<()> {
+    /// Gives a server that is down the data that [`Host::copy_data`] has copied under this number.
+    pub fn put_back(&mut self, number: usize, copy: Arc<SimDisk>) -> Result<()> {
         self.disk = copy;
-        replace_folder(&self.directory, &self.directory.with_extension("copy"))
+        replace_folder(&self.directory, &self.directory.with_extension(format!("copy{number}")))
     }
 
     /// Starts the server on what the disk holds. The server takes part in its cluster once it has asked the

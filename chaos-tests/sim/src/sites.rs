@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::disk::SimDisk;
 use crate::fleet::Fleet;
-use crate::host::{EPOCH_MS, Host, Settings, Slot};
+use crate::host::{EPOCH_MS, Host, Settings, Slot, name};
 use crate::invariants::Invariants;
 use crate::random::Dice;
 use crate::request;
@@ -33,6 +33,7 @@ struct Sites {
     waiting: Vec<(Slot, SyncSender<Response>)>,
     /// Each epoch is checked separately. The key is the epoch's number and founder.
     invariants: BTreeMap<(u64, u64), Invariants>,
+    snapshots: BTreeMap<usize, Arc<SimDisk>>,
 }
 
 /// Runs the drill. Returns its findings, and a hash of the traffic.
@@ -41,11 +42,15 @@ pub fn run(seed: u64, plan: &Plan, directory: &Path) -> Result<(Findings, u64)> 
     let mut fleet = Fleet::new(&mut dice, directory, plan.nodes.len() as u64, "")?;
     fleet.net.set_sites(plan.nodes.iter().map(|(zone, _)| *zone).collect(), plan.round_trip_us);
 
-    let settings = Settings {
+    let mut settings = Settings {
         snapshot_after_entries: dice.range(100, 400),
         entries_kept: *dice.pick(&[200, RaftOptions::default().entries_kept]),
         waits_as_default: true,
     };
+    // This drill writes little, and must also meet logs whose common part is purged.
+    if plan.drill == Drill::Restores && dice.chance(300) {
+        (settings.snapshot_after_entries, settings.entries_kept) = (30, 30);
+    }
     for (host, (zone, suffrage)) in fleet.hosts.iter_mut().zip(&plan.nodes) {
         host.zone = zone.to_string();
         host.stale_fallback = Duration::from_secs(STALE_S);
@@ -54,13 +59,20 @@ pub fn run(seed: u64, plan: &Plan, directory: &Path) -> Result<(Findings, u64)> 
             Suffrage::NonVoter => Stored::NonVoter,
             Suffrage::Spare => Stored::Spare,
         };
+        host.rejoins = plan.drill == Drill::Restores;
         // This drill's time limit for a takeover leaves no room for a slow sync as a second fault.
         if plan.drill == Drill::ThreeSites {
             host.disk.make_steady();
         }
     }
 
-    let mut sites = Sites { fleet, settings, waiting: Vec::new(), invariants: BTreeMap::new() };
+    let mut sites = Sites {
+        fleet,
+        settings,
+        waiting: Vec::new(),
+        invariants: BTreeMap::new(),
+        snapshots: BTreeMap::new(),
+    };
     sites.start(0)?;
     sites.set_up("sys/init", &json!({}))?;
     sites.set_up("sys/mounts/secret", &json!({ "type": "kv", "options": { "version": "2" } }))?;
@@ -118,6 +130,11 @@ impl Testbed for Sites {
 
     fn tick(&mut self) -> Result<()> {
         self.fleet.tick()?;
+        // Restored disks break Raft's invariants on purpose. Their drill judges by the API alone.
+        if !self.snapshots.is_empty() {
+            return self.deliver_answers();
+        }
+
         let Fleet { now_us, hosts, dice, .. } = &mut self.fleet;
         for node in 0..hosts.len() {
             let host = &hosts[node];
@@ -191,6 +208,29 @@ impl Testbed for Sites {
 
     fn start(&mut self, node: usize) -> Result<()> {
         self.fleet.hosts[node].start(&self.settings, self.fleet.now_us)
+    }
+
+    fn unseal(&mut self, _node: usize) -> Result<()> {
+        // Simulated nodes have a key file.
+        Ok(())
+    }
+
+    fn snapshot(&mut self, node: usize, number: usize) -> Result<()> {
+        self.snapshots.insert(number, self.fleet.hosts[node].copy_data(number)?);
+        Ok(())
+    }
+
+    fn restore(&mut self, node: usize, number: usize) -> Result<()> {
+        // A snapshot of a virtual machine's disk lacks what the machine had not synced.
+        let disk = self.snapshots[&number].copy();
+        if self.fleet.dice.chance(500) {
+            disk.cut_power();
+        }
+        self.fleet.hosts[node].put_back(number, disk)
+    }
+
+    fn api_addr(&self, node: usize) -> String {
+        format!("http://{}", name(self.fleet.hosts[node].node_id))
     }
 
     fn keeps_superseded_data(&self) -> bool {

@@ -51,6 +51,7 @@ const AVAILABILITY_EVERY: u64 = 3;
 /// One in this many seeds also runs a drill of sites. This number must have no divisor in common with the
 /// number of drills, so that every drill gets its turn.
 const SITES_EVERY: u64 = 11;
+const RESTORES_EVERY: u64 = 13;
 
 /// The parameters of one seed's run.
 #[derive(Debug, Clone, Copy)]
@@ -134,6 +135,10 @@ pub fn run(plan: Plan, directory: &Path) -> Result<Report> {
     }
     if plan.only_sites || is_due(&report, SITES_EVERY) {
         run_drill(plan, &directory.join("sites"), &mut report)?;
+    }
+    if is_due(&report, RESTORES_EVERY) {
+        let restores = Plan { drill: Some(conclave_drills::Drill::Restores), ..plan };
+        run_drill(restores, &directory.join("restores"), &mut report)?;
     }
     Ok(report)
 }

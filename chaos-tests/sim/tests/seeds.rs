@@ -119,8 +119,26 @@ fn each_of_two_sites_is_promoted_and_fences_the_other() {
 }
 
 #[test]
+fn restored_machines_become_one_cluster_that_serves_or_lists_every_write() {
+    let mut missing = vec![
+        "a cluster was recovered from its newest data",
+        "writes that a restore had lost were listed",
+        "an operator ordered a recovery",
+    ];
+    for seed in 1..=40 {
+        let report = run(seed, TROUBLE_MS, &["--only-sites", "--drill=restores"]);
+        assert_eq!(report["violation"], Value::Null, "seed {seed}");
+        missing.retain(|event| report["sites"][event].is_null());
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed had {missing:?}");
+}
+
+#[test]
 fn all_drills_of_sites_are_clean_and_repeatable() {
-    let reports: Vec<_> = (6..12).map(|seed| drill(seed, &[])).collect();
+    let reports: Vec<_> = (6..13).map(|seed| drill(seed, &[])).collect();
     assert_eq!(reports[3], drill(9, &[]));
 }
 

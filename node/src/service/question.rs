@@ -154,7 +154,7 @@ impl Service {
             Question::Admit(request) => sys::seal_admission::decide(&self.node, request).await,
             Question::SupersededFolders => {
                 let cluster = self.cluster().map_err(reason)?;
-                sys::lost::folders_here(&cluster, &self.node.config.data_dir).map_err(reason)
+                sys::lost::folders_here(&self.node, &cluster).map_err(reason)
             }
             Question::DeleteSuperseded { folder } => {
                 sys::lost::delete_here(&self.node.config.data_dir, &folder)

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::failure::Failure;
 use crate::jobs::Job;
-use crate::node::aside::Note;
+use crate::node::aside::{self, Note};
 use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::Service;
 use crate::service::sys::lost::folder::{self, Folder};
@@ -32,16 +32,22 @@ const DONE_FILE: &str = "REVOCATIONS-REPEATED";
 pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let mut done = BTreeSet::new();
     let mut pause = PAUSE;
+    let mut next_attempt = Instant::now();
     loop {
-        tick(&cluster, pause).await;
+        tick(&cluster, PAUSE).await;
+        if let Ok(folders) = run_blocking(|| aside::folders(&service.node().config.data_dir)) {
+            *cluster.files.set_aside.lock() = folders;
+        }
         let mut folders = cluster.files.set_aside.lock().clone();
         cluster.files.with_lost_writes.lock().retain(|folder| folders.contains(folder));
+
         folders.retain(|folder| !done.contains(folder));
         if folders.is_empty() {
             job.succeed();
             continue;
         }
-        if cluster.seal.is_sealed()
+        if Instant::now() < next_attempt
+            || cluster.seal.is_sealed()
             || cluster.read_index.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err()
         {
             continue;
@@ -54,6 +60,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
                     job.fail(error);
                     cluster.files.with_lost_writes.lock().insert(folder);
                     pause = PAUSE_MAX.min(pause * 2);
+                    next_attempt = Instant::now() + pause;
                 }
             }
         }
@@ -69,7 +76,7 @@ async fn examine(service: &Service, cluster: &Cluster, name: &str) -> Result<(),
 
     // An operator drops the old site's data after a promotion, so that is kept in any case.
     let (is_of_old_site, is_redundant) = run_blocking(|| {
-        let opened = Folder::open(cluster, data_dir, name)?;
+        let opened = Folder::open(service.node(), cluster, name)?;
         Ok::<_, Failure>((opened.is_of_old_site, opened.is_redundant()?))
     })?;
     if is_redundant && !is_of_old_site {

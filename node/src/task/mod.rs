@@ -145,10 +145,9 @@ fn begin_for_member(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     if node().prometheus.is_some() {
         // This task has the finding `files-deleted`.
         tasks.spawn(own("guarding the data directory"), |_| storage::guard_files(node(), cluster()));
-        tasks
-            .spawn(own("repeating lost revocations"), |job| lost_revocations::run(job, service(), cluster()));
         tasks.spawn(own("freeing disk space"), |job| storage::reclaim_space(job, node(), cluster()));
     }
+    tasks.spawn(own("repeating lost revocations"), |job| lost_revocations::run(job, service(), cluster()));
 
     // These tasks have the findings `lag`, `node-down`, `node-sealed` and `not-serving`.
     tasks.spawn(own("measuring the node's lag"), |_| behind::run(cluster()));

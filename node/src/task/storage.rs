@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::disk::Supply;
 use crate::jobs::{Job, JobError};
-use crate::node::{Node, aside};
+use crate::node::Node;
 
 const GUARD_PAUSE: Duration = Duration::from_secs(1);
 const RECLAIM_PAUSE: Duration = Duration::from_secs(4);
@@ -24,9 +24,6 @@ pub async fn guard_files(node: Arc<Node>, cluster: Arc<Cluster>) {
             move || {
                 cluster.files.round();
                 restore_identity(&node, &cluster);
-                if let Ok(folders) = aside::folders(&node.config.data_dir) {
-                    *cluster.files.set_aside.lock() = folders;
-                }
             }
         };
         let _stopping = spawn_blocking(round).await;

@@ -450,6 +450,14 @@ bugs! {
         needs "a promotion while the first site works"
         breaks "A zone is promoted although the voters still answer."
         caught by Refusal;
+    DataNotCompared "data-not-compared" on Cluster
+        needs "most machines restored from different moments"
+        breaks "Restored nodes never choose the newest data among themselves."
+        caught by Availability;
+    LostWritesDeleted "lost-writes-deleted" on Cluster
+        needs "a node that returns to a restored majority which has served writes"
+        breaks "The data that a node has set aside is deleted, although only it has some writes."
+        caught by LostWrites;
     PromotedFromBehind "promoted-from-behind" on Cluster
         needs "a promotion of a zone in which one node lags"
         breaks "A promotion begins from the zone's shortest log."

@@ -67,7 +67,7 @@ async fn an_empty_directory_a_running_node_and_a_stranger_to_the_log_are_refused
 #[tokio::test]
 async fn superseded_data_shows_the_entries_that_were_never_applied() {
     let directory = tempfile::tempdir().unwrap();
-    assert!(matches!(SupersededStore::open(directory.path()), Err(StorageError::Damaged(_))));
+    assert!(matches!(SupersededStore::open(directory.path(), None), Err(StorageError::Damaged(_))));
     let mut opened = open(directory.path());
     opened.log.save_vote(&vote(1)).await.unwrap();
     let entries =
@@ -77,7 +77,7 @@ async fn superseded_data_shows_the_entries_that_were_never_applied() {
     drop(opened);
 
     for _ in 0..2 {
-        let store = SupersededStore::open(directory.path()).unwrap();
+        let store = SupersededStore::open(directory.path(), None).unwrap();
         assert_eq!((store.last().unwrap(), store.reader().applied_time_ms()), (Some(log_id(1, 2)), 9));
         assert_eq!(get(store.reader(), "a").unwrap().sealed, b"2"[..]);
     }

@@ -224,12 +224,12 @@ impl Churn {
         self.schedule.crash(self.fleet.now_us + self.dice.range(RESTART_US.0, RESTART_US.1), host, false);
         if let Some(copy) = noticed.and_then(|machine| self.copies.remove(&machine)) {
             tracing::info!(n = host.node_id, "an older copy is put back");
-            host.put_back(copy.disk)?;
+            host.put_back(0, copy.disk)?;
             self.invariants.forget(host.node_id);
             self.rolled_back.insert(raft_id);
             self.counts.older_copies += 1;
         } else {
-            self.copies.insert(machine, OlderCopy { disk: host.copy_data()?, raft_id, starts, voters });
+            self.copies.insert(machine, OlderCopy { disk: host.copy_data(0)?, raft_id, starts, voters });
         }
         Ok(())
     }

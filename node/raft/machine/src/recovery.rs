@@ -10,6 +10,7 @@
 #[cfg(test)]
 mod tests;
 
+use conclave_faults::plant;
 use conclave_proto::log::LogId;
 use conclave_proto::peer::{DataReport, DataSummary, Epoch, Participation, Timeline};
 
@@ -52,6 +53,8 @@ pub enum Verdict<'a> {
 
 impl Survey {
     pub fn verdict(&self) -> Verdict<'_> {
+        plant!(DataNotCompared => return Verdict::Continue);
+
         // A promotion has rules of its own, and ends by itself.
         if self.reports().any(|report| report.participation() == Participation::Promoting) {
             return Verdict::Continue;

@@ -34,6 +34,7 @@ use crate::cluster::{Cluster, long_read};
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::fair::Resource;
+use crate::node::Node;
 use crate::raft::roster::epoch;
 use crate::registry::{METHODS, RECORD_TYPES};
 use crate::service::answer::Answer;
@@ -79,12 +80,14 @@ pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answe
 }
 
 /// Returns this node's part of the overview.
-pub fn folders_here(cluster: &Cluster, data_dir: &Path) -> Result<Value, Failure> {
-    let describe = |folder: String| match Folder::open(cluster, data_dir, &folder) {
+pub fn folders_here(node: &Node, cluster: &Cluster) -> Result<Value, Failure> {
+    let describe = |folder: String| match Folder::open(node, cluster, &folder) {
         Ok(opened) => LostFolderSummary { folder, extent: Some(opened.extent()), error: None },
         Err(failure) => LostFolderSummary { folder, extent: None, error: Some(failure.messages().concat()) },
     };
-    run_blocking(|| Ok(Vec::from_iter(folder::names(data_dir)?.into_iter().map(describe)).to_json()))
+    run_blocking(|| {
+        Ok(Vec::from_iter(folder::names(&node.config.data_dir)?.into_iter().map(describe)).to_json())
+    })
 }
 
 pub async fn delete(
@@ -294,7 +297,7 @@ fn copy(
 
 /// Opens a folder, and a barrier with the folder's own keys.
 async fn open(service: &Service, cluster: &Cluster, name: &str) -> Result<(Folder, Barrier), Failure> {
-    let folder = run_blocking(|| Folder::open(cluster, &service.node().config.data_dir, name))?;
+    let folder = run_blocking(|| Folder::open(service.node(), cluster, name))?;
     cluster.refresh_keys()?;
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use conclave_api::cluster::site::LostFolderExtent;
 use conclave_core::lost::Cut;
+use conclave_faults::plant;
 use conclave_kernel::View;
 use conclave_kernel::time::time_text;
 use conclave_kernel::view::{Cursor, Record, ViewError};
@@ -17,6 +18,7 @@ use conclave_storage::{StateView, StorageError};
 use crate::backup::slot::{RestoreMarker, Slot};
 use crate::cluster::{Cluster, history, record};
 use crate::failure::Failure;
+use crate::node::Node;
 use crate::node::aside::{self, Note};
 use crate::raft::comparison::timeline;
 use crate::raft::roster::epoch;
@@ -94,10 +96,11 @@ pub struct Folder {
 }
 
 impl Folder {
-    pub fn open(cluster: &Cluster, data_dir: &Path, name: &str) -> Result<Self, Failure> {
-        let path = path_of(data_dir, name)?;
+    pub fn open(node: &Node, cluster: &Cluster, name: &str) -> Result<Self, Failure> {
+        let path = path_of(&node.config.data_dir, name)?;
         let departure = epoch::departure_at(&path).map_err(unusable)?.unwrap_or_default();
-        let store = when_free(|| SupersededStore::open(&path))?;
+        let disk = node.environment.as_ref().map(|given| &given.disk);
+        let store = when_free(|| SupersededStore::open(&path, disk.cloned()))?;
         let marker = store
             .reader()
             .view(|view| RestoreMarker::load(&SlotView { view, slot: Slot::First }))
@@ -132,6 +135,7 @@ impl Folder {
 
     /// Whether the cluster is proven to have every write that the folder has.
     pub fn is_redundant(&self) -> Result<bool, Failure> {
+        plant!(LostWritesDeleted => return Ok(true));
         if self.index <= self.cut_index {
             return Ok(true);
         }
