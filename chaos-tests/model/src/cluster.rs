@@ -159,17 +159,7 @@ impl Cluster {
                 require(self.budget.elections > 0)?;
                 self.idle(id)?.step(bounds, true);
             }
-            Event::GetPreVote(voter) => {
-                let asker = self.node(id);
-                require(asker.machine.is_canvassing() && asker.raft.effective().voters.contains(voter))?;
-                require(self.node(voter).epoch.admits(asker.epoch.active()))?;
-                let last = Some(asker.raft.last());
-                let asked = self.idle(voter)?;
-                // A refusal is a move too, because it can begin the voter's precedence.
-                if asked.machine.grants_pre_vote(&asked.situation(bounds, true), id, last) {
-                    self.idle(id)?.machine.count_pre_vote(voter);
-                }
-            }
+            Event::GetPreVote(voter) => self.get_pre_vote(id, voter, bounds)?,
             Event::MeasureDistance(distance) => {
                 spend(&mut self.budget.distances)?;
                 let lease = &mut self.node_mut(id).machine.lease;
@@ -227,6 +217,20 @@ impl Cluster {
                 self.idle(id)?.machine.hear_standing(theirs);
             }
             Event::ConcludeSurvey { answered } => self.conclude_survey(id, answered, bounds)?,
+        }
+        Some(())
+    }
+
+    fn get_pre_vote(&mut self, id: u64, voter: u64, bounds: &Bounds) -> Option<()> {
+        let asker = self.node(id);
+        require(asker.machine.is_canvassing() && asker.raft.effective().voters.contains(voter))?;
+        require(self.node(voter).epoch.admits(asker.epoch.active()))?;
+        let last = Some(asker.raft.last());
+        let asked = self.idle(voter)?;
+
+        // A refusal is a move too, because it can begin the voter's precedence.
+        if asked.machine.grants_pre_vote(&asked.situation(bounds, true), id, last) {
+            self.idle(id)?.machine.count_pre_vote(voter);
         }
         Some(())
     }
