@@ -22,11 +22,12 @@ const UNRECORDED_MAX: usize = 64;
 const SEARCHED_MAX: u64 = 4_096;
 /// The records that a cluster writes by itself, even if no client ever calls it. A history that differs only
 /// in these has served no write.
-const HOUSEKEEPING: [Kind; 13] = [
+const HOUSEKEEPING: [Kind; 14] = [
     Kind::RestoreMarker,
     Kind::NodeRegistry,
     Kind::ClusterCa,
     Kind::Hold,
+    Kind::Lineage,
     Kind::Keyring,
     Kind::SealCount,
     Kind::AuditAnchors,

@@ -63,7 +63,8 @@ impl Survey {
         if let Some(verdict) = self.towards_serving_node() {
             return verdict;
         }
-        let proposers = self.trusted().filter(|other| other.proposes_recovery);
+        // A node may have found a leader since it made its proposal.
+        let proposers = self.trusted().filter(|other| other.proposes_recovery && !serves(other));
         if let Some(proposer) = proposers.max_by_key(|other| rank(other))
             && self.own.data.is_some()
             && prevails(proposer, &self.own)
@@ -133,8 +134,9 @@ impl Survey {
             return Verdict::Continue;
         }
         let is_ordered = own.has_recovery_order || self.trusted().any(|other| other.has_recovery_order);
-        let quorum_answers = has_quorum(own, |name| self.report_of(name).is_some());
-        if !(is_ordered || self.unknown_voters().is_empty() || is_rolled_back && quorum_answers) {
+        let quorum_answers = has_quorum(newest, |name| self.report_of(name).is_some());
+        let knows_enough = quorum_answers && (is_rolled_back || self.unknown_voters().is_empty());
+        if !is_ordered && !knows_enough {
             return Verdict::NeedsOperator;
         }
 
@@ -192,7 +194,8 @@ impl Survey {
     }
 
     /// Whether the cluster could go on with this node's data. Data from before a promotion is out of the
-    /// question, since an operator has given it up.
+    /// question, since an operator has given it up. So is the data of a new node that has not yet received
+    /// the entry which admits it.
     fn is_candidate(&self, report: &DataReport) -> bool {
         let trusted = self.answers.iter().filter(|answer| answer.is_trusted).map(|answer| &answer.report);
         let promotions = trusted
@@ -200,7 +203,7 @@ impl Survey {
             .filter_map(|other| other.data.as_ref())
             .filter(|data| data.is_promoted);
         let promoted = promotions.filter_map(|data| data.epoch).max().unwrap_or_default();
-        report.data.is_some() && epoch(report) >= promoted
+        report.data.is_some() && is_member(report, report) && epoch(report) >= promoted
     }
 
     /// Returns the other nodes in whose favour this node may withdraw.

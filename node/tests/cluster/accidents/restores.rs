@@ -6,7 +6,7 @@ use super::*;
 struct Snapshots {
     cluster: Cluster,
     copies: Vec<PathBuf>,
-    /// Each node's snapshot has one more of these than the snapshot before it.
+    /// The last write before each node's snapshot.
     written: Vec<Acknowledged>,
     /// With a key file, the flags that name it.
     flags: Vec<String>,
@@ -14,8 +14,8 @@ struct Snapshots {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Taken {
-    /// Within a second, so that no node has heard more of another than that one's snapshot has.
-    Quickly,
+    /// Those of nodes 0 and 1 at one moment, so that they can elect a leader. That of node 2 is later.
+    TwoAtOnce,
     /// Each before its node restarts, as on a patch day. The restart also replaces the node's key.
     BeforeRestarts,
 }
@@ -40,7 +40,17 @@ impl Snapshots {
             let acknowledged = Acknowledged::revoking(&cluster, &format!("before-{node}"), token).await;
             acknowledged.check(&cluster, node).await;
             written.push(acknowledged);
-            copies.push(snapshot(&cluster, node, &format!("copy-{node}")));
+
+            match (taken, node) {
+                (Taken::TwoAtOnce, 0) => {}
+                (Taken::TwoAtOnce, 1) => {
+                    // Node 1 is copied while node 0 is paused, so it cannot hear more of node 0 meanwhile.
+                    cluster.signal(0, Signal::STOP);
+                    let second = snapshot(&cluster, 1, "copy-1");
+                    copies.extend([snapshot(&cluster, 0, "copy-0"), second]);
+                }
+                _ => copies.push(snapshot(&cluster, node, &format!("copy-{node}"))),
+            }
             if taken == Taken::BeforeRestarts && node < 2 {
                 restart(&mut cluster, node, &flags).await;
             }
@@ -133,7 +143,7 @@ async fn snapshots_of_a_patch_day_come_back_by_themselves_in_any_order() {
 
 #[tokio::test]
 async fn restored_machines_come_back_at_new_addresses() {
-    let mut snapshots = Snapshots::take(Taken::Quickly, true).await;
+    let mut snapshots = Snapshots::take(Taken::TwoAtOnce, true).await;
     snapshots.restore().await;
     for node in &mut snapshots.cluster.nodes {
         node.api_addr = format!("https://127.0.0.1:{}", crate::harness::free_port());
@@ -149,7 +159,7 @@ async fn restored_machines_come_back_at_new_addresses() {
 
 #[tokio::test]
 async fn a_majority_without_writes_makes_way_for_the_newest_data_and_stays_unsealed() {
-    let mut snapshots = Snapshots::take(Taken::Quickly, false).await;
+    let mut snapshots = Snapshots::take(Taken::TwoAtOnce, false).await;
     snapshots.restore().await;
     snapshots.start_in_turns(&[0, 1]).await;
     unseal(&snapshots.cluster, 1).await;
@@ -162,7 +172,7 @@ async fn a_majority_without_writes_makes_way_for_the_newest_data_and_stays_unsea
 #[tokio::test]
 async fn a_majority_that_has_served_writes_goes_on_and_the_other_history_is_listed() {
     for knows_of_restarts in [false, true] {
-        let mut snapshots = Snapshots::take(Taken::Quickly, true).await;
+        let mut snapshots = Snapshots::take(Taken::TwoAtOnce, true).await;
         if knows_of_restarts {
             for node in 0..2 {
                 restart(&mut snapshots.cluster, node, &snapshots.flags).await;
@@ -194,9 +204,9 @@ async fn without_a_voter_the_printed_commands_leave_one_cluster_at_every_node() 
 
     let cluster = &snapshots.cluster;
     let mut printed = Vec::new();
-    for (node, code) in [(0, "outage"), (1, "no-majority")] {
+    for node in 0..2 {
         wait_for_reason(cluster, node, "for the data of n3").await;
-        printed.push(shell(cluster, node).finding(code).await["commands"].as_array().unwrap().clone());
+        printed.push(shell(cluster, node).finding("outage").await["commands"].as_array().unwrap().clone());
     }
     let run =
         |node: usize, at: usize, code| shell(cluster, node).run(printed[node][at].as_str().unwrap(), code);
@@ -247,7 +257,7 @@ async fn doctor_recommends_no_recovery_of_stopped_nodes_that_can_start() {
 
 #[tokio::test]
 async fn doctor_says_where_two_histories_part() {
-    let mut snapshots = Snapshots::take(Taken::Quickly, true).await;
+    let mut snapshots = Snapshots::take(Taken::TwoAtOnce, true).await;
     snapshots.restore().await;
     snapshots.start_in_turns(&[0, 1]).await;
     snapshots.cluster.wait_for_health(0, SERVING).await;

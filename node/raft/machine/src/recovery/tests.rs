@@ -145,7 +145,7 @@ impl World {
         next
     }
 
-    /// Returns the world after `voter` has elected `leader`, if Raft allows that. One election is enough.
+    /// Returns the world after `voter` has elected `leader`, if Raft allows that.
     fn after_election(&self, leader: usize, voter: usize) -> Option<Self> {
         let may_vote = |id: usize, other: usize| {
             let node = &self.nodes[id];
@@ -153,8 +153,10 @@ impl World {
                 && node.participation == Participation::Leaderless
                 && !node.older_copies.contains(&(other as u64))
         };
-        let is_ahead = self.nodes[leader].log.len() >= self.nodes[voter].log.len();
-        if self.term > 1
+        let end = |id: usize| (self.nodes[id].log.last().map(|(term, _)| *term), self.nodes[id].log.len());
+        let is_ahead = end(leader) >= end(voter);
+        if !self.serving().is_empty()
+            || self.nodes[leader].epoch != self.nodes[voter].epoch
             || leader == voter
             || !is_ahead
             || !may_vote(leader, voter)
@@ -267,7 +269,18 @@ fn no_node_withdraws_for_a_replaced_key() {
     assert!(matches!(survey.verdict(), Verdict::MakeWay(_)));
 
     survey.answers[0].is_trusted = false;
-    assert_eq!(survey.verdict(), Verdict::Continue);
+    assert_eq!(survey.verdict(), Verdict::NeedsOperator);
+}
+
+#[test]
+fn a_new_node_that_hears_nobody_never_recovers_the_cluster() {
+    let mut survey = World::restored([1, 1, 1], false).survey(0);
+    survey.own.data.as_mut().unwrap().voters.clear();
+    assert_eq!(survey.verdict(), Verdict::NeedsOperator);
+
+    survey.own.members.clear();
+    survey.own.has_recovery_order = true;
+    assert_eq!(survey.verdict(), Verdict::NeedsOperator);
 }
 
 #[test]
