@@ -154,6 +154,8 @@ class Deliverers:
                 equal(held(), before[name], f"{name}, {when}")
 
         def has_met_enough() -> bool:
+            # A new version with the same value makes the watchers read again.
+            put("shop", password=before["run"][0])
             check_unchanged("while the proxy fails")
             return all(gateway.met(name) >= FAULTS_MIN for name in names)
 

@@ -99,19 +99,18 @@ class Misbehaving:
                 self._pass_on(request, client)
 
     def _pass_on(self, request: bytes, client: socket.socket, is_cut_off: bool = False) -> None:
-        """One request has one connection. A stream of events ends when the proxy begins to fail."""
-        was_failing = self.is_failing
+        """One request has one connection. While the proxy fails, it ends a stream of events as soon as that is quiet."""
         connection = socket.create_connection((self.upstream.hostname, self.upstream.port))
         with self.to_upstream.wrap_socket(connection, server_hostname=self.upstream.hostname) as server:
             server.sendall(request.replace(b"\r\n", b"\r\nConnection: close\r\n", 1))
             server.settimeout(0.2)
             is_stream = b"text/event-stream" in request
-            while not (is_stream and self.is_failing and not was_failing):
+            while True:
                 try:
                     part = server.recv(65536)
                 except TimeoutError:
                     # The client has nothing more to send, so it is readable only once it has gone.
-                    if select.select([client], [], [], 0)[0]:
+                    if select.select([client], [], [], 0)[0] or (is_stream and self.is_failing):
                         return
                     continue
                 client.sendall(part[:-1] if is_cut_off else part)
