@@ -3,7 +3,7 @@
 use clap::Args;
 use conclave_agent::{Credential, OWN_ENVIRONMENT};
 use conclave_api::teams::ServiceEnvironment;
-use conclave_client::{Client, Error, Request, is_encrypted};
+use conclave_client::{Client, Error, ErrorCode, Outcome, Request, is_encrypted};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
@@ -190,6 +190,7 @@ impl Scope {
             self.mount(),
             self.path(&self.project.secrets[0])
         ))
+        .with_outcome(Some(Outcome::Refused(ErrorCode::NotFound)))
     }
 }
 
