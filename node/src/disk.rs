@@ -138,16 +138,6 @@ impl Shortage {
     }
 }
 
-/// Returns how many bytes audit files and backups may still take on a member's data disk. Half a margin more
-/// than the writers' is left, so that audit files give way before any write is refused. Returns `None` if the
-/// member reports a lack of inodes instead of its bytes.
-pub fn spare_bytes(disk: &DiskSpace) -> Option<i64> {
-    if disk.headroom_bytes == NO_INODES {
-        return None;
-    }
-    Some(disk.headroom_bytes.saturating_sub(disk.margin_bytes / 2 * 3))
-}
-
 /// The last measurement of a disk, and its trends. Requests never measure, because a disk may hang.
 #[derive(Default)]
 pub struct Disk {

@@ -17,6 +17,17 @@ use crate::disk::{Shortage, Unit};
 /// The headroom that a node reports if it has free bytes, but too few inodes. Releases that do not measure
 /// inodes take it for a full disk.
 pub const NO_INODES: i64 = i64::MIN;
+
+/// Returns how many bytes audit files and backups may still take on a member's data disk. Half a margin more
+/// than the writers' is left, so that audit files give way before any write is refused. Returns `None` if the
+/// member reports a lack of inodes instead of its bytes.
+pub fn spare_bytes(disk: &DiskSpace) -> Option<i64> {
+    if disk.headroom_bytes == NO_INODES {
+        return None;
+    }
+    Some(disk.headroom_bytes.saturating_sub(disk.margin_bytes / 2 * 3))
+}
+
 /// How many bytes of headroom one written byte may take: in the log, in the state, and in the compaction of
 /// each.
 const AMPLIFICATION: i64 = 4;
