@@ -151,7 +151,7 @@ fn settings_parser(fields: &[&Field]) -> TokenStream {
         pub fn update_with_defaults(
             &mut self,
             body: &::conclave_schema::Object,
-            #[allow(unused_variables)] defaults: &Self,
+            #[allow(unused_variables, reason = "booleans, lists and durations need no default")] defaults: &Self,
         ) -> ::core::result::Result<(), ::conclave_schema::Invalid> {
             #(#updates)*
             Ok(())
