@@ -110,7 +110,7 @@ STEPS = [
 ]
 
 # Refusals with the same status and an error message of Conclave's own: OpenBao wraps its message in a list of one, or names Go's types.
-OWN_WORDS = {named(step) for step in [*BAD, *BAD_PASSWORD, *BAD_TERMS, *NOT_DONE, *EMPTY_PATH, *DENIED, *UNKNOWN]}
+OWN_WORDS = {named(step) for step in [*BAD, *BAD_PASSWORD, *BAD_TERMS, *NOT_DONE, *DENIED, *UNKNOWN]}
 
 # Intended differences, with their reasons.
 _TEXT = "the built-in policies have texts of our own"
@@ -125,7 +125,7 @@ DIFFERENT = {
     named(("PUT", f"{PASSWORD}/key", {"policy": "bogus = 1\n" + ONLY_A})): "an unknown key is refused",
     named(("POST", f"{PASSWORD}/Mine/generate", {"policy": ONLY_A})): "the path stands for a policy with that name, which is refused",
     **dict.fromkeys([named(("PUT", f"{ACL}/{name}", {"policy": text})) for name, text in (("rules", RULES), ("more", MORE))], _WARNED),
-    **dict.fromkeys([named(step) for step in NO_TEXT], "a number is no path"),
+    **dict.fromkeys([named(step) for step in EMPTY_PATH], "a blank item beside others is dropped, as in every list"),
     **dict.fromkeys([named(step) for step in NO_TOKEN], "a missing token in the body gets 400, not 500"),
     f"GET {ALL_RULES} as {{paged}}": "the answer also has pagination_limit",
 }
