@@ -73,7 +73,7 @@ def settings_in_use(api: Api, slapd: Slapd) -> None:
         (DIRECT, ODD, ODD),
         (DIRECT | {"discoverdn": True, "anonymous_group_search": True}, "ann", "ann"),
         ({"starttls": True, "certificate": slapd.authority}, "ann", "ann"),
-        ({"url": f"ldap://{CLOSED},{slapd.tls_url}", "certificate": slapd.authority}, "ann", "ann"),
+        ({"url": f"ldap://{CLOSED},{slapd.tls_url}", "starttls": True, "certificate": slapd.authority}, "ann", "ann"),
         ({"url": slapd.tls_url, "insecure_tls": True} | by_member_of, "ann", "ann"),
         ({"userdn": BASE, "groupdn": BASE, "userattr": "sAMAccountName"}, "old-ann", "old-ann"),
         ({"upndomain": "corp.example", "userattr": "cn"}, "ann", "Dr ann"),
