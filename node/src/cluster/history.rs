@@ -115,6 +115,8 @@ pub fn plan_tenure(
     };
     own.nonce = rand::random_range(1..=u64::MAX);
     own.began_ms = now_ms;
+    // A later leader may replace this node's uncommitted entries, and still commit this record.
+    own.last_index = own.first_index;
 
     let mut txn = Txn::default();
     txn.require(KEY, revision);

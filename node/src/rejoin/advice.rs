@@ -8,13 +8,18 @@ use crate::raft::comparison::recovery::{Survey, Verdict, has_withdrawn, serves};
 
 pub fn of(survey: &Survey, verdict: &Verdict<'_>) -> Option<Advice> {
     match verdict {
-        Verdict::NeedsOperator => Some(of_lost_majority(survey)),
+        Verdict::NeedsOperator => Some(of_lost_majority(survey, &survey.unknown_voters())),
+        // A node from before a change of the members may not know the proposer, and then never makes way.
+        // It blocks the recovery for as long as it could elect a leader with the silent voters.
+        Verdict::Propose(None) if !survey.silent_voters().is_empty() => {
+            Some(of_lost_majority(survey, &survey.silent_voters()))
+        }
         Verdict::Rejoin(_) => of_sealed_cluster(survey),
         Verdict::Continue | Verdict::MakeWay(_) | Verdict::Propose(_) | Verdict::Recover { .. } => None,
     }
 }
 
-fn of_lost_majority(survey: &Survey) -> Advice {
+fn of_lost_majority(survey: &Survey, unknown: &[&str]) -> Advice {
     let Some(newest) = survey.newest() else {
         return Advice {
             waits_for: "for a node with usable data. Start the other nodes. If none has any, stop them all, and run this".to_owned(),
@@ -22,7 +27,7 @@ fn of_lost_majority(survey: &Survey) -> Advice {
         };
     };
 
-    let unknown = survey.unknown_voters().join(", ");
+    let unknown = unknown.join(", ");
     let waits_for = format!(
         "for the data of {unknown}. If you start them with it, nothing is lost. If it is lost for good, go on with that of {}",
         newest.name

@@ -10,6 +10,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use conclave_faults::plant;
 use conclave_proto::log::LogId;
 use conclave_proto::peer::{DataReport, DataSummary, Epoch, Participation, Timeline};
@@ -84,10 +86,15 @@ impl Survey {
     pub fn unknown_voters(&self) -> Vec<&str> {
         let voters = self.newest().into_iter().flat_map(voter_sets).flatten().map(String::as_str);
         let has_data = |name: &str| self.report_of(name).is_some_and(|report| report.data.is_some());
-        let mut unknown: Vec<_> = voters.filter(|name| !has_data(name)).collect();
-        unknown.sort_unstable();
-        unknown.dedup();
-        unknown
+        let unknown: BTreeSet<_> = voters.filter(|name| !has_data(name)).collect();
+        unknown.into_iter().collect()
+    }
+
+    /// Returns the names of the nodes that vote by any node's data, and do not answer.
+    pub fn silent_voters(&self) -> Vec<&str> {
+        let voters = self.reports().flat_map(voter_sets).flatten().map(String::as_str);
+        let silent: BTreeSet<_> = voters.filter(|name| self.report_of(name).is_none()).collect();
+        silent.into_iter().collect()
     }
 
     /// Whether the nodes that answer have a leader, or can elect one with the newest data.

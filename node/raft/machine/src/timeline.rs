@@ -24,13 +24,22 @@ pub fn extend(timeline: &mut Timeline, tenure: Tenure) {
     tenures.drain(..tenures.len().saturating_sub(TENURES_MAX));
 }
 
-/// Returns an index up to which both logs are proven to be equal, or `None` if nothing is proven.
+/// Returns an index up to which both logs are equal, or `None` if nothing is known. A tenure without a nonce
+/// is judged by its leader alone, as Raft judges it.
 pub fn shared_index(ours: &Timeline, theirs: &Timeline) -> Option<u64> {
     let shared_end = |own: &Tenure| {
         let other = theirs.tenures.iter().find(|other| is_same(own, other))?;
         Some(own.last_index.min(other.last_index))
     };
     ours.tenures.iter().filter_map(shared_end).max()
+}
+
+/// As [`shared_index`], but counts only tenures whose nonces prove that they are the same.
+pub fn proven_index(ours: &Timeline, theirs: &Timeline) -> Option<u64> {
+    let recorded = |timeline: &Timeline| Timeline {
+        tenures: timeline.tenures.iter().filter(|tenure| tenure.nonce != 0).copied().collect(),
+    };
+    shared_index(&recorded(ours), &recorded(theirs))
 }
 
 /// Whether the log `ours` is proven to lack the entry that the log `theirs` has at `index`.
@@ -96,6 +105,13 @@ mod tests {
         assert_eq!(shared_index(&older, &newer), Some(51));
         assert!(!lacks(&newer, &older, 51) && lacks(&older, &newer, 52));
         assert_eq!([50, 90].map(|index| leader_began_ms(&newer, index)), [1, 2]);
+    }
+
+    #[test]
+    fn a_tenure_without_a_nonce_is_no_proof() {
+        let lost = timeline(&[(1, 11, 0, 60), (2, 0, 61, 150)]);
+        let present = timeline(&[(1, 11, 0, 60), (2, 22, 61, 200)]);
+        assert_eq!((shared_index(&lost, &present), proven_index(&lost, &present)), (Some(150), Some(60)));
     }
 
     #[test]

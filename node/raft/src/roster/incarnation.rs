@@ -332,6 +332,8 @@ impl Incarnations {
             .filter(|raft| quorum_age(&raft.borrow_watched()).is_some_and(|age| age < LEASE_MAX));
         let record = leading.map_or(heard.into(), |metrics| with_acknowledged(heard, metrics, node_id));
         if let Some(reason) = new.contradicted_by(heard, &record) {
+            // The next call of the member's real incarnation is checked anew, and so removes the mark.
+            admitted.remove(&node_id);
             self.older_copies.lock().insert(node_id);
             return Err(self.with_own_standing(refusal(OLDER_COPY, &reason)));
         }

@@ -212,7 +212,7 @@ async fn without_a_voter_the_printed_commands_leave_one_cluster_at_every_node() 
         |node: usize, at: usize, code| shell(cluster, node).run(printed[node][at].as_str().unwrap(), code);
     let plan = run(0, 0, 0);
     assert!(plan.contains("the data of n2") && plan.contains("without that of n3"), "{plan}");
-    assert_eq!(cluster.health(1).await, Some(503));
+    assert!(!SERVING.contains(&cluster.health(1).await.unwrap()));
     run(0, 1, 0);
     assert!(run(1, 1, 2).contains("nothing was changed"));
 

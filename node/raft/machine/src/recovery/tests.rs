@@ -165,7 +165,13 @@ impl World {
             return None;
         }
 
+        // A node never gives up a committed entry. It withdraws when a leader asks for that.
         let mut next = self.clone();
+        if !self.nodes[leader].log.starts_with(&self.nodes[voter].log) {
+            next.withdraw(voter);
+            return Some(next);
+        }
+
         next.term += 1;
         next.nodes[leader].log.push((next.term, false));
         next.nodes[voter].log = next.nodes[leader].log.clone();

@@ -10,10 +10,11 @@ use conclave_faults::plant;
 use conclave_kernel::View;
 use conclave_kernel::time::time_text;
 use conclave_kernel::view::{Cursor, Record, ViewError};
+use conclave_proto::peer::Timeline;
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::superseded::SupersededStore;
 use conclave_storage::types::EntryPayload;
-use conclave_storage::{StateView, StorageError};
+use conclave_storage::{LogReader, StateView, StorageError};
 
 use crate::backup::slot::{RestoreMarker, Slot};
 use crate::cluster::{Cluster, history, record};
@@ -109,16 +110,14 @@ impl Folder {
         // A promotion has noted its cut. Otherwise the cut is found anew each time, because the cluster's own
         // history may have been replaced since.
         let old = history::timeline_of(store.reader(), &store.log()).map_err(of_storage)?;
-        let present = history::timeline_of(&cluster.reader, &cluster.log).map_err(Failure::internal)?;
-        let shared_index =
-            timeline::shared_index(&old, &present).map(|index| index.min(cluster.reader.applied_index()));
         let cut_index = match &departure.promotion {
             Some(_) => departure.shared_index,
-            None => shared_index.unwrap_or(0),
+            None => find_cut(&store, &old, cluster)?,
         };
         let cut_ms = match &departure.promotion {
             Some(promotion) => promotion.complete_until_ms,
-            None => time_at(&store, cut_index)?.unwrap_or_else(|| timeline::leader_began_ms(&old, cut_index)),
+            None => time_at(&store.log(), cut_index)?
+                .unwrap_or_else(|| timeline::leader_began_ms(&old, cut_index)),
         };
 
         Ok(Self {
@@ -191,11 +190,25 @@ impl Folder {
     }
 }
 
+/// Returns the index up to which the folder's log, whose timeline is `old`, is proven to be the cluster's.
+fn find_cut(store: &SupersededStore, old: &Timeline, cluster: &Cluster) -> Result<u64, Failure> {
+    let present = history::timeline_of(&cluster.reader, &cluster.log).map_err(Failure::internal)?;
+    let applied_index = cluster.reader.applied_index();
+    let proven = timeline::proven_index(old, &present).unwrap_or(0).min(applied_index);
+    let likely = timeline::shared_index(old, &present).unwrap_or(0).min(applied_index);
+
+    // A leader that has not recorded its tenure may have led in the same term again after a restore. Only
+    // then do the times of its entries differ between the two logs.
+    let own_time = time_at(&store.log(), likely)?;
+    let is_same_entry = own_time.is_some() && own_time == time_at(&cluster.log, likely)?;
+    Ok(if is_same_entry { likely } else { proven })
+}
+
 /// Returns the time of the last transactions up to `index`, if they are among the few entries before it.
-fn time_at(store: &SupersededStore, index: u64) -> Result<Option<u64>, Failure> {
+fn time_at(log: &LogReader, index: u64) -> Result<Option<u64>, Failure> {
     const SEARCHED_MAX: usize = 16;
     for index in (0..=index).rev().take(SEARCHED_MAX) {
-        if let Some(entry) = store.log().entry(index).map_err(of_storage)?
+        if let Some(entry) = log.entry(index).map_err(of_storage)?
             && let EntryPayload::Normal(batch) = entry.payload
         {
             return Ok(Some(batch.time_ms()));
