@@ -441,7 +441,7 @@ impl IdentityStore {
         }
         for (path, _) in &outdated {
             replace_by_draft(path)?;
-            hit(Point::IdentitySwitch);
+            hit(Point::IdentityCopied);
         }
 
         let own = self.own_folder();

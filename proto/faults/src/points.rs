@@ -137,7 +137,7 @@ points! {
     InstallOpened "install-opened" at "The new state was opened and checked."
         leaves All proves "opening it changed nothing of the old one";
     InstallKept "install-kept" at "The snapshot is kept, the pointer still names the old state."
-        leaves All proves "a snapshot that is ahead of the state is accepted, and installed again";
+        leaves All proves "a snapshot that is ahead of the state is dropped, and received again";
     InstallSwitched "install-switched" at "The pointer names the new state."
         leaves All proves "the node starts with the installed state";
     InstallDone "install-done" at "State and snapshot are in place, readers still have the old state."
@@ -166,22 +166,22 @@ points! {
         leaves Nothing proves "a small file is whole or as it was";
     FenceSaved "fence-saved" at "The fence is on disk."
         leaves All proves "a fenced node stays fenced";
-    IdentityAdopt "identity-adopt" at "Before the files of a new identity are written."
+    IdentityAdopt "identity-adopt" at "Before the file of a new identity is written."
         leaves Nothing proves "the old identity stands";
-    IdentityKeyWritten "identity-key-written" at "The key of a new identity is written, its certificate is not."
-        leaves Perhaps proves "half an identity is a leftover, and its key is removed";
-    IdentityWritten "identity-written" at "All files of a new identity are synced, nothing names them."
+    IdentityKeyWritten "identity-key-written" at "The draft of a new identity is written, not synced."
+        leaves Perhaps proves "a draft is never loaded, and is removed";
+    IdentityWritten "identity-written" at "The draft of a new identity is synced."
         leaves All proves "the old identity stands, the new one is removed";
-    IdentitySwitch "identity-switch" at "The link to the new identity lies beside the old."
-        leaves Perhaps proves "the old identity stands";
-    IdentitySwitched "identity-switched" at "The link names the new identity, its folder is not synced."
+    IdentitySwitched "identity-switched" at "The new identity's file is renamed, its folder is not synced."
         leaves Perhaps proves "the old or the new identity stands, whole";
-    IdentityAdopted "identity-adopted" at "The new identity stands, the old one's files are still there."
+    IdentityAdopted "identity-adopted" at "The new identity stands, the copies of its parts are still the old one's."
         leaves All proves "an old key does not stay behind";
+    IdentityCopied "identity-copied" at "Some copies of a new identity's parts are replaced, others are not."
+        leaves Perhaps proves "the copies are made again from the identity's file";
     IdentityWipe "identity-wipe" at "Before the identity of a node that left is forgotten."
         leaves Nothing proves "leaving is finished at the next start";
-    IdentityUnlinked "identity-unlinked" at "Nothing names the identity any more, its key is still there."
-        leaves All proves "a key without a link is removed";
+    IdentityUnlinked "identity-unlinked" at "The certificates for clients are removed, the key is still there."
+        leaves All proves "the key is removed at the next start";
     SealMark "seal-mark" at "An operator's seal is in memory only."
         leaves Nothing proves "a seal that was not answered may be lost";
     SealMarked "seal-marked" at "An operator's seal is on disk, not answered."

@@ -97,7 +97,7 @@ fn trigger(point: Point) -> Trigger {
         P::InstallSwitched | P::InstallDone => Trigger::Install,
         P::FormatWrite | P::FormatWritten => Trigger::Join,
         P::IdentityAdopt | P::IdentityKeyWritten | P::IdentityWritten => Trigger::Join,
-        P::IdentitySwitch | P::IdentitySwitched | P::IdentityAdopted => Trigger::Join,
+        P::IdentitySwitched | P::IdentityAdopted | P::IdentityCopied => Trigger::Join,
         P::JoinAsk | P::JoinAnswered | P::JoinAdopted => Trigger::Join,
         P::AdmitCommitted | P::AdmitAdded => Trigger::Admit,
         P::FenceSave | P::DraftWritten | P::FenceSaved => Trigger::Fence,
