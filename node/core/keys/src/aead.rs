@@ -63,8 +63,8 @@ impl Cipher {
                 Ok(sealed)
             }
             Self::XChaCha20(cipher) => {
-                let at = XNonce::try_from(nonce).map_err(|_| too_large())?;
-                let sealed = cipher.encrypt(&at, Payload { msg: text, aad: associated });
+                let extended_nonce = XNonce::try_from(nonce).map_err(|_| too_large())?;
+                let sealed = cipher.encrypt(&extended_nonce, Payload { msg: text, aad: associated });
                 Ok([nonce, &sealed.map_err(|_| too_large())?].concat())
             }
         }

@@ -47,13 +47,14 @@ pub struct Key {
 impl Key {
     /// Parses a key. `secret` is empty for a key that only verifies.
     pub fn new(key_type: KeyType, secret: &[u8], public: &[u8]) -> Result<Self, Error> {
-        let pair = (!secret.is_empty())
-            .then(|| EcdsaKeyPair::from_private_key_and_public_key(algorithms(key_type).0, secret, public));
-        Ok(Self {
-            key_type,
-            pair: pair.transpose().map_err(|_| malformed())?,
-            public: parse_public(key_type, public)?,
-        })
+        let pair = if secret.is_empty() {
+            None
+        } else {
+            let (signing, _) = algorithms(key_type);
+            let parsed = EcdsaKeyPair::from_private_key_and_public_key(signing, secret, public);
+            Some(parsed.map_err(|_| malformed())?)
+        };
+        Ok(Self { key_type, pair, public: parse_public(key_type, public)? })
     }
 
     pub fn has_secret(&self) -> bool {
@@ -61,7 +62,8 @@ impl Key {
     }
 
     pub fn sign(&self, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
-        let (pair, hash) = (self.pair.as_ref().ok_or_else(malformed)?, scheme.digest(input));
+        let pair = self.pair.as_ref().ok_or_else(malformed)?;
+        let hash = scheme.digest(input);
         let fixed = match self.digest(&hash) {
             Some(digest) => pair.sign_digest(&digest).ok().map(|signature| signature.as_ref().to_vec()),
             None => sign_long_digest(pair, &hash, rng),
@@ -81,7 +83,10 @@ impl Key {
     pub fn verify(&self, scheme: Scheme, input: &[u8], signature: &[u8]) -> Option<bool> {
         let fixed = match scheme.marshaling {
             Marshaling::Jws => {
-                (signature.len() == 2 * scalar_bytes(self.key_type)).then(|| signature.to_vec())?
+                if signature.len() != 2 * scalar_bytes(self.key_type) {
+                    return None;
+                }
+                signature.to_vec()
             }
             Marshaling::Asn1 => {
                 let [r, s] = Vec::<UintRef<'_>>::from_der(signature).ok()?[..] else { return None };
@@ -104,7 +109,8 @@ impl Key {
     /// than 64 bytes.
     fn digest(&self, hash: &[u8]) -> Option<Digest> {
         let algorithm = algorithms(self.key_type).0.digest_algorithm();
-        let (number, length) = (&hash[..hash.len().min(scalar_bytes(self.key_type))], algorithm.output_len());
+        let length = algorithm.output_len();
+        let number = &hash[..hash.len().min(scalar_bytes(self.key_type))];
         let mut padded = [0; MAX_OUTPUT_LEN];
         padded[length.checked_sub(number.len())?..length].copy_from_slice(number);
         Digest::import_less_safe(&padded[..length], algorithm).ok()

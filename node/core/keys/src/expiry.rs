@@ -24,11 +24,12 @@ pub fn expiry(text: &str) -> Option<(&'static str, i64)> {
         return Some(("JWT", of_jwt(text)?));
     }
 
-    let decoded = text.starts_with(ENCODED_PEM).then(|| decode(text)).flatten();
-    Some((
-        "certificate",
-        of_certificates(decoded.as_ref().map_or(Ok(text), |bytes| str::from_utf8(bytes)).ok()?)?,
-    ))
+    let decoded = if text.starts_with(ENCODED_PEM) { decode(text) } else { None };
+    let pem = match &decoded {
+        Some(bytes) => str::from_utf8(bytes).ok()?,
+        None => text,
+    };
+    Some(("certificate", of_certificates(pem)?))
 }
 
 /// Decodes Base64, ignoring whitespace and escaped line breaks, which `.env` files often have.
@@ -42,10 +43,12 @@ fn of_jwt(token: &str) -> Option<i64> {
     struct Claims {
         exp: serde_json::Number,
     }
-    let payload =
-        Zeroizing::new(URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?.trim_end_matches('=')).ok()?);
+
+    let encoded = token.split('.').nth(1)?.trim_end_matches('=');
+    let payload = Zeroizing::new(URL_SAFE_NO_PAD.decode(encoded).ok()?);
     let Claims { exp } = serde_json::from_slice(&payload).ok()?;
-    Some(exp.as_f64()? as i64).filter(|end| *end > 0)
+    let expires_s = exp.as_f64()? as i64;
+    if expires_s > 0 { Some(expires_s) } else { None }
 }
 
 /// Returns when the certificates in a PEM text expire. A chain expires with its earliest certificate, and a

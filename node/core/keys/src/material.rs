@@ -38,17 +38,17 @@ impl Material {
     /// [`Error::View`]: generation takes too long for this thread, so the server repeats the decision on a
     /// separate one.
     pub fn generate(ctx: &mut Context<'_>, key_type: KeyType, key_size: usize) -> Result<Self, Error> {
-        let shared = |ctx: &mut Context<'_>, bytes| {
+        let random_secret = |ctx: &mut Context<'_>, bytes| {
             let mut secret = Zeroizing::new(vec![0; bytes]);
             ctx.rng.fill_bytes(&mut secret);
             secret
         };
 
         match key_type.family() {
-            Family::Aead => Ok(Self::Shared { secret: shared(ctx, key_type.key_bytes()) }),
-            Family::Hmac => Ok(Self::Shared { secret: shared(ctx, key_size) }),
+            Family::Aead => Ok(Self::Shared { secret: random_secret(ctx, key_type.key_bytes()) }),
+            Family::Hmac => Ok(Self::Shared { secret: random_secret(ctx, key_size) }),
             Family::Ed25519 => {
-                let secret = shared(ctx, key_type.key_bytes());
+                let secret = random_secret(ctx, key_type.key_bytes());
                 Self::of_secret(key_type, secret)
             }
             Family::Ec => {
@@ -72,9 +72,12 @@ impl Material {
         results: &EffectResults,
         key_type: KeyType,
     ) -> Result<Result<Self, Effect>, Error> {
+        if key_type.family() != Family::Rsa {
+            return Self::generate(ctx, key_type, 0).map(Ok);
+        }
+
         let bits = key_type.key_bytes() * 8;
         Ok(match &results.rsa_key {
-            _ if key_type.family() != Family::Rsa => Ok(Self::generate(ctx, key_type, 0)?),
             Some(key) if key.bits == bits => {
                 Ok(Self::Pair { secret: key.secret.clone(), public: key.public.clone().into() })
             }
@@ -177,5 +180,8 @@ fn seed_in(der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
 
     // The private key's octet string contains another octet string, which holds the seed.
     let seed = info.private_key.as_bytes().strip_prefix(&[0x04, 0x20])?;
-    (seed.len() == 32).then(|| Zeroizing::new(seed.to_vec()))
+    if seed.len() != 32 {
+        return None;
+    }
+    Some(Zeroizing::new(seed.to_vec()))
 }

@@ -30,14 +30,14 @@ impl PreparedKey {
             Family::Aead => Self::Aead(Cipher::new(key_type, material.secret())?),
             Family::Ed25519 => {
                 let pair =
-                    material.has_secret().then(|| KeyPair::from_seed(material.secret())).transpose()?;
+                    if material.has_secret() { Some(KeyPair::from_seed(material.secret())?) } else { None };
                 Self::Ed25519(pair.map(Box::new), material.public().to_vec())
             }
             Family::Ec => Self::Ec(Box::new(ec::Key::new(key_type, material.secret(), material.public())?)),
             Family::Hmac => Self::Hmac,
             Family::Rsa => {
                 let secret =
-                    material.has_secret().then(|| rsa::Secret::new(material.secret())).transpose()?;
+                    if material.has_secret() { Some(rsa::Secret::new(material.secret())?) } else { None };
                 Self::Rsa(secret.map(Box::new), Box::new(rsa::Public::new(material.public())?))
             }
         })

@@ -13,7 +13,7 @@ use crate::hash::HashAlgorithm;
 const RANDOM_BYTES_END: i64 = 128 * 1024;
 const RANDOM_BYTES_DEFAULT: i64 = 32;
 const SOURCES: [&str; 3] = ["platform", "seal", "all"];
-const ONE_SOURCE: &str = "no seal/entropy augmentation available, using platform entropy source";
+const NO_SEAL_ENTROPY: &str = "no seal/entropy augmentation available, using platform entropy source";
 const ALGORITHMS: &str = "sha2-224 sha2-256 sha2-384 sha2-512 sha3-224 sha3-256 sha3-384 sha3-512";
 const ALGORITHM_DEFAULT: &str = "sha2-256";
 
@@ -100,17 +100,18 @@ fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Resul
     let format = Format::of(&given.format, Format::Base64)?;
     let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
     ctx.rng.fill_bytes(&mut bytes);
-    let warnings = if source == "seal" { vec![ONE_SOURCE.to_owned()] } else { Vec::new() };
-    Ok(Reply { warnings, ..Reply::of(&RandomResponse { random_bytes: format.print(&bytes) }) }.into())
+    let warnings = if source == "seal" { vec![NO_SEAL_ENTROPY.to_owned()] } else { Vec::new() };
+    let response = RandomResponse { random_bytes: format.encode(&bytes) };
+    Ok(Reply { warnings, ..Reply::of(&response) }.into())
 }
 
 /// Handles `hash` and `hash/ALGORITHM`, which hash the body's base64 `input`.
 fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
     let named = if given.algorithm.is_empty() { ALGORITHM_DEFAULT } else { &given.algorithm };
     let algorithm = if captured.is_empty() { named } else { captured };
-    let input = BASE64
-        .decode(&given.input)
-        .map_err(|error| Error::invalid(format!("unable to decode input as base64: {}", place(&error))))?;
+    let input = BASE64.decode(&given.input).map_err(|error| {
+        Error::invalid(format!("unable to decode input as base64: {}", describe_base64_error(&error)))
+    })?;
     let format = Format::of(&given.format, Format::Hex)?;
 
     let hash = ALGORITHMS.split(' ').find(|name| *name == algorithm).and_then(HashAlgorithm::named);
@@ -119,11 +120,11 @@ fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
             "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3",
         )
     })?;
-    Ok(Reply::of(&HashResponse { sum: format.print(&hash.digest(&input)) }).into())
+    Ok(Reply::of(&HashResponse { sum: format.encode(&hash.digest(&input)) }).into())
 }
 
 /// Describes where a text stops being valid base64, without repeating the text.
-fn place(error: &base64::DecodeError) -> String {
+fn describe_base64_error(error: &base64::DecodeError) -> String {
     match error {
         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => {
             format!("illegal base64 data at input byte {at}")
@@ -151,7 +152,7 @@ impl Format {
         }
     }
 
-    fn print(self, bytes: &[u8]) -> String {
+    fn encode(self, bytes: &[u8]) -> String {
         match self {
             Self::Base64 => BASE64.encode(bytes),
             Self::Hex => hex::encode(bytes),

@@ -17,12 +17,13 @@ use crate::prepared::PreparedKey;
 use crate::scheme::{Marshaling, Scheme};
 use crate::{ec, pem, rsa};
 
+const INTEGER: u8 = 0x02;
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const UTF8: u8 = 0x0c;
 const UTC_TIME: u8 = 0x17;
-const LONG_TIME: u8 = 0x18;
-const BITS: u8 = 0x03;
+const GENERALIZED_TIME: u8 = 0x18;
+const BIT_STRING: u8 = 0x03;
 /// Version 3, as an explicit field.
 const VERSION: &[u8] = &[0xa0, 0x03, 0x02, 0x01, 0x02];
 /// The object identifier of a common name.
@@ -62,7 +63,7 @@ pub fn algorithm(
     };
 
     // The parameters are NULL for RSA, and absent for the other algorithms (RFC 8017, 5758 and 8410).
-    let parameters = (key_type.family() == Family::Rsa).then(x509_cert::der::Any::null);
+    let parameters = if key_type.family() == Family::Rsa { Some(x509_cert::der::Any::null()) } else { None };
     (AlgorithmIdentifierOwned { oid: ObjectIdentifier::new_unwrap(oid), parameters }, hash)
 }
 
@@ -123,7 +124,8 @@ impl Authority {
             .ok_or_else(|| Error::invalid("ca_private_key must be a private key as PEM"))?;
         let fits = |key_type: KeyType| {
             let material = Material::imported(key_type, &secret)?;
-            (material.public_der(key_type).ok()? == parsed.public_key().raw).then_some((key_type, material))
+            let is_match = material.public_der(key_type).ok()? == parsed.public_key().raw;
+            if is_match { Some((key_type, material)) } else { None }
         };
         let found = KeyType::ALL.into_iter().filter(|key_type| key_type.signs()).find_map(fits);
         let (key_type, material) = found.ok_or_else(|| {
@@ -163,22 +165,24 @@ impl Authority {
         serial[0] = serial[0] & 0x7f | 0x40;
 
         let name = tlv(SEQUENCE, &[COMMON_NAME, &tlv(UTF8, &[client.common_name.as_bytes()])]);
+        let client_subject = tlv(SEQUENCE, &[&tlv(SET, &[&name])]);
+        let validity = tlv(SEQUENCE, &[&time(client.not_before_ms)?, &time(client.not_after_ms)?]);
         let content = tlv(
             SEQUENCE,
             &[
                 VERSION,
-                &tlv(0x02, &[&serial]),
+                &tlv(INTEGER, &[&serial]),
                 &algorithm,
                 &self.subject,
-                &tlv(SEQUENCE, &[&time(client.not_before_ms)?, &time(client.not_after_ms)?]),
-                &tlv(SEQUENCE, &[&tlv(SET, &[&name])]),
+                &validity,
+                &client_subject,
                 client.public_key,
                 FOR_CLIENTS,
             ],
         );
 
         let signature = sign(&self.material, &ready, hash, &content, ctx.rng)?;
-        Ok(tlv(SEQUENCE, &[&content, &algorithm, &tlv(BITS, &[&[0], &signature])]))
+        Ok(tlv(SEQUENCE, &[&content, &algorithm, &tlv(BIT_STRING, &[&[0], &signature])]))
     }
 }
 
@@ -186,8 +190,11 @@ impl Authority {
 pub fn time(at_ms: i64) -> Result<Vec<u8>, Error> {
     let refuse = |_| Error::invalid("the certificate would last too long");
     let at = Timestamp::from_millisecond(at_ms).map_err(refuse)?.to_zoned_datetime(TimeZone::UTC);
-    let (tag, format) =
-        if at.year() <= SHORT_YEAR_MAX { (UTC_TIME, "%y%m%d%H%M%SZ") } else { (LONG_TIME, "%Y%m%d%H%M%SZ") };
+    let (tag, format) = if at.year() <= SHORT_YEAR_MAX {
+        (UTC_TIME, "%y%m%d%H%M%SZ")
+    } else {
+        (GENERALIZED_TIME, "%Y%m%d%H%M%SZ")
+    };
     Ok(tlv(tag, &[at.strftime(format).to_string().as_bytes()]))
 }
 
@@ -205,7 +212,9 @@ pub fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         text.push(0x80 | bytes.len() as u8);
         text.extend_from_slice(bytes);
     }
-    parts.iter().for_each(|part| text.extend_from_slice(part));
+    for part in parts {
+        text.extend_from_slice(part);
+    }
     text
 }
 

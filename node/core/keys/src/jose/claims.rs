@@ -54,9 +54,9 @@ impl Expected<'_> {
         }
 
         let is_text = |name: &str, text: &str| claims.get(name).and_then(Value::as_str) == Some(text);
-        let is_issuer = is_text("iss", self.issuer)
-            || (self.issuer == GOOGLE
-                && GOOGLE.strip_prefix("https://").is_some_and(|name| is_text("iss", name)));
+        let is_google_without_scheme =
+            self.issuer == GOOGLE && GOOGLE.strip_prefix("https://").is_some_and(|name| is_text("iss", name));
+        let is_issuer = is_text("iss", self.issuer) || is_google_without_scheme;
         if !self.issuer.is_empty() && !is_issuer {
             return Err("invalid issuer (iss) claim");
         }
@@ -65,7 +65,8 @@ impl Expected<'_> {
         }
 
         let audiences = audiences(claims).ok_or("invalid audience (aud) claim: it is malformed")?;
-        if !self.audiences.is_empty() && !self.audiences.iter().any(|one| audiences.contains(&one.as_str())) {
+        let has_expected_audience = self.audiences.iter().any(|one| audiences.contains(&one.as_str()));
+        if !self.audiences.is_empty() && !has_expected_audience {
             return Err("invalid audience (aud) claim: audience claim does not match any expected audience");
         }
 

@@ -110,7 +110,7 @@ impl Key {
             _ => Material::of_secret(self.key_type, bytes("d")?).ok()?,
         };
 
-        (material.public() == self.public).then_some(material)
+        if material.public() == self.public { Some(material) } else { None }
     }
 
     /// Returns the public key in the form that [`Key::new`] takes.
@@ -120,7 +120,8 @@ impl Key {
 
     fn rsa(modulus: &[u8], exponent: &[u8]) -> Result<Self, &'static str> {
         let [n, e] = [modulus, exponent].map(without_leading_zeros);
-        let key_type = match n.first().map_or(0, |first| n.len() * 8 - first.leading_zeros() as usize) {
+        let modulus_bits = n.first().map_or(0, |first| n.len() * 8 - first.leading_zeros() as usize);
+        let key_type = match modulus_bits {
             2_048 => KeyType::Rsa2048,
             2_049..=8_192 => KeyType::Rsa4096,
             // Shorter keys can be broken, and longer ones cost too much.
@@ -133,7 +134,10 @@ impl Key {
     }
 
     pub(super) fn ed25519(bytes: &[u8]) -> Option<Self> {
-        (bytes.len() == ed25519::PUBLIC_KEY_BYTES).then(|| Self::new(KeyType::Ed25519, bytes))
+        if bytes.len() != ed25519::PUBLIC_KEY_BYTES {
+            return None;
+        }
+        Some(Self::new(KeyType::Ed25519, bytes))
     }
 
     pub fn key_type(&self) -> KeyType {

@@ -43,12 +43,12 @@ pub fn verify_by<E>(
 }
 
 pub struct KeySet {
-    keys: Vec<Named>,
+    keys: Vec<ListedKey>,
     /// Whether the keys have IDs, to which tokens refer. If not, a token's key ID is ignored.
     has_ids: bool,
 }
 
-struct Named {
+struct ListedKey {
     id: Option<String>,
     /// The only algorithm that the key may be used with; `None`: any that fits its type.
     algorithm: Option<Algorithm>,
@@ -76,7 +76,7 @@ impl KeySet {
     pub fn given(keys: Vec<Key>) -> Self {
         let keys = keys
             .into_iter()
-            .map(|key| Named { id: None, algorithm: None, key: Source::Given(key) })
+            .map(|key| ListedKey { id: None, algorithm: None, key: Source::Given(key) })
             .collect();
         Self { keys, has_ids: false }
     }
@@ -94,7 +94,7 @@ impl KeySet {
         if listed.len() > KEYS_MAX {
             return Err("the set has too many keys");
         }
-        let keys = listed.into_iter().filter_map(Named::published).collect();
+        let keys = listed.into_iter().filter_map(ListedKey::published).collect();
         Ok(Self { keys, has_ids: true })
     }
 
@@ -108,11 +108,11 @@ impl KeySet {
     /// Verifies a token with the keys of the set, and returns its claims.
     pub fn verify(&self, token: &str) -> Result<Verified, Unverified> {
         let compact = Compact::parse(token).map_err(Unverified::Malformed)?;
-        let by_id = compact.key_id.clone().filter(|_| self.has_ids);
-        let is_meant = |key: &&Named| by_id.is_none() || key.id == by_id;
+        let wanted_id = if self.has_ids { compact.key_id.clone() } else { None };
+        let is_candidate = |key: &&ListedKey| wanted_id.is_none() || key.id == wanted_id;
 
         let mut is_known = false;
-        for Named { algorithm, key, .. } in self.keys.iter().filter(is_meant) {
+        for ListedKey { algorithm, key, .. } in self.keys.iter().filter(is_candidate) {
             let Some(key) = key.usable() else { continue };
             is_known = true;
             let fits = algorithm.is_none_or(|algorithm| algorithm == compact.algorithm);
@@ -121,17 +121,17 @@ impl KeySet {
             }
         }
 
-        Err(if by_id.is_some() && !is_known { Unverified::UnknownKey } else { Unverified::Signature })
+        Err(if wanted_id.is_some() && !is_known { Unverified::UnknownKey } else { Unverified::Signature })
     }
 }
 
-impl Named {
+impl ListedKey {
     fn published(jwk: Value) -> Option<Self> {
-        let is_for_signatures = jwk.get("use").is_none_or(|purpose| purpose == "sig")
-            && jwk.get("key_ops").is_none_or(|named| {
-                named.as_array().is_some_and(|named| named.iter().any(|operation| operation == "verify"))
-            });
-        if !is_for_signatures {
+        let is_for_signatures = jwk.get("use").is_none_or(|purpose| purpose == "sig");
+        let may_verify = jwk.get("key_ops").is_none_or(|named| {
+            named.as_array().is_some_and(|named| named.iter().any(|operation| operation == "verify"))
+        });
+        if !is_for_signatures || !may_verify {
             return None;
         }
 

@@ -47,7 +47,7 @@ struct Signature<'a> {
 }
 
 /// A key or subkey, with the primary key's verified signatures about it.
-struct Bound<'a> {
+struct CertifiedKey<'a> {
     key: PublicKey<'a>,
     signatures: Vec<Signature<'a>>,
     is_revoked: bool,
@@ -66,8 +66,8 @@ pub fn recipient(bytes: &[u8], now_s: u64) -> Result<Recipient, Refusal> {
         return Err("it has expired: extend it with `gpg --quick-set-expire`, and export it again");
     }
 
-    let usable = |bound: &&Bound<'_>| bound.may_encrypt() && !bound.has_expired(now_s);
-    let newest = subkeys.iter().filter(usable).max_by_key(|bound| bound.key.created_s);
+    let usable = |key: &&CertifiedKey<'_>| key.may_encrypt() && !key.has_expired(now_s);
+    let newest = subkeys.iter().filter(usable).max_by_key(|subkey| subkey.key.created_s);
     let chosen = newest.or(Some(&primary).filter(usable)).ok_or(
         "it has no subkey for encryption that is valid and of a supported type: add one with `gpg --quick-add-key \
          FINGERPRINT cv25519 encr`",
@@ -76,10 +76,10 @@ pub fn recipient(bytes: &[u8], now_s: u64) -> Result<Recipient, Refusal> {
 }
 
 /// Parses an exported key into the primary key and its subkeys, and verifies the self-signatures.
-fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
+fn read(bytes: &[u8]) -> Result<(CertifiedKey<'_>, Vec<CertifiedKey<'_>>), Refusal> {
     let mut reader = Reader(bytes);
     let mut primary = match reader.packet() {
-        Some((PRIMARY_KEY, packet)) => Bound::new(PublicKey::read(packet).ok_or(UNSUPPORTED)?),
+        Some((PRIMARY_KEY, packet)) => CertifiedKey::new(PublicKey::read(packet).ok_or(UNSUPPORTED)?),
         Some((SECRET_KEY, _)) => return Err("it is a private key: give the output of `gpg --export NAME`"),
         _ => return Err(DAMAGED),
     };
@@ -87,8 +87,10 @@ fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
         return Err(UNSUPPORTED);
     }
 
-    let (framed, id) = (primary.key.framed(), primary.key.id());
-    let (mut subkeys, mut checked) = (Vec::<Bound<'_>>::new(), 0);
+    let framed = primary.key.framed();
+    let id = primary.key.id();
+    let mut subkeys = Vec::<CertifiedKey<'_>>::new();
+    let mut checked = 0;
     // The type of the packet that the following signatures are about, and that packet in the form in which
     // they hash it.
     let mut subject = (PRIMARY_KEY, Vec::new());
@@ -100,9 +102,13 @@ fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
                 subject = (USER_ID, [&[0xb4][..], &length, name].concat());
             }
             (SUBKEY, packet) => {
-                let key = PublicKey::read(packet);
-                subject = key.as_ref().map_or((0, Vec::new()), |key| (SUBKEY, key.framed()));
-                subkeys.extend(key.map(Bound::new));
+                if let Some(key) = PublicKey::read(packet) {
+                    subject = (SUBKEY, key.framed());
+                    subkeys.push(CertifiedKey::new(key));
+                } else {
+                    // No packet has type 0, so the signatures about this unreadable subkey are skipped.
+                    subject = (0, Vec::new());
+                }
             }
             (SIGNATURE, packet) => {
                 let Some(signature) = Signature::read(packet).filter(|signature| signature.may_be_by(&id))
@@ -123,7 +129,11 @@ fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
                 };
                 if signature.is_by(&primary.key, &[&framed[..], about].concat()) {
                     let is_of_subkey = matches!(signature.signature_type, SUBKEY_BINDING | SUBKEY_REVOCATION);
-                    subkeys.last_mut().filter(|_| is_of_subkey).unwrap_or(&mut primary).note(signature);
+                    if is_of_subkey && let Some(subkey) = subkeys.last_mut() {
+                        subkey.add_verified(signature);
+                    } else {
+                        primary.add_verified(signature);
+                    }
                 }
             }
             // Skip photos, and anything else that gpg keeps with a key.
@@ -133,12 +143,12 @@ fn read(bytes: &[u8]) -> Result<(Bound<'_>, Vec<Bound<'_>>), Refusal> {
     Ok((primary, subkeys))
 }
 
-impl<'a> Bound<'a> {
+impl<'a> CertifiedKey<'a> {
     fn new(key: PublicKey<'a>) -> Self {
         Self { key, signatures: Vec::new(), is_revoked: false }
     }
 
-    fn note(&mut self, signature: Signature<'a>) {
+    fn add_verified(&mut self, signature: Signature<'a>) {
         match signature.signature_type {
             KEY_REVOCATION | SUBKEY_REVOCATION => self.is_revoked = true,
             _ => self.signatures.push(signature),
@@ -197,8 +207,8 @@ impl<'a> Signature<'a> {
 
     /// Reads a time or duration from a signed subpacket. Returns 0 if there is none.
     fn seconds(&self, subpacket_type: u8) -> u64 {
-        subpacket(self.hashed, subpacket_type).and_then(|value| Reader(value).number(4)).unwrap_or_default()
-            as u64
+        let seconds = subpacket(self.hashed, subpacket_type).and_then(|value| Reader(value).number(4));
+        seconds.unwrap_or_default() as u64
     }
 }
 

@@ -33,12 +33,13 @@ pub fn encrypt(key: &PublicKey<'_>, text: &[u8], rng: &mut dyn CryptoRng) -> Opt
 
     // The session key is encrypted together with its cipher's number and a checksum.
     let checksum: u16 = session_key.iter().copied().map(u16::from).sum();
-    let named = Zeroizing::new([&[AES_256][..], &*session_key, &checksum.to_be_bytes()].concat());
+    let key_block = Zeroizing::new([&[AES_256][..], &*session_key, &checksum.to_be_bytes()].concat());
     let (algorithm, encrypted) = match &key.algorithm {
         Algorithm::Rsa(public) => {
-            (RSA, write_integer(&rsa::encrypt(public, EncryptionPadding::Pkcs1v15, &named, rng).ok()?)?)
+            let ciphertext = rsa::encrypt(public, EncryptionPadding::Pkcs1v15, &key_block, rng).ok()?;
+            (RSA, write_integer(&ciphertext)?)
         }
-        Algorithm::Ecdh(ecdh) => (ECDH, wrap(ecdh, &key.fingerprint(), &named, rng)?),
+        Algorithm::Ecdh(ecdh) => (ECDH, wrap(ecdh, &key.fingerprint(), &key_block, rng)?),
         Algorithm::Signing(..) | Algorithm::Unsupported => return None,
     };
 

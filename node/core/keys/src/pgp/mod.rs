@@ -120,7 +120,9 @@ fn decode(text: &str) -> Result<Vec<u8>, Refusal> {
             let lines = block.lines().skip(1).map(str::trim).take_while(|line| !line.starts_with("-----"));
             // Skip the armour's headers, which have a colon, and its checksum. The checksum is not needed,
             // because the key's self-signatures are verified.
-            lines.filter(|line| !(line.contains(':') || line.starts_with('=') && line.len() == 5)).collect()
+            let is_header = |line: &str| line.contains(':');
+            let is_checksum = |line: &str| line.starts_with('=') && line.len() == 5;
+            lines.filter(|line| !is_header(line) && !is_checksum(line)).collect()
         }
     };
     BASE64.decode(encoded).map_err(|_| DAMAGED)

@@ -62,7 +62,11 @@ impl<'a> PublicKey<'a> {
     /// Parses a key packet. Returns `None` if it is truncated, too long, or of another version.
     pub fn read(packet: &'a [u8]) -> Option<Self> {
         let mut reader = Reader(packet);
-        reader.byte().filter(|version| *version == VERSION && u16::try_from(packet.len()).is_ok())?;
+        let is_too_long = u16::try_from(packet.len()).is_err();
+        if reader.byte()? != VERSION || is_too_long {
+            return None;
+        }
+
         let created_s = reader.number(4)? as u64;
         let algorithm = Algorithm::read(reader.byte()?, &mut reader).unwrap_or(Algorithm::Unsupported);
         Some(Self { packet, created_s, algorithm })
@@ -109,10 +113,14 @@ impl<'a> Algorithm<'a> {
             let [n, e] = [reader.integer()?, reader.integer()?].map(without_leading_zeros);
             let der = PublicKeyComponents { n, e }.as_der().ok()?;
             let key = rsa::Public::new(der.as_ref()).ok()?;
-            return (key.modulus_bytes() >= RSA_BYTES_MIN).then_some(Self::Rsa(key));
+            if key.modulus_bytes() < RSA_BYTES_MIN {
+                return None;
+            }
+            return Some(Self::Rsa(key));
         }
 
-        let (curve_id, point) = (reader.counted(1)?, reader.integer()?);
+        let curve_id = reader.counted(1)?;
+        let point = reader.integer()?;
         let native = || <[u8; 32]>::try_from(point.strip_prefix(&[NATIVE_POINT])?).ok();
         let nist = || {
             let (_, key_type) = NIST_CURVES.into_iter().find(|(id, _)| *id == curve_id)?;

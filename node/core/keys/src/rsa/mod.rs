@@ -129,7 +129,10 @@ pub fn public_der(key: &PublicKey) -> Result<Vec<u8>, Error> {
 /// type's size.
 pub fn private_in(key_type: KeyType, der: &[u8]) -> Option<PrivateKey> {
     let key = PrivateKey::from_pkcs8_der(der).or_else(|_| PrivateKey::from_pkcs1_der(der)).ok()?;
-    (key.size() == key_type.key_bytes() && key.validate().is_ok()).then_some(key)
+    if key.size() != key_type.key_bytes() || key.validate().is_err() {
+        return None;
+    }
+    Some(key)
 }
 
 /// Parses an imported public key. Returns `None` if it is malformed, or not of this type's size.
@@ -238,7 +241,9 @@ fn oaep_algorithm(hash: HashAlgorithm) -> Option<&'static OaepAlgorithm> {
 /// # Errors
 /// [`Error::Invalid`]: a prehashed input is not as long as such a hash, or the salt is too long.
 pub fn sign(key: &Secret, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
-    let (hashed, salt) = (scheme.digest(input), salt_bytes(scheme, key.modulus_bytes)?);
+    let hashed = scheme.digest(input);
+    let salt = salt_bytes(scheme, key.modulus_bytes)?;
+
     if let Some((pair, _)) = &key.aws_lc
         && let Some((digest, padding, salt)) = aws_lc_arguments(scheme.hash, &hashed, salt)
         && let Some(encoding) = RsaSignatureEncoding::get(padding, digest.algorithm())
@@ -270,7 +275,8 @@ pub fn sign(key: &Secret, scheme: Scheme, input: &[u8], rng: &mut dyn CryptoRng)
 /// # Errors
 /// [`Error::Invalid`]: the salt is too long for this key and hash.
 pub fn verify(key: &Public, scheme: Scheme, input: &[u8], signature: &[u8]) -> Result<bool, Error> {
-    let (hashed, salt) = (scheme.digest(input), salt_bytes(scheme, key.modulus_bytes)?);
+    let hashed = scheme.digest(input);
+    let salt = salt_bytes(scheme, key.modulus_bytes)?;
     let takes_any_salt = scheme.padding == Padding::Pss(Salt::Auto);
 
     if key.aws_lc.is_some()
@@ -295,7 +301,7 @@ pub fn verify(key: &Public, scheme: Scheme, input: &[u8], signature: &[u8]) -> R
     if salt.is_none() {
         return Ok(key.verify(pkcs1v15(scheme.hash), &hashed, signature).is_ok());
     }
-    let salt_len = salt.filter(|_| !takes_any_salt);
+    let salt_len = if takes_any_salt { None } else { salt };
     Ok(with_digest!(
         scheme.hash,
         D => key.verify(Pss::<D> { salt_len, ..Pss::new() }, &hashed, signature).is_ok(),

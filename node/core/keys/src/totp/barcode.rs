@@ -32,10 +32,10 @@ pub fn png(text: &str, pixels: usize) -> Result<Zeroizing<Vec<u8>>, Error> {
         return Err(Error::invalid(format!("qr_size must be 0, or at least {least} for this barcode")));
     }
 
-    let before = (pixels - width * scale) / 2;
+    let margin = (pixels - width * scale) / 2;
     let modules = code.to_colors();
     let is_dark = |x: usize, y: usize| {
-        let module = |at: usize| at.checked_sub(before).map(|at| at / scale).filter(|at| *at < width);
+        let module = |at: usize| at.checked_sub(margin).map(|at| at / scale).filter(|at| *at < width);
         matches!((module(x), module(y)), (Some(x), Some(y)) if modules[y * width + x] == Color::Dark)
     };
 
@@ -49,11 +49,11 @@ pub fn png(text: &str, pixels: usize) -> Result<Zeroizing<Vec<u8>>, Error> {
         }
     }
 
-    file(pixels, &rows).ok_or_else(|| Error::invalid("the barcode cannot be made: set qr_size to 0"))
+    encode_png(pixels, &rows).ok_or_else(|| Error::invalid("the barcode cannot be made: set qr_size to 0"))
 }
 
 /// Compresses the rows of pixels, and wraps them in a PNG file.
-fn file(pixels: usize, rows: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+fn encode_png(pixels: usize, rows: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let side = u32::try_from(pixels).ok()?.to_be_bytes();
     let mut packed = ZlibEncoder::new(Vec::new(), Compression::default());
     packed.write_all(rows).ok()?;

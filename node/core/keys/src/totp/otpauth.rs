@@ -41,7 +41,7 @@ pub fn read(text: &str) -> Option<Parts> {
     let decoded = |text| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
 
     // The label is `ISSUER:ACCOUNT`. Some programs also percent-encode its colon.
-    let label = match path.split_once(':') {
+    let (issuer, account) = match path.split_once(':') {
         Some((issuer, account)) => (decoded(issuer)?, decoded(account)?),
         None => match decoded(path)?.split_once(':') {
             Some((issuer, account)) => (issuer.to_owned(), account.to_owned()),
@@ -49,7 +49,7 @@ pub fn read(text: &str) -> Option<Parts> {
         },
     };
 
-    let mut parts = Parts { issuer: label.0, account: label.1.trim_start().to_owned(), ..Parts::default() };
+    let mut parts = Parts { issuer, account: account.trim_start().to_owned(), ..Parts::default() };
     for (name, value) in url.query_pairs().filter(|(_, value)| !value.is_empty()) {
         match &*name {
             "issuer" => parts.issuer = value.into_owned(),
@@ -75,12 +75,9 @@ pub fn secret(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     specification.check_trailing_bits = false;
     let encoding = specification.encoding().ok()?;
 
-    let bytes = Zeroizing::new(
-        encoding
-            .decode(text.trim_end_matches(|one: char| one == '=' || one.is_whitespace()).as_bytes())
-            .ok()?,
-    );
-    (!bytes.is_empty()).then_some(bytes)
+    let unpadded = text.trim_end_matches(|one: char| one == '=' || one.is_whitespace());
+    let bytes = Zeroizing::new(encoding.decode(unpadded.as_bytes()).ok()?);
+    if bytes.is_empty() { None } else { Some(bytes) }
 }
 
 #[cfg(test)]
