@@ -137,10 +137,11 @@ impl Names {
             // caller gives up, and resumes it for the next caller. The peer has hung up by then, but what it
             // sent before would still complete a TLS handshake.
             let began = tokio::time::Instant::now();
-            let established = timeout(limit, established).await.ok().filter(|_| began.elapsed() <= limit);
-            let silent =
-                || io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"));
-            Ok((address, established.ok_or_else(silent)??))
+            let outcome = timeout(limit, established).await;
+            match outcome {
+                Ok(established) if began.elapsed() <= limit => Ok((address, established?)),
+                _ => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"))),
+            }
         };
 
         let (address, established) = race_addresses(stream::iter(addresses).chain(newer), attempt).await?;
@@ -211,38 +212,40 @@ impl Names {
         if state.answered_at.is_some_and(|at| at.elapsed() < LOOKUP_FRESH) {
             return (known, None);
         }
-        let lookup = state.lookup.get_or_insert_with(|| self.begin(host));
+        let lookup = state.lookup.get_or_insert_with(|| self.spawn_lookup(host));
         (known, Some(lookup.clone()))
     }
 
     /// Starts a lookup on a separate thread. A lookup cannot be cancelled, so on a runtime's own blocking
     /// threads it would delay the runtime's shutdown.
-    fn begin(&self, host: &str) -> Lookup {
+    fn spawn_lookup(&self, host: &str) -> Lookup {
         let (sender, result) = oneshot::channel();
-        let (names, name) = (self.clone(), host.to_owned());
+        let names = self.clone();
+        let name = host.to_owned();
         let thread = std::thread::Builder::new().name("names".to_owned()).spawn(move || {
             let answer = (names.resolver)(&name);
             let answer =
                 answer.and_then(|found| if found.is_empty() { Err(no_address()) } else { Ok(found) });
             // It is possible that no caller waits any more.
-            let _given_up = sender.send(names.note(&name, answer));
+            let _given_up = sender.send(names.record_answer(&name, answer));
         });
 
-        let no_thread = thread.err().map(|error| error.to_string());
-        let (names, name) = (self.clone(), host.to_owned());
+        let spawn_error = thread.err().map(|error| error.to_string());
+        let names = self.clone();
+        let name = host.to_owned();
         let lookup = async move {
             match result.await {
                 Ok(answer) => answer,
                 // The thread gave no result. Record that as a failure, so that the next caller starts a new
                 // lookup.
-                Err(_) => names.note(&name, Err(io::Error::other(no_thread.unwrap_or_default()))),
+                Err(_) => names.record_answer(&name, Err(io::Error::other(spawn_error.unwrap_or_default()))),
             }
         };
         lookup.boxed().shared()
     }
 
     /// Stores the result of a lookup, and logs when the name stops or starts resolving.
-    fn note(&self, host: &str, answer: io::Result<Vec<IpAddr>>) -> Answer {
+    fn record_answer(&self, host: &str, answer: io::Result<Vec<IpAddr>>) -> Answer {
         let mut hosts = self.hosts.lock();
         let state = hosts.entry(host.to_owned()).or_default();
         state.lookup = None;
@@ -334,7 +337,8 @@ where
     let mut addresses = pin!(addresses);
     let mut attempts = FuturesUnordered::new();
     let mut failure = no_address();
-    let (mut delay, mut all_begun) = (Duration::ZERO, false);
+    let mut delay = Duration::ZERO;
+    let mut all_begun = false;
     loop {
         let next = async {
             sleep(delay).await;
@@ -343,7 +347,7 @@ where
         tokio::select! {
             biased;
             Some(attempted) = attempts.next() => match attempted {
-                Ok(brought) => return Ok(brought),
+                Ok(established) => return Ok(established),
                 Err(error) => {
                     failure = error;
                     delay = Duration::ZERO;

@@ -97,7 +97,7 @@ pub fn evaluate(expression: &str, mut found: Vec<Interface>) -> Result<Vec<IpAdd
     }
 
     // The first step of the pipeline selects interfaces, and the later steps narrow them down.
-    let mut is_address = false;
+    let mut yields_addresses = false;
     for (index, step) in words.split(|word| *word == "|").enumerate() {
         match (index, step) {
             (0, ["GetAllInterfaces"]) => {}
@@ -125,11 +125,11 @@ pub fn evaluate(expression: &str, mut found: Vec<Interface>) -> Result<Vec<IpAdd
             (1.., ["attr", "address"]) => {}
             _ => return Err(SUPPORTED),
         }
-        is_address = step[0] == "attr" || step[0].contains("IP");
+        yields_addresses = step[0] == "attr" || step[0].contains("IP");
     }
 
     // The last step must yield addresses, and not interfaces.
-    if !is_address {
+    if !yields_addresses {
         return Err(SUPPORTED);
     }
     if !wants_all {
@@ -166,7 +166,8 @@ fn selector(kind: &str, value: &str) -> Result<Selector, &'static str> {
 
 /// Splits a template into words, and removes their quotes. Returns `None` if a quote is not closed.
 fn words(template: &str) -> Option<Vec<&str>> {
-    let (mut words, mut rest) = (Vec::new(), template.trim_start());
+    let mut words = Vec::new();
+    let mut rest = template.trim_start();
     while let Some(first) = rest.chars().next() {
         let (word, after) = match first {
             '"' | '`' => rest[1..].split_once(first)?,
