@@ -17,7 +17,7 @@ use crate::{Bytes, Error};
 pub const KEYRING: &str = "core/keyring";
 /// Folders where servers also write entries without the barrier's encryption: seals and locks, chunks of
 /// Raft's entries, probes, and Enterprise's replication.
-const MIXED: [&str; 6] = ["core/", "raftchunking/", "diagnose/", "index/", "index-dr/", "wal/"];
+const PARTLY_ENCRYPTED: [&str; 6] = ["core/", "raftchunking/", "diagnose/", "index/", "index-dr/", "wal/"];
 const SLASHES_MAX: usize = 16;
 const WRONG_SHARES: &str = "the key shares do not open it: at least one is wrong, is of another server, or was \
                             replaced by a rekey. Use those that unsealed the server when this copy was made";
@@ -63,7 +63,7 @@ impl Keyring {
         }
     }
 
-    pub fn below(self, parent: Arc<Self>) -> Self {
+    pub fn with_parent(self, parent: Arc<Self>) -> Self {
         Self { parent: Some(parent), ..self }
     }
 
@@ -95,7 +95,9 @@ impl Keyring {
     /// empty value for the keyring, and for entries that the barrier does not encrypt.
     pub fn open(&self, path: &str, key: &str, value: &[u8]) -> Result<Bytes, Error> {
         let is_encrypted = matches!(value, [0, _, _, _, 1 | 2, ..]);
-        if key == KEYRING || !is_encrypted && MIXED.iter().any(|folder| key.starts_with(folder)) {
+        let is_outside_barrier =
+            !is_encrypted && PARTLY_ENCRYPTED.iter().any(|folder| key.starts_with(folder));
+        if key == KEYRING || is_outside_barrier {
             return Ok(Bytes::default());
         }
 
@@ -106,7 +108,13 @@ impl Keyring {
             places.find_map(|at| self.decrypt(&format!("{}/{}", &path[..at], &path[at..]), value))
         };
 
-        let by_parent = || self.parent.as_ref().filter(|_| key.starts_with("core/"))?.decrypt(path, value);
+        let by_parent = || {
+            if !key.starts_with("core/") {
+                return None;
+            }
+            self.parent.as_ref()?.decrypt(path, value)
+        };
+
         self.decrypt(path, value).or_else(by_parent).or_else(respelled).ok_or_else(|| {
             Error::of_entry(
                 path,

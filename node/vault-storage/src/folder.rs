@@ -54,7 +54,7 @@ fn read_folder(folder: &Path, prefix: &str, sink: Sink<'_>) -> Result<SystemTime
     let mut last = String::new();
     loop {
         let names = names_after(folder, &last).map_err(failed)?;
-        let is_all = names.len() < NAMES_MAX;
+        let is_last_batch = names.len() < NAMES_MAX;
         for name in names {
             let key = format!("{prefix}{name}");
             if !name.ends_with('/') {
@@ -64,7 +64,7 @@ fn read_folder(folder: &Path, prefix: &str, sink: Sink<'_>) -> Result<SystemTime
             }
             last = name;
         }
-        if is_all {
+        if is_last_batch {
             return Ok(newest);
         }
     }
@@ -79,12 +79,14 @@ fn names_after(folder: &Path, last: &str) -> io::Result<Vec<String>> {
         let kind = found.file_type()?;
         let name =
             found.file_name().into_string().map_err(|_| io::Error::other("a name in it is not UTF-8"))?;
-        let name = if kind.is_dir() || kind.is_symlink() && fs::metadata(found.path())?.is_dir() {
-            Some(name + "/")
-        } else {
-            name.strip_prefix('_').map(str::to_owned)
-        };
-        names.extend(name.filter(|name| name.as_str() > last));
+        let is_folder = kind.is_dir() || (kind.is_symlink() && fs::metadata(found.path())?.is_dir());
+        let name = if is_folder { Some(name + "/") } else { name.strip_prefix('_').map(str::to_owned) };
+
+        if let Some(name) = name
+            && name.as_str() > last
+        {
+            names.push(name);
+        }
         if names.len() > NAMES_MAX {
             names.pop();
         }
@@ -117,6 +119,7 @@ fn read_file(path: &Path, key: &str, sink: Sink<'_>) -> Result<SystemTime, Error
 
     let stored = serde_json::from_slice::<StoredFile>(&fs::read(path).map_err(failed)?).ok();
     let value = stored.and_then(|stored| STANDARD.decode(stored.value).ok());
-    sink(key, &value.ok_or_else(|| refused("is damaged or cut short"))?)?;
+    let value = value.ok_or_else(|| refused("is damaged or cut short"))?;
+    sink(key, &value)?;
     found.modified().map_err(failed)
 }

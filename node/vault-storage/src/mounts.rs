@@ -39,14 +39,18 @@ pub fn parse(stored: &Entry, is_auth: bool, namespace_id: &str) -> Result<Vec<Mo
     let mut mounts = Vec::new();
     for entry in entries {
         let text = |name: &str| entry[name].as_str().unwrap_or_default().to_owned();
-        let (path, mut kind, uuid) = (text("path"), text("type"), text("uuid"));
+        let path = text("path");
+        let mut kind = text("type");
+        let uuid = text("uuid");
         if !path.ends_with('/') || kind.is_empty() || uuid.is_empty() {
             return Err(Error::of_entry(
                 &stored.key,
                 "has a mount without a path, type or UUID: use another copy",
             ));
         }
-        if entry["namespace_id"].as_str().filter(|id| !id.is_empty()).unwrap_or(ROOT_ID) != namespace_id {
+
+        let owner_id = entry["namespace_id"].as_str().filter(|id| !id.is_empty()).unwrap_or(ROOT_ID);
+        if owner_id != namespace_id {
             continue;
         }
 
@@ -63,7 +67,8 @@ pub fn parse(stored: &Entry, is_auth: bool, namespace_id: &str) -> Result<Vec<Mo
             (true, _) => format!("auth/{uuid}/"),
         };
 
-        let (accessor, backend_aware_uuid) = (text("accessor"), text("backend_aware_uuid"));
+        let accessor = text("accessor");
+        let backend_aware_uuid = text("backend_aware_uuid");
         mounts.push(Mount { is_auth, path, kind, uuid, accessor, backend_aware_uuid, prefix, entry });
     }
     Ok(mounts)

@@ -121,10 +121,13 @@ impl Seal {
     pub(crate) fn open(&self, bytes: &[u8]) -> Result<Bytes, String> {
         let mut outcome = Err("what the seal has encrypted is damaged: use another copy".to_owned());
         for blob in blobs(bytes).iter().flatten().take(SEALS_MAX) {
-            outcome = outcome.or_else(|_| match self {
+            outcome = match self {
                 Self::Shares(key) => blob.decrypt(key).ok_or_else(|| "its key does not open them".to_owned()),
                 Self::Automatic(unwrap) => unwrap(blob),
-            });
+            };
+            if outcome.is_ok() {
+                break;
+            }
         }
         outcome
     }

@@ -53,8 +53,10 @@ impl Sealed {
         progress: Progress<'_>,
         read: impl FnOnce(Sink<'_>) -> Result<(jiff::Timestamp, Option<Snapshot>), Error>,
     ) -> Result<Self, Error> {
-        let (mut writer, mut counts, mut done, mut uuids_bytes) =
-            (Writer::new()?, BTreeMap::<String, u64>::new(), 0, 0);
+        let mut writer = Writer::new()?;
+        let mut counts = BTreeMap::<String, u64>::new();
+        let mut done = 0;
+        let mut uuids_bytes = 0;
         let (taken, snapshot) = read(&mut |key, value| {
             let count = counts.entry(namespaces::owner(key).to_owned()).or_insert_with_key(|uuid| {
                 uuids_bytes += uuid.len().max(36);
@@ -83,7 +85,9 @@ impl Sealed {
         let config = self.table.get(seal::CONFIG)?.ok_or_else(|| Error::missing(seal::CONFIG))?;
         let seal = unsealer(&SealConfig::parse(&config, "")?)?;
         let keyring = self.unseal(&seal, "")?;
-        self.snapshot.iter().try_for_each(|snapshot| snapshot.authenticate(&seal))?;
+        if let Some(snapshot) = &self.snapshot {
+            snapshot.authenticate(&seal)?;
+        }
 
         // Decrypt every entry of the namespace and its ancestors now, so that an import does not fail
         // halfway.
@@ -106,12 +110,8 @@ impl Sealed {
     fn unseal(&self, seal: &Seal, prefix: &str) -> Result<Keyring, Error> {
         let path = format!("{prefix}{KEYRING}");
         let keyring = self.table.get(&path)?.ok_or_else(|| Error::missing(&path))?;
-        Keyring::unseal(
-            seal,
-            &path,
-            &keyring,
-            self.table.get(&format!("{prefix}{}", seal::ROOT_KEY))?.as_deref(),
-        )
+        let root_key = self.table.get(&format!("{prefix}{}", seal::ROOT_KEY))?;
+        Keyring::unseal(seal, &path, &keyring, root_key.as_deref())
     }
 
     pub(crate) fn into_store(
@@ -122,7 +122,7 @@ impl Sealed {
     ) -> Result<Store, Error> {
         let namespace = Namespace { keys: self.counts.remove("").unwrap_or_default(), ..Namespace::root() };
         let root = View { table: self.table.clone(), keyring: keyring.into(), namespace: namespace.into() };
-        let (views, namespaces) = self.find(&root, wanted, unsealer)?;
+        let (views, namespaces) = self.walk_namespaces(&root, wanted, unsealer)?;
 
         let cluster = root.entry(CLUSTER)?.map(|entry| entry.json()).transpose()?.unwrap_or_default();
         let origin = Arc::new(Origin {
@@ -148,14 +148,15 @@ impl Sealed {
 
     /// Walks the tree of namespaces. Returns the views from the root to the wanted namespace, and the list of
     /// all namespaces.
-    fn find(
+    fn walk_namespaces(
         &mut self,
         root: &View,
         wanted: &str,
         unsealer: Unsealer<'_>,
     ) -> Result<(Vec<View>, Vec<Namespace>), Error> {
-        let (mut all, mut parents, mut found) =
-            (vec![Namespace::clone(&root.namespace)], vec![root.clone()], Vec::new());
+        let mut all = vec![Namespace::clone(&root.namespace)];
+        let mut parents = vec![root.clone()];
+        let mut found = Vec::new();
         while let Some(parent) = parents.pop() {
             for stored in parent.scan(namespaces::CHILDREN) {
                 let Some(child) = Namespace::parse(&stored?) else { continue };
@@ -172,7 +173,7 @@ impl Sealed {
                         let keyring = self.unseal(&seal, &child.prefix());
                         let keyring = keyring
                             .map_err(|error| Error(format!("the namespace {}: {error}", child.path)))?;
-                        view.keyring = keyring.below(parent.keyring.clone()).into();
+                        view.keyring = keyring.with_parent(parent.keyring.clone()).into();
                         parents.push(view);
                     }
                     Some(_) => {}

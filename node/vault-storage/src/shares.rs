@@ -76,7 +76,9 @@ impl Shares {
             let own = share[KEY_BYTES];
             let others = shares.iter().map(|other| other[KEY_BYTES]).filter(|x| *x != own);
             let weight = others.map(|x| multiply(x, invert(x ^ own))).fold(1, multiply);
-            key.iter_mut().zip(share.iter()).for_each(|(sum, y)| *sum ^= multiply(*y, weight));
+            for (sum, y) in key.iter_mut().zip(share.iter()) {
+                *sum ^= multiply(*y, weight);
+            }
         }
         Some(key)
     }

@@ -70,9 +70,14 @@ impl Read for Unpacked<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.gzip.read(buffer)?;
         self.bytes += length as u64;
+
         let packed = u64::MAX - self.gzip.get_ref().limit();
+        let expands_too_much = self.bytes.saturating_sub(REST_BYTES_MAX) / EXPANSION_MAX > packed;
+        if expands_too_much {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+
         let allowed = self.allowed.get().checked_sub(length as u64);
-        let allowed = allowed.filter(|_| self.bytes.saturating_sub(REST_BYTES_MAX) / EXPANSION_MAX <= packed);
         self.allowed.set(allowed.ok_or(io::ErrorKind::FileTooLarge)?);
         Ok(length)
     }
@@ -91,7 +96,8 @@ impl Snapshot {
         let mut archive = tar::Archive::new(Unpacked { gzip, bytes: 0, allowed: &allowed });
 
         // `members` has the content of each file. For the entries, it has only their hash.
-        let (mut members, mut taken) = (BTreeMap::new(), None);
+        let mut members = BTreeMap::new();
+        let mut taken = None;
         for member in archive.entries().map_err(unreadable)? {
             let mut member = member.map_err(unreadable)?;
             let name = [META, STATE, SUMS, SEALED_SUMS]
@@ -151,7 +157,8 @@ fn lines(text: &[u8]) -> BTreeSet<String> {
 
 /// Passes each length-prefixed entry to `sink`. Returns the SHA-256 hash of the whole input.
 fn read_entries(input: &mut dyn BufRead, sink: Sink<'_>) -> Result<Vec<u8>, Error> {
-    let (mut hash, mut bytes) = (Context::new(&SHA256), Vec::new());
+    let mut hash = Context::new(&SHA256);
+    let mut bytes = Vec::new();
     while !input.fill_buf().map_err(unreadable)?.is_empty() {
         // The length is a varint of at most 10 bytes.
         bytes.clear();

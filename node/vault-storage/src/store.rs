@@ -59,14 +59,21 @@ impl View {
     /// Returns this namespace's mounts. The root's tables are read too, because they may list the mounts of
     /// all namespaces.
     pub fn mounts(&self, root: &Self) -> Result<Vec<Mount>, Error> {
+        let mut views = vec![self];
+        if self.namespace != root.namespace {
+            views.push(root);
+        }
+
         let mut all = Vec::new();
-        for view in [self].into_iter().chain((self.namespace != root.namespace).then_some(root)) {
+        for view in views {
             for (table, is_auth) in mounts::TABLES {
                 // If the table exists as one entry, OpenBao ignores the entries for single mounts.
-                let whole = view.entry(table)?;
-                let parts = whole.is_none().then(|| view.scan(&format!("{table}/")));
-                for stored in whole.map(Ok).into_iter().chain(parts.into_iter().flatten()) {
-                    all.extend(mounts::parse(&stored?, is_auth, &self.namespace.id)?);
+                if let Some(whole) = view.entry(table)? {
+                    all.extend(mounts::parse(&whole, is_auth, &self.namespace.id)?);
+                } else {
+                    for stored in view.scan(&format!("{table}/")) {
+                        all.extend(mounts::parse(&stored?, is_auth, &self.namespace.id)?);
+                    }
                 }
             }
         }
@@ -162,10 +169,13 @@ impl Store {
 
     /// Lists the names directly below `prefix`. The names of folders end in a slash.
     pub fn list(&self, prefix: &str) -> Result<Vec<String>, Error> {
-        let (mut scan, mut names) = (self.scan(prefix), Vec::new());
+        let mut scan = self.scan(prefix);
+        let mut names = Vec::new();
         while let Some(entry) = scan.step(false)? {
             let Some(name) = entry.key[prefix.len()..].split_inclusive('/').next() else { continue };
-            if let Some(cursor) = scan.cursor.as_mut().filter(|_| name.ends_with('/')) {
+            if name.ends_with('/')
+                && let Some(cursor) = &mut scan.cursor
+            {
                 cursor.skip_folder(&format!("{}{name}", scan.path));
             }
             names.push(name.to_owned());

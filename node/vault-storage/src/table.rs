@@ -154,7 +154,8 @@ impl Table {
     fn read_block(&self, offset: u64) -> Result<Block, Error> {
         let mut length = [0; LENGTH_BYTES];
         self.file.read_exact_at(&mut length, offset).map_err(failed)?;
-        let (start, length) = (offset + LENGTH_BYTES as u64, usize::from_le_bytes(length));
+        let length = usize::from_le_bytes(length);
+        let start = offset + LENGTH_BYTES as u64;
         let next = start.checked_add(length as u64).filter(|next| *next <= self.end).ok_or_else(damaged)?;
 
         let mut bytes = vec![0; length];
@@ -163,7 +164,8 @@ impl Table {
         let end = opened.map_err(|_| damaged())?.len();
 
         // Each row consists of three parts, and each part follows its length.
-        let (mut rows, mut at) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut at = 0;
         while at < end {
             let mut part = || {
                 let length = usize::from_le_bytes(*bytes[at..].first_chunk().ok_or_else(damaged)?);
@@ -216,7 +218,10 @@ impl Cursor {
             if offset == self.table.end {
                 return Ok(None);
             }
-            self.next_row = self.block.insert(self.table.block(offset)?).rows_before(&self.start);
+
+            let block = self.table.block(offset)?;
+            self.next_row = block.rows_before(&self.start);
+            self.block = Some(block);
         }
         self.next_row += 1;
         self.block.as_ref().map(|block| block.row(self.next_row - 1)).transpose()
