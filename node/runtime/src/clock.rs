@@ -1,4 +1,4 @@
-//! This machine's wall clock. Expiry goes by the cluster's time instead.
+//! This machine's wall clock. Do not use it to decide what has expired: the cluster's time decides that.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -54,9 +54,11 @@ pub struct Names {
 struct Host {
     /// The addresses from the last successful lookup.
     addresses: Vec<IpAddr>,
+    /// When a lookup last ended. A failed lookup counts only if there are known addresses to fall back to.
     answered_at: Option<Instant>,
     /// The address that was reached last.
     reached: Option<IpAddr>,
+    /// The lookup that is running, if there is one.
     lookup: Option<Lookup>,
     /// Whether the last lookup failed.
     failing: bool,
@@ -226,7 +228,7 @@ impl Names {
             let answer = (names.resolver)(&name);
             let answer =
                 answer.and_then(|found| if found.is_empty() { Err(no_address()) } else { Ok(found) });
-            // It is possible that no caller waits any more.
+            // Sending fails if no caller waits any more. The answer is recorded for later callers anyway.
             let _given_up = sender.send(names.record_answer(&name, answer));
         });
 

@@ -12,6 +12,7 @@ pub const SUPPORTED: &str = "the template is not understood: use GetPrivateIP, G
     limit and attr \"address\"";
 /// Maximum size of the compiled pattern for an interface's name, in bytes.
 const PATTERN_BYTES_MAX: usize = 64 * 1024;
+/// The loopback and link-local networks.
 const LOCAL: &str = "127.0.0.0/8 169.254.0.0/16 ::1/128 fe80::/10";
 /// Networks of RFC 6890 whose packets no router passes on.
 const NOT_FORWARDED: &str = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 192.0.0.0/24 192.0.2.0/24 198.51.100.0/24 \
@@ -89,7 +90,8 @@ pub fn evaluate(expression: &str, mut found: Vec<Interface>) -> Result<Vec<IpAdd
     let source = *words.first().ok_or(SUPPORTED)?;
     let wants_all = source.ends_with("IPs");
 
-    // As in go-sockaddr, the larger network comes first, except in its plain lists.
+    // As in go-sockaddr, IPv4 comes before IPv6, and larger networks come before smaller ones. The two plain
+    // lists of interfaces are not sorted by size.
     let by_size = !["GetAllInterfaces", "GetDefaultInterfaces"].contains(&source);
     found.sort_by_key(|one| (one.address.is_ipv6(), by_size.then_some(one.prefix_length)));
     if !wants_all {
@@ -112,7 +114,8 @@ pub fn evaluate(expression: &str, mut found: Vec<Interface>) -> Result<Vec<IpAdd
                 let is_named = selector("name", name)?;
                 found.retain(is_named);
                 if !wants_all {
-                    // Unlike in go-sockaddr, a reserved address will do if there is no other: some pods have only that.
+                    // Unlike in go-sockaddr, an address that routers do not forward is accepted if the
+                    // interface has no other, because some pods have only such an address.
                     found.retain(|one| !one.is_in(LOCAL));
                     found.sort_by_key(|one| !one.is_forwardable());
                 }

@@ -1,7 +1,8 @@
 //! Yields to other tasks in a way that is safe even if one thread of the runtime hangs.
 //!
-//! Tokio keeps a task that has yielded in a list of its thread, from which no other thread takes it. If that thread then hangs
-//! in a write to the audit log, the task would hang with it. So tasks that answer requests yield here, where they can be woken.
+//! Tokio keeps a task that has yielded in a list of its thread, from which no other thread takes it. If that
+//! thread then hangs in a write to the audit log, the task would hang with it. So tasks that answer requests
+//! call this module's [`yield_now`], from which [`wake_all`] can move them to another thread.
 
 use std::sync::LazyLock;
 

@@ -18,6 +18,7 @@ pub const KEYRING: &str = "core/keyring";
 /// Folders where servers also write entries without the barrier's encryption: seals and locks, chunks of
 /// Raft's entries, probes, and Enterprise's replication.
 const PARTLY_ENCRYPTED: [&str; 6] = ["core/", "raftchunking/", "diagnose/", "index/", "index-dr/", "wal/"];
+/// Maximum number of slashes in a path that are tried doubled, when its entry cannot be decrypted.
 const SLASHES_MAX: usize = 16;
 const WRONG_SHARES: &str = "the key shares do not open it: at least one is wrong, is of another server, or was \
                             replaced by a rekey. Use those that unsealed the server when this copy was made";
@@ -28,7 +29,8 @@ pub struct Keyring {
     /// The parent's keyring, if this is the keyring of a namespace with its own seal. The parent's keys
     /// encrypt that seal's configuration, which must be readable while the namespace is sealed.
     parent: Option<Arc<Keyring>>,
-    /// A secret derived from the oldest key. It stays the same, because rotations and rekeys keep that key.
+    /// A secret derived from the oldest key. It is the same in all copies of a server's storage, because
+    /// rotations and rekeys keep that key.
     pub fingerprint_key: Zeroizing<[u8; 32]>,
 }
 

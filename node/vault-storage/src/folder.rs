@@ -49,7 +49,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Error {
 /// Passes the entries below `folder` to `sink`, and returns the newest modification time.
 fn read_folder(folder: &Path, prefix: &str, sink: Sink<'_>) -> Result<SystemTime, Error> {
     let failed = |error| unreadable(folder, &error);
-    // The folder's own time counts too, because no file's time shows a deletion.
+    // Include the folder's own modification time, because deleting a file changes only that time.
     let mut newest = fs::metadata(folder).and_then(|found| found.modified()).map_err(failed)?;
     let mut last = String::new();
     loop {

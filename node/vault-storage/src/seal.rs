@@ -15,7 +15,8 @@ pub const ROOT_KEY: &str = "core/hsm/barrier-unseal-keys";
 const SEVERAL: &[u8] = b"multiwrapvalue:1";
 /// Maximum size of a value with several blobs. A parsed blob takes more memory than its encoding.
 const BYTES_MAX: usize = 1024 * 1024;
-/// Maximum number of blobs that are tried. Vault has at most three seals, and each try costs a call.
+/// Maximum number of blobs that are tried. Vault has at most three seals, and with an automatic seal each try
+/// costs a call to the service that holds its key.
 const SEALS_MAX: usize = 4;
 
 /// Opens a blob with an automatic seal. `Err` is an error message.
@@ -133,8 +134,9 @@ impl Seal {
     }
 }
 
-/// Returns a stored value without the empty shell that Enterprise's seal wrapping leaves when it is switched
-/// off. Fails if the value is really wrapped.
+/// Returns a stored value without its seal wrapping. When Vault Enterprise has seal wrapping switched off, it
+/// may still store a value inside a [`Blob`] that the seal has not encrypted. Fails if the seal has encrypted
+/// the value.
 pub fn without_wrapping<'v>(key: &str, value: &'v [u8]) -> Result<Cow<'v, [u8]>, Error> {
     let is_blob = value.starts_with(b"\n") || value.starts_with(SEVERAL);
     if !is_blob || key.ends_with(ROOT_KEY) || key.ends_with("core/recovery-key") {

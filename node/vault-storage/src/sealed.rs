@@ -22,8 +22,8 @@ const UUIDS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A callback that receives the number of entries done so far.
 type Progress<'a> = &'a dyn Fn(u64);
-/// A callback that supplies seals: first the storage's, and then that of each sealed namespace on the way to
-/// the wanted one.
+/// A callback that supplies seals. It is asked first for the storage's seal, and then for the seal of each
+/// sealed namespace from the root down to the wanted namespace.
 type Unsealer<'a> = &'a mut dyn FnMut(&SealConfig) -> Result<Seal, Error>;
 
 /// An input that has been copied, and has passed all checks that need no keys.

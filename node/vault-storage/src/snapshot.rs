@@ -95,7 +95,7 @@ impl Snapshot {
         let gzip = MultiGzDecoder::new(Read::take(input, u64::MAX));
         let mut archive = tar::Archive::new(Unpacked { gzip, bytes: 0, allowed: &allowed });
 
-        // `members` has the content of each file. For the entries, it has only their hash.
+        // `members` maps each file's name to its content. For `state.bin`, it holds only the content's hash.
         let mut members = BTreeMap::new();
         let mut taken = None;
         for member in archive.entries().map_err(unreadable)? {
@@ -135,8 +135,8 @@ impl Snapshot {
         Ok(Self { index, taken, sums, sealed_sums: take(SEALED_SUMS)? })
     }
 
-    /// Verifies the checksums that the seal has encrypted. Those in clear prove nothing: anybody can remove
-    /// an entry, or put an older one back, and correct them.
+    /// Verifies the checksums that the seal has encrypted. The unencrypted checksums prove nothing, because
+    /// anybody can remove an entry, or put an older one back, and then recompute them.
     pub fn authenticate(&self, seal: &Seal) -> Result<(), Error> {
         match seal.open(&self.sealed_sums) {
             Ok(sums) if lines(&sums) == self.sums => Ok(()),

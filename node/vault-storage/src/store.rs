@@ -91,6 +91,7 @@ pub struct Scan {
     cursor: Option<Cursor>,
     /// The prefix of the storage keys to visit, including the namespace's prefix.
     path: String,
+    /// The length of the namespace's prefix, which is cut from the keys that the scan yields.
     key_start: usize,
 }
 

@@ -42,8 +42,9 @@ fn nonce(offset: u64) -> Nonce {
 pub struct Table {
     file: File,
     cipher: LessSafeKey,
+    /// The length of the file, in bytes.
     end: u64,
-    /// `None` if the table has at most one block.
+    /// The index of the blocks, or `None` if the table has at most one block.
     index: Option<Arc<Table>>,
     /// Decrypted blocks, direct-mapped by offset. Most lookups are near a recent one.
     cache: Mutex<Vec<Option<Arc<Block>>>>,

@@ -57,7 +57,7 @@ impl Material {
                 Ok(Self::Pair { secret, public: public.into() })
             }
             Family::Rsa => {
-                // Finding primes takes a hundred times as long as using them.
+                // Generating an RSA key takes about a hundred times as long as one operation with it.
                 ctx.view.spend(key_type.steps() * 100)?;
                 let RsaKey { secret, public, .. } = rsa::generate(key_type.key_bytes() * 8)?;
                 Ok(Self::Pair { secret, public: public.into() })
@@ -132,7 +132,7 @@ impl Material {
         }
     }
 
-    /// Whether there is more than a public key.
+    /// Whether the secret part is present. It is absent if only a public key was imported.
     pub fn has_secret(&self) -> bool {
         !self.secret().is_empty()
     }

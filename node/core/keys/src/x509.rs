@@ -17,6 +17,7 @@ use crate::prepared::PreparedKey;
 use crate::scheme::{Marshaling, Scheme};
 use crate::{ec, pem, rsa};
 
+// Tags of DER elements.
 const INTEGER: u8 = 0x02;
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
@@ -24,7 +25,8 @@ const UTF8: u8 = 0x0c;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 const BIT_STRING: u8 = 0x03;
-/// Version 3, as an explicit field.
+
+/// A certificate's version field in DER, which says X.509 version 3.
 const VERSION: &[u8] = &[0xa0, 0x03, 0x02, 0x01, 0x02];
 /// The object identifier of a common name.
 const COMMON_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x03];

@@ -36,6 +36,7 @@ impl Algorithm {
         Self::EdDsa,
     ];
 
+    /// Returns the algorithm's name, key type and hash.
     fn row(self) -> (&'static str, KeyType, HashAlgorithm) {
         match self {
             Self::Rs256 => ("RS256", Rsa2048, Sha2_256),

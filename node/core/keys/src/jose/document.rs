@@ -22,8 +22,8 @@ impl From<Halt> for FetchError {
 }
 
 impl FetchError {
-    /// Converts this error for a decision. A bad document becomes a refusal, whose message is prefixed with
-    /// `before`.
+    /// Converts this error into a [`Halt`]. A bad document becomes an [`Error::Invalid`], whose message is
+    /// prefixed with `before`.
     pub fn refuse(self, before: &str) -> Halt {
         match self {
             Self::Halt(halt) => halt,

@@ -180,8 +180,8 @@ impl Key {
         (required.family(), required.curve()) == (self.key_type.family(), self.key_type.curve())
     }
 
-    /// Whether `signature` is a valid signature of `message` by this key. It never is if
-    /// `algorithm` is for another type of key.
+    /// Whether `signature` is a valid signature of `message` by this key. Returns `false` if `algorithm` is
+    /// for another type of key.
     pub fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         self.supports(algorithm)
             && PreparedKey::of_public(self.key_type, &self.public)

@@ -41,8 +41,11 @@ struct Signature<'a> {
     hash: u8,
     /// The part of the packet that is signed.
     signed: &'a [u8],
+    /// The subpackets that the signature covers.
     hashed: &'a [u8],
+    /// The subpackets that the signature does not cover, so that anybody can change them.
     unhashed: &'a [u8],
+    /// The cryptographic signature itself, as multiprecision integers.
     integers: &'a [u8],
 }
 
@@ -91,8 +94,8 @@ fn read(bytes: &[u8]) -> Result<(CertifiedKey<'_>, Vec<CertifiedKey<'_>>), Refus
     let id = primary.key.id();
     let mut subkeys = Vec::<CertifiedKey<'_>>::new();
     let mut checked = 0;
-    // The type of the packet that the following signatures are about, and that packet in the form in which
-    // they hash it.
+    // Signatures follow the packet that they are about. `subject` holds that packet's type, and the bytes
+    // that a signature about it covers in addition to the primary key.
     let mut subject = (PRIMARY_KEY, Vec::new());
     while !reader.0.is_empty() {
         match reader.packet().ok_or(DAMAGED)? {
@@ -197,6 +200,7 @@ impl<'a> Signature<'a> {
         named(self.hashed).or_else(|| named(self.unhashed)).is_none_or(|issuer| issuer.ends_with(id))
     }
 
+    /// Whether this is a valid signature by `key` over the bytes in `about`.
     fn is_by(&self, key: &PublicKey<'_>, about: &[u8]) -> bool {
         let (Some(hash), Ok(length)) = (hash_numbered(self.hash), u32::try_from(self.signed.len())) else {
             return false;

@@ -43,6 +43,7 @@ pub fn encrypt(key: &PublicKey<'_>, text: &[u8], rng: &mut dyn CryptoRng) -> Opt
         Algorithm::Signing(..) | Algorithm::Unsupported => return None,
     };
 
+    // The body of each packet begins with its version: 3 for the session key, and 1 for the data.
     let for_recipient =
         packet::write(SESSION_KEY, &[&[3][..], &key.id(), &[algorithm], &encrypted].concat())?;
     let data = packet::write(PROTECTED_DATA, &[&[1][..], &protect(&session_key, text, rng)?].concat())?;

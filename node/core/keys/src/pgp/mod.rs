@@ -29,7 +29,7 @@ const TEXT_BYTES_MAX: usize = 512 * 1024;
 /// Steps of [`View::spend`](conclave_kernel::view::View::spend) for reading one key, or for encrypting to it.
 pub const STEPS: usize = 1_000;
 
-/// Why a key cannot be used. It never quotes the key.
+/// A message that says why a key cannot be used, without quoting the key.
 type Refusal = &'static str;
 
 const DAMAGED: Refusal =

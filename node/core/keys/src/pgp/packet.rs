@@ -52,11 +52,14 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Frames `body` as a packet, always with the five-byte form of the length.
 pub fn write(packet_type: u8, body: &[u8]) -> Option<Vec<u8>> {
     let length = u32::try_from(body.len()).ok()?.to_be_bytes();
     Some([&[0xc0 | packet_type, 0xff][..], &length, body].concat())
 }
 
+/// Encodes a big-endian number as a multiprecision integer: its length in bits, and then its bytes without
+/// leading zeros. Returns `None` if the number is zero or too long.
 pub fn write_integer(bytes: &[u8]) -> Option<Vec<u8>> {
     let bytes = &bytes[bytes.iter().position(|byte| *byte != 0)?..];
     let bits = u16::try_from(bytes.len() * 8 - bytes[0].leading_zeros() as usize).ok()?;

@@ -72,7 +72,8 @@ impl<'a> PublicKey<'a> {
         Some(Self { packet, created_s, algorithm })
     }
 
-    /// Returns the packet with the header that fingerprints and signatures hash it with.
+    /// Returns the packet in the form that is hashed for fingerprints and signatures: prefixed by 0x99 and
+    /// its length.
     pub fn framed(&self) -> Vec<u8> {
         let length = u16::try_from(self.packet.len()).expect("checked when it was read");
         [&[0x99][..], &length.to_be_bytes(), self.packet].concat()

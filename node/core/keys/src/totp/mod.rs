@@ -36,11 +36,12 @@ impl Algorithm {
     }
 }
 
-/// How codes are generated and verified. It is fixed for a secret, since a device cannot be updated.
+/// How codes are generated and verified. A secret's scheme never changes, because the devices that hold the
+/// secret cannot be updated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scheme {
     pub algorithm: Algorithm,
-    /// 6 or 8.
+    /// The length of a code: 6 or 8 digits.
     pub digits: u32,
     pub period_s: u64,
     /// How many steps before and after the current one are also accepted: 0 or 1.
