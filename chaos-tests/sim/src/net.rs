@@ -142,7 +142,7 @@ struct Line {
 
 /// A change to one end of a call, made once the network's state is unlocked again.
 enum Act {
-    Spawn { up: Up, from: u64, call: u64, request: Request<Body> },
+    Spawn { up: Up, from: u64, call: u64, request: Box<Request<Body>> },
     Break(Call),
     Drop(Call),
 }
@@ -267,7 +267,7 @@ impl Net {
 
         for act in acts {
             match act {
-                Act::Spawn { up, from, call, request } => self.spawn(&up, from, call, request),
+                Act::Spawn { up, from, call, request } => self.spawn(&up, from, call, *request),
                 Act::Break(call) => call.tear(),
                 Act::Drop(call) => call.end(),
             }
@@ -492,7 +492,7 @@ impl State {
                 let body = Body::new(PipeBody::new(call.request.clone(), ()));
                 let request = Request::from_parts(*parts, body);
                 match call.raft_ids.0 {
-                    Some(from) => acts.push(Act::Spawn { up, from, call: id, request }),
+                    Some(from) => acts.push(Act::Spawn { up, from, call: id, request: Box::new(request) }),
                     None => call.breaks_at = Some(now_us),
                 }
             }

@@ -213,7 +213,8 @@ impl Node {
 
     /// Returns why a node that has just started must not take part, if the others' data shows a reason.
     pub(super) async fn check_history(&self) -> Option<Rejection> {
-        if self.running_cluster()?.log.last().is_none() {
+        let is_empty = self.running_cluster()?.log.last().is_none();
+        if is_empty {
             return None;
         }
         withdrawal(&self.survey(ROLLBACK_CHECK_WAIT).await?.verdict())

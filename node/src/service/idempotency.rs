@@ -61,7 +61,7 @@ pub struct Name {
 pub enum Recalled {
     Nothing,
     /// This very call has made its change, and got this reply.
-    Reply(Reply),
+    Reply(Box<Reply>),
     /// Another call with the same signature has made a change.
     SpentSignature,
 }
@@ -128,12 +128,12 @@ impl Name {
         }
 
         let Some((key, encrypted)) = self.reply_key.as_ref().zip(rest.strip_prefix(ENCRYPTED)) else {
-            return decode_reply(rest).map(Recalled::Reply);
+            return decode_reply(rest).map(Box::new).map(Recalled::Reply);
         };
         let (nonce, text) = encrypted.split_first_chunk::<NONCE_BYTES>().ok_or_else(damaged)?;
         let mut text = Zeroizing::new(text.to_vec());
         decrypt_in_place(&cipher(key), nonce, b"", &mut text).map_err(|_| damaged())?;
-        decode_reply(&text).map(Recalled::Reply)
+        decode_reply(&text).map(Box::new).map(Recalled::Reply)
     }
 
     /// Adds the record of `plan`'s reply to its transaction.

@@ -484,7 +484,7 @@ impl Decision<'_> {
         let name = Name::of(ctx, self.call);
         match name.as_ref().map_or(Ok(Recalled::Nothing), |name| name.recall(ctx))? {
             Recalled::Nothing => {}
-            Recalled::Reply(reply) => return Ok(Decided::new(reply.into(), self.route.shape)),
+            Recalled::Reply(reply) => return Ok(Decided::new((*reply).into(), self.route.shape)),
             Recalled::SpentSignature => {
                 // AWS's handlers recognize a repeat by its token, and answer it without a change. The stored
                 // reply is not used, because it would also acknowledge a change that has been undone since.
