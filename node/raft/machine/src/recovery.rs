@@ -84,9 +84,18 @@ impl Survey {
 
     /// Returns the names of the voters that do not answer, or have no usable data.
     pub fn unknown_voters(&self) -> Vec<&str> {
-        let voters = self.newest().into_iter().flat_map(voter_sets).flatten().map(String::as_str);
-        let has_data = |name: &str| self.report_of(name).is_some_and(|report| report.data.is_some());
-        let unknown: BTreeSet<_> = voters.filter(|name| !has_data(name)).collect();
+        let Some(newest) = self.newest() else { return Vec::new() };
+
+        // A node that was restored to before its readmission is fenced, and describes no data. Its earlier
+        // Raft ID shows that it has nothing newer.
+        let has_earlier_id = |voter: &DataReport| {
+            newest.members.iter().any(|member| member.name == voter.name && member.node_id > voter.node_id)
+        };
+        let is_known = |voter: &DataReport| voter.data.is_some() || has_earlier_id(voter);
+
+        let voters = voter_sets(newest).flatten().map(String::as_str);
+        let unknown: BTreeSet<_> =
+            voters.filter(|name| !self.report_of(name).is_some_and(is_known)).collect();
         unknown.into_iter().collect()
     }
 

@@ -267,6 +267,22 @@ fn a_missing_voter_is_given_up_only_by_an_order_that_a_current_key_brings() {
 }
 
 #[test]
+fn a_voter_from_before_its_readmission_is_not_waited_for() {
+    let mut survey = without_a_voter();
+    let fenced = DataReport {
+        name: "2".to_owned(),
+        node_id: 2,
+        participation: Participation::Withdrawn.into(),
+        ..DataReport::default()
+    };
+    survey.answers.push(Answer { report: fenced, is_trusted: true });
+    assert_eq!(survey.verdict(), Verdict::NeedsOperator);
+
+    survey.own.members[2].node_id = 7;
+    assert!(matches!(survey.verdict(), Verdict::Recover { .. }));
+}
+
+#[test]
 fn no_node_withdraws_for_a_replaced_key() {
     let mut world = World::restored([1, 1, 3], false);
     world.nodes[2].is_running = true;
