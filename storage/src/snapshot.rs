@@ -33,6 +33,10 @@ use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 const READ_BUFFER_BYTES: usize = 1024 * 1024;
 const DRAFT_SUFFIX: &str = ".tmp";
 
+/// The number of the next folder. All stores of a process share it, because a snapshot may outlive its store.
+/// It then removes its folder while a store that was opened later uses the same directory.
+static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
+
 /// A snapshot with its metadata, as openraft passes it around.
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -216,7 +220,6 @@ pub struct SnapshotStore {
     folder: PathBuf,
     incoming: PathBuf,
     current: Mutex<Option<SnapshotData>>,
-    next_number: AtomicU64,
     /// Whether a snapshot is being received. Only one can be at a time.
     pub(crate) receiving: AtomicBool,
     pub(crate) partial: Partial,
@@ -255,7 +258,9 @@ impl SnapshotStore {
             }
         }
 
-        let next_number = newest.as_ref().map_or(1, |(number, _)| number + 1);
+        if let Some((number, _)) = &newest {
+            NEXT_NUMBER.fetch_max(number + 1, Ordering::Relaxed);
+        }
         let current = newest.map(|(number, manifest)| {
             SnapshotData::new(manifest, Directory::kept(folder.join(folder_name(number))))
         });
@@ -263,7 +268,6 @@ impl SnapshotStore {
             folder,
             incoming,
             current: Mutex::new(current),
-            next_number: AtomicU64::new(next_number),
             receiving: AtomicBool::new(false),
             partial,
         })
@@ -280,7 +284,7 @@ impl SnapshotStore {
 
     /// Creates an empty folder for an incoming snapshot, which is removed after its last use.
     pub fn incoming_folder(&self) -> Result<Directory, StorageError> {
-        let path = self.incoming.join(folder_name(self.take_number()));
+        let path = self.incoming.join(folder_name(take_number()));
         files::create_directory(&path)?;
         Ok(Directory::temporary(path))
     }
@@ -376,7 +380,7 @@ impl SnapshotStore {
         }
 
         // A received snapshot already has its manifest, so its folder is only moved.
-        let number = self.take_number();
+        let number = take_number();
         let manifest = snapshot.manifest()?;
         if snapshot.path().parent() == Some(&self.incoming) {
             return self.keep(manifest, snapshot.path(), number);
@@ -416,13 +420,13 @@ impl SnapshotStore {
 
     /// A folder for a checkpoint, which is removed after its last use or at the next start.
     fn draft(&self) -> Directory {
-        let name = format!("{}{DRAFT_SUFFIX}", folder_name(self.take_number()));
+        let name = format!("{}{DRAFT_SUFFIX}", folder_name(take_number()));
         Directory::temporary(self.folder.join(name))
     }
+}
 
-    fn take_number(&self) -> u64 {
-        self.next_number.fetch_add(1, Ordering::Relaxed)
-    }
+fn take_number() -> u64 {
+    NEXT_NUMBER.fetch_add(1, Ordering::Relaxed)
 }
 
 /// An incomplete snapshot. Dropping its last clone removes its files.
