@@ -200,6 +200,10 @@ async fn compare_while_needed(node: &Node, cluster: &Cluster) -> Event {
 /// Returns the survey's verdict, and shows it to the other nodes and to operators.
 async fn act_on<'a>(node: &Node, survey: &'a Survey) -> Verdict<'a> {
     let mut verdict = survey.verdict();
+    let is_outranked = node.comparisons.note_rank(survey);
+    if is_outranked && matches!(verdict, Verdict::Recover { .. }) {
+        verdict = Verdict::Continue;
+    }
 
     // A cluster that serves must not be replaced by one that waits for key shares.
     if let Verdict::Propose(Some(serving)) = verdict

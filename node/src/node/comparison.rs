@@ -30,6 +30,9 @@ use crate::{discovery, recoveries};
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an operator's order to recover holds. It must not act by surprise in a later outage.
 const ORDER_HOLDS: Duration = Duration::from_secs(60);
+/// How long a node does not recover the cluster after it has seen newer data. The node with that data is
+/// silent for a moment while it begins the recovery itself.
+const OUTRANKED_FOR: Duration = Duration::from_secs(5);
 /// The most addresses that are asked because other nodes have named them.
 const HEARSAY_MAX: usize = 32;
 
@@ -39,6 +42,7 @@ pub struct Comparisons {
     source: Mutex<Source>,
     proposes_recovery: AtomicBool,
     ordered_until: Mutex<Option<Instant>>,
+    outranked_until: Mutex<Option<Instant>>,
     /// Notified when a proposal or an order asks for a survey of all nodes.
     pub is_asked: Notify,
     /// The addresses from which members have last called or answered, by name.
@@ -98,6 +102,15 @@ impl Comparisons {
         self.is_asked.notify_one();
     }
 
+    /// Notes whether the survey shows newer data than this node's. Returns whether it does, or a recent one did.
+    pub fn note_rank(&self, survey: &Survey) -> bool {
+        let mut outranked_until = self.outranked_until.lock();
+        if survey.newest().is_some_and(|newest| newest.name != survey.own.name) {
+            *outranked_until = Some(Instant::now() + OUTRANKED_FOR);
+        }
+        outranked_until.is_some_and(|until| Instant::now() < until)
+    }
+
     /// Returns the addresses at which members were last seen, by name.
     pub fn seen_at(&self) -> BTreeMap<String, String> {
         self.seen_at.lock().clone()
@@ -137,9 +150,13 @@ impl Node {
     }
 
     /// Asks all members for their reports, and waits for each at most `wait`. Returns `None` if this node has
-    /// no report of its own.
+    /// no report of its own, or was removed from its cluster.
     pub async fn survey(&self, wait: Duration) -> Option<Survey> {
         let own = self.data_report()?;
+        if self.running_cluster().is_some_and(|cluster| cluster.fence.is_fenced()) {
+            return None;
+        }
+
         let mut known = self.known_members();
         known.remove(&own.name);
 
