@@ -16,9 +16,6 @@
 
 mod folder;
 mod search;
-#[cfg(test)]
-mod tests;
-
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -568,3 +565,6 @@ fn remove(path: &Path) -> Result<(), IdentityError> {
 fn io(action: &'static str, path: &Path, source: std::io::Error) -> IdentityError {
     IdentityError::Io { action, path: path.to_owned(), source }
 }
+
+#[cfg(test)]
+mod tests;

@@ -84,7 +84,7 @@ async fn bob_reads(cluster: &Cluster) -> String {
 async fn bad_queries_are_refused(cluster: &Cluster, without_sudo: &str) {
     cluster.call_as(1, without_sudo, "POST", "sys/audit-query", json!({})).await.expect(403);
     for (body, words) in [
-        (json!({ "paths": [1] }), "list of strings"),
+        (json!({ "paths": [true] }), "list of strings"),
         (json!({ "versions": { "a": "b" } }), "list of numbers"),
         (json!({ "by": "" }), "by is empty"),
         (json!({ "operation": "steal" }), "one of create"),

@@ -7,9 +7,6 @@
 //!
 //! No verdict destroys data. The writes that only a withdrawn node has are listed after it has rejoined.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::BTreeSet;
 
 use conclave_faults::plant;
@@ -314,3 +311,6 @@ pub fn serves(report: &DataReport) -> bool {
 pub fn has_withdrawn(report: &DataReport) -> bool {
     report.participation() == Participation::Withdrawn
 }
+
+#[cfg(test)]
+mod tests;

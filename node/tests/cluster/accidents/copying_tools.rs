@@ -88,6 +88,8 @@ async fn back_up_across_rotations(before_backup: &str) {
     let mut written = Vec::new();
     for day in 0..3 {
         if day > 0 {
+            // rsync skips a file of the same size that was changed in the second of its last copy.
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             key = start_and_replace_key(&mut cluster, key).await;
         }
         written.push(Acknowledged::write(&cluster, &format!("day-{day}")).await);

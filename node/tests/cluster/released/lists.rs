@@ -157,6 +157,7 @@ async fn metrics(cluster: &Cluster) -> List {
         {
             let names = labels.split("\",").filter_map(|label| label.split_once('=')).map(|(label, _)| label);
             found.extend(names.map(|label| format!("{name}{{{label}}}")));
+            found.insert(name.to_owned());
         }
     }
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
