@@ -81,6 +81,8 @@ pub struct AuditLog {
     revision: AtomicU64,
     /// The Raft log index at which the state was last found to have no newer device table.
     checked_at: AtomicU64,
+    /// The last argument of [`AuditLog::give_way`], for the devices that are opened before its next call.
+    data_reserve: AtomicU64,
     /// All devices in use, or `None` if there are none.
     devices: ArcSwapOption<Devices>,
 }
@@ -125,6 +127,7 @@ impl AuditLog {
             enabled: Mutex::default(),
             revision: AtomicU64::new(0),
             checked_at: AtomicU64::new(0),
+            data_reserve: AtomicU64::new(0),
             devices: ArcSwapOption::empty(),
         };
         audit_log.assemble(&[], false, AuditedHeaders::new());
@@ -255,7 +258,9 @@ impl AuditLog {
     }
 
     fn open_device(&self, settings: &DeviceSettings) -> Result<Arc<Device>, OpenError> {
-        Device::open(settings, &self.settings, &self.node).map(Arc::new)
+        let device = Device::open(settings, &self.settings, &self.node)?;
+        device.give_way(self.data_reserve.load(Ordering::Relaxed));
+        Ok(Arc::new(device))
     }
 
     /// Publishes the configured devices and `enabled` as the set that new requests use.
@@ -314,6 +319,7 @@ impl AuditLog {
     /// Tells the limited logs to delete their oldest files if their disks are short of space, and does not wait
     /// for that. On the disk of the node's data, they leave `data_reserve` bytes free.
     pub fn give_way(&self, data_reserve: u64) {
+        self.data_reserve.store(data_reserve, Ordering::Relaxed);
         self.each(|device| device.give_way(data_reserve));
     }
 
