@@ -8,9 +8,11 @@ use conclave_faults::Checker;
 
 /// A node's log message when its state hash differs from a peer's. The nodes compare their hashes themselves.
 const STATE_DIFFERS: &str = "state differs from a peer's";
+/// A node's log message when its history is not the cluster's.
+pub const DIVERGED: &str = "has diverged";
 /// Log messages of a faulty server, whatever its clients saw.
 const ALARMS: &[&str] =
-    &["panicked at", "a task panicked", STATE_DIFFERS, "has diverged", "assertion", "RUST_BACKTRACE"];
+    &["panicked at", "a task panicked", STATE_DIFFERS, DIVERGED, "assertion", "RUST_BACKTRACE"];
 /// Log messages that are right only after a fault has damaged the server's disk.
 const COMPLAINTS: &[&str] = &["is damaged"];
 /// Most lines of one log that are reported.
@@ -18,6 +20,11 @@ const REPORTED_MAX: usize = 5;
 
 /// Returns the log's lines with alarms, and those with complaints outside the `excused` offsets.
 pub fn search(log: &Path, excused: &[Range<u64>]) -> anyhow::Result<Vec<String>> {
+    search_except(log, excused, &[])
+}
+
+/// As [`search`], for a run that causes the `expected` alarms on purpose.
+pub fn search_except(log: &Path, excused: &[Range<u64>], expected: &[&str]) -> anyhow::Result<Vec<String>> {
     let name = log.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut found = Vec::new();
     let mut at = 0;
@@ -27,7 +34,7 @@ pub fn search(log: &Path, excused: &[Range<u64>]) -> anyhow::Result<Vec<String>>
         at += line.len() as u64 + 1;
 
         let excused = excused.iter().any(|range| range.contains(&place));
-        let alarming = ALARMS.iter().any(|alarm| text.contains(alarm));
+        let alarming = ALARMS.iter().any(|alarm| text.contains(alarm) && !expected.contains(alarm));
         let complains = !excused && COMPLAINTS.iter().any(|complaint| text.contains(complaint));
         if (alarming || complains) && found.len() < REPORTED_MAX {
             found.push(if text.contains(STATE_DIFFERS) {

@@ -7,7 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use conclave_drills::{Findings, Pending, Plan, Request, Response, STALE_S, Suffrage, Testbed};
+use conclave_drills::{Drill, Findings, Pending, Plan, Request, Response, STALE_S, Suffrage, Testbed};
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -104,8 +104,10 @@ pub async fn run(cluster: Arc<Cluster>, plan: &Plan, settings: &Settings, folder
 
     cluster.stop().await?;
     audit_logs::keep(&cluster, folder)?;
+    // Restores make two histories, and that drill itself judges what becomes of their writes.
+    let expected: &[&str] = if plan.drill == Drill::Restores { &[logs::DIVERGED] } else { &[] };
     for node in 0..cluster.nodes() {
-        report.violations.extend(logs::search(&cluster.log(node), &[])?);
+        report.violations.extend(logs::search_except(&cluster.log(node), &[], expected)?);
     }
     let (bytes, found) = canary.search(folder)?;
     report.compared.bytes_searched = bytes;
