@@ -32,7 +32,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Copies the directory of a running node, as a snapshot of its disk would.
-fn snapshot(cluster: &Cluster, node: usize, name: &str) -> PathBuf {
+pub fn snapshot(cluster: &Cluster, node: usize, name: &str) -> PathBuf {
     let path = cluster.dir.path().join(name);
     cluster.signal(node, Signal::STOP);
     copy(&cluster.nodes[node].data_dir, &path);

@@ -69,8 +69,10 @@ async fn a_rotating_log_gives_way_before_any_request_is_refused() {
     let shell = Shell::at(&cluster, 0, &cluster.root_token);
     shell.run(TOO_LARGE, 0);
 
-    // The records are larger than the whole disk.
+    // The records are larger than the whole disk. The pause keeps the writes of one second within the few
+    // megabytes that so small a disk allows between two measurements.
     for round in 0..DISK_BYTES / PADDING_BYTES as u64 * 2 / 3 {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         assert_eq!(record_much(&cluster).await, 200);
         if round % 20 == 0 {
             cluster.put(0, "large", &"x".repeat(70_000)).await.expect(200);
@@ -84,7 +86,10 @@ async fn a_rotating_log_gives_way_before_any_request_is_refused() {
 
     let query = shell.run("conclave audit query secret/kept", 2);
     assert!(query.contains("were deleted for lack of disk space"), "{query}");
-    let verified = verify(&shell, &cluster.nodes[0].data_dir.join("audit"));
+
+    // A copy is verified, because the node may delete another file at any moment.
+    let copy = crate::accidents::snapshot(&cluster, 0, "copy");
+    let verified = verify(&shell, &copy.join("audit"));
     assert!(verified.contains("early, for lack of disk space"), "{verified}");
 }
 
