@@ -13,8 +13,9 @@ use super::{Bootstrap, Loss, NOT_ASKED_YET, Node, StartError, open_store};
 use crate::cluster::Cluster;
 use crate::raft::Rejection;
 
-/// How long requests that are being answered may hold the data of a cluster that the node is no part of any more.
-const PARTING_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long requests that are being answered may hold the data of a cluster that the node is no part of any
+/// more. The node ends after that, so it must be longer than any request waits for a leader.
+const PARTING_TIMEOUT: Duration = Duration::from_secs(120);
 const DUPLICATE: &str = "it is a copy of a member that is running, and takes no part. If it is to replace that member, stop the \
                          original, and restart this node";
 
