@@ -29,7 +29,7 @@ fn of_lost_majority(survey: &Survey, unknown: &[&str]) -> Advice {
 
     let unknown = unknown.join(", ");
     let waits_for = format!(
-        "for the data of {unknown}. If you start them with it, nothing is lost. If it is lost for good, go on with that of {}",
+        "for the data of {unknown}, which may be newer. If that data is lost for good, go on with that of {}",
         newest.name
     );
 

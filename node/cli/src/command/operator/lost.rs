@@ -175,7 +175,7 @@ async fn list(folder: &LostFolder, holder: &Client, overview: &Value) -> Result<
         "No change was found that this cluster lacks."
     };
     let table = table_or(
-        ["Class", "Type", "Path or ID", "At the Old Site", "Time", "By", "What to Do"],
+        ["Class", "Type", "Path or ID", "In the Lost Data", "Time", "By", "What to Do"],
         &changes,
         cells,
         empty,
