@@ -163,7 +163,6 @@ impl Node {
         // The addresses that this node trusts come first, so that their answers win over others with the
         // same name.
         let mut addresses: Vec<_> = known.values().flat_map(|member| member.addresses.clone()).collect();
-        let trusted_count = addresses.len();
         let mut rumoured = self.comparisons.hearsay.lock().clone();
         rumoured.extend(self.comparisons.seen_at.lock().values().cloned());
         rumoured.extend(self.configured_addresses().await);
@@ -181,7 +180,7 @@ impl Node {
             // A restored member may have another Raft ID, but is then believed only at a known address.
             let member = known.get(&report.name);
             let is_trusted = member.is_some_and(|member| {
-                let is_at_home = at < trusted_count && member.addresses.contains(&addresses[at]);
+                let is_at_home = member.addresses.contains(&addresses[at]);
                 let is_replaced = member.key_pin.zip(key).is_some_and(|(pin, key)| pin.supersedes(&key));
                 (member.node_id == report.node_id || is_at_home) && !is_replaced
             });

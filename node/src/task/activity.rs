@@ -186,7 +186,11 @@ impl Reporter {
     /// Sends the waiting reports to the leader. Reports that may not have arrived are sent again, because
     /// counting a little twice is better than missing it.
     async fn send(&mut self, cluster: &Cluster) -> Result<(), JobError> {
-        let Some(leader) = cluster.leader().filter(|_| !self.waiting.is_empty()) else { return Ok(()) };
+        if self.waiting.is_empty() {
+            return Ok(());
+        }
+
+        let Some(leader) = cluster.leader() else { return Ok(()) };
         if leader == cluster.node_id {
             cluster.reported.add(self.waiting.drain(..).collect());
             return Ok(());

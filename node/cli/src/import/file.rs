@@ -91,12 +91,12 @@ async fn merge_into(
             let version = answer.data()["metadata"]["version"].as_u64().unwrap_or_default();
             (object(&answer.data()["data"]).clone(), version)
         }
-        Err(error) => match error.refusal().filter(|_| error.is_missing()) {
+        Err(error) => match error.refusal() {
             // The response for a deleted version contains its number.
-            Some(refusal) => {
+            Some(refusal) if error.is_missing() => {
                 (Map::new(), refusal.answer().data()["metadata"]["version"].as_u64().unwrap_or_default())
             }
-            None => return Err(Failure::at(&path, error)),
+            _ => return Err(Failure::at(&path, error)),
         },
     };
     if is_encrypted(&merged) {
