@@ -9,6 +9,7 @@
 //! | 7 | the same, with holds, the trash, CORS settings and further settings of engines; every member reads 7 |
 //! | 8 | the same, with the history of objects, the makers of credentials, and replaced root keys; every member reads 8 |
 //! | 9 | the same, with pinned keys of nodes, and the makers and withdrawals of grants; every member reads 9 |
+//! | 10 | the same, with the identities of shares, and the authors of copied values; every member reads 10 |
 //!
 //! A release reads every format since 3. As long as a member may run an earlier release, no format is written
 //! that the earlier release cannot read: so a node that was upgraded too early can be downgraded. Once all
@@ -24,7 +25,7 @@ use crate::error::StorageError;
 use crate::files;
 
 /// The formats that this release reads. A new format requires a migration.
-pub const READ: RangeInclusive<u32> = 3..=9;
+pub const READ: RangeInclusive<u32> = 3..=10;
 pub(crate) const FILE: &str = "FORMAT";
 const PREFIX: &str = "conclave storage ";
 
@@ -81,7 +82,7 @@ mod tests {
         begin(path).unwrap();
         assert_eq!(fs::read_to_string(path.join(FILE)).unwrap(), "conclave storage 3\n");
         assert!(adopt(path, *READ.end()).unwrap());
-        assert_eq!(of(path).unwrap(), Some(9));
+        assert_eq!(of(path).unwrap(), Some(10));
         assert!(!adopt(path, *READ.end()).unwrap());
     }
 
@@ -89,7 +90,7 @@ mod tests {
     fn what_is_not_read_is_refused_with_what_to_do_and_left_alone() {
         let directory = tempfile::tempdir().unwrap();
         for (content, words) in [
-            ("conclave storage 10\n", "later release"),
+            ("conclave storage 11\n", "later release"),
             ("conclave storage 2\n", "conclave storage 2"),
             ("conclave storage 4", "restore"),
             ("", "restore"),

@@ -21,3 +21,5 @@ pub const IMPORTED_LOGINS: u32 = 9;
 pub const PROJECT_INDEX: u32 = 9;
 /// Introduced shares of single keys, inheritance, and renaming and rolling back a key.
 pub const KEYS: u32 = 9;
+/// Introduced the identities of shares, the authors of copied values, and narrower rights in previews.
+pub const IDENTITIES: u32 = 10;
