@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `LOCK` | held while a process has the directory open |
 //! | `FORMAT` | which version of these formats ([`crate::format`]); written last when a directory is made |
-//! | `EPOCH` | after the promotion of a site: which history the log belongs to |
+//! | `EPOCH` | which history the log belongs to |
 //! | `log/` | RocksDB: entries and vote, synced; `SYNCED` says how far, and `STAMP` which write-ahead logs are its own |
 //! | `state/` | `ACTIVE` names the folder with the current RocksDB state |
 //! | `snapshots/` | a snapshot that came from another node, and checkpoints that are being read |

@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use conclave_proto::peer::Epoch;
-use conclave_storage::{DirectoryLock, Opened, StorageError, durable, marker};
+use conclave_storage::{DirectoryLock, Opened, StorageError, durable, format, marker};
 use serde::{Deserialize, Serialize};
 
 use super::StartError;
@@ -215,6 +215,13 @@ pub fn open_storage(
             Loss::settle(data_dir)?;
             return Ok((Data::Open(open()?), None));
         }
+        Some(loss) if is_left_over(data_dir, &loss, &open)? => {
+            tracing::warn!(
+                "{LOSS_FILE} is left over from an older copy of the data directory, and is removed"
+            );
+            marker::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)?;
+            return Ok((Data::Open(open()?), None));
+        }
         Some(loss) if !loss.may_be_repaired(data_dir) => loss,
         pending => match open_checked(data_dir, &open) {
             Ok(data) => {
@@ -244,6 +251,27 @@ fn open_checked(
         return Err(StorageError::Damaged("this node was a member, and its log is gone".to_owned()).into());
     }
     Ok(Data::Open(opened))
+}
+
+/// Whether the node has taken part in a cluster again since it set its data aside for this loss. Releases up to
+/// 0.5.0 did not note the removal of a marker, so an older copy can bring one back. Acting on it would delete
+/// the data in use.
+fn is_left_over(
+    data_dir: &Path,
+    loss: &Loss,
+    open: impl Fn() -> Result<Box<Opened>, StorageError>,
+) -> Result<bool, StartError> {
+    // The format is moved first, so a directory without it is in the middle of a move.
+    let was_set_aside = matches!(format::of(&data_dir.join(&loss.aside)), Ok(Some(_)));
+    if !was_set_aside || !matches!(format::of(data_dir), Ok(Some(_))) {
+        return Ok(false);
+    }
+
+    match open() {
+        Ok(opened) => Ok(opened.log.last().is_some()),
+        Err(error) if error.is_damage() => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn has_another_id(data_dir: &Path, loss: &Loss) -> Result<bool, StartError> {

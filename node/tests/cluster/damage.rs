@@ -67,7 +67,7 @@ fn halve(content: &mut Vec<u8>) {
 }
 
 /// The Raft id of the member with this name, as another node reports it.
-async fn raft_id(cluster: &Cluster, asked: usize, name: &str) -> Option<u64> {
+pub async fn raft_id(cluster: &Cluster, asked: usize, name: &str) -> Option<u64> {
     let answer = cluster.call(asked, "GET", "sys/cluster/members", Value::Null).await;
     let members = answer.json()["data"]["members"].as_array().cloned().unwrap_or_default();
     members.iter().find(|member| member["id"] == name)?["raft_id"].as_u64()

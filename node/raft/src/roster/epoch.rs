@@ -42,6 +42,13 @@ impl Epochs {
         let ballot = vote.map_or(0, |vote| number_of(vote.leader_id.term));
         self.state.send_replace(EpochState { record, ballot });
         self.is_blank.store(is_blank, Ordering::Release);
+
+        // The first epoch needs no file. But a copy of this directory must overwrite the file of an older copy.
+        if !data_dir.join(EPOCH_FILE).exists()
+            && let Err(error) = self.check_disk()
+        {
+            tracing::warn!(%error, "the file {EPOCH_FILE} could not be written");
+        }
         Ok(())
     }
 

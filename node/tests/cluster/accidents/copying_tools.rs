@@ -224,3 +224,28 @@ async fn markers_of_older_copies_neither_erase_nor_seal_a_member() {
     acknowledged.check(&cluster, 2).await;
     assert_eq!(folders_aside(&cluster, 2), [""; 0]);
 }
+
+#[tokio::test]
+async fn a_marker_whose_removal_was_never_noted_does_not_erase_the_data_in_use() {
+    let mut cluster = settled(Cluster::start(1)).await;
+    let node_id = crate::damage::raft_id(&cluster, 0, "n1").await.unwrap();
+    cluster.stop(0).await;
+    let data_dir = cluster.nodes[0].data_dir.clone();
+    sh(
+        &data_dir,
+        "mkdir withdrawn-20260101T000000Z; cp -r EPOCH FORMAT log state withdrawn-20260101T000000Z",
+    );
+
+    cluster.restart(0);
+    unseal(&cluster, 0).await;
+    let acknowledged = Acknowledged::write(&cluster, "kept").await;
+    cluster.stop(0).await;
+
+    let marker = serde_json::json!({
+        "attempt_id": "0".repeat(32), "node_id": node_id, "aside": "withdrawn-20260101T000000Z", "reason": "old",
+    });
+    std::fs::write(data_dir.join("rejoin.json"), marker.to_string()).unwrap();
+    cluster.restart(0);
+    unseal(&cluster, 0).await;
+    acknowledged.check(&cluster, 0).await;
+}
