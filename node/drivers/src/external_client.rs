@@ -352,7 +352,8 @@ impl ExternalClient {
         };
 
         let content_type = answer.header("content-type").unwrap_or_default().to_owned();
-        Ok(ExternalResponse { status: answer.status, content_type, body: answer.body })
+        let retry_after = answer.retry_after();
+        Ok(ExternalResponse { status: answer.status, content_type, retry_after, body: answer.body })
     }
 
     /// Logs a failure, at most once in `WARNING_PAUSE`. The log matters because a login may tell its client

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_core::alert::Settings;
-use conclave_core::alert::outbox::{Message, Queue, REQUESTS_WEBHOOK, Topic};
+use conclave_core::alert::outbox::{Blame, Message, Queue, REQUESTS_WEBHOOK, Receiver, Rejection, Topic};
 use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::Error;
+use conclave_kernel::external_call::ExternalRequest;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::activity::refresh;
@@ -33,46 +34,34 @@ pub(super) const WHAT: &str = "sending alerts";
 /// the console.
 pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
     let (client, mut settings) = (Arc::new(ExternalClient::default()), Settings::default());
-    let (mut senders, mut by_name) = (JoinSet::new(), BTreeMap::<String, AbortHandle>::new());
+    let (mut senders, mut by_name) = (JoinSet::new(), BTreeMap::<String, (Receiver, AbortHandle)>::new());
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
         while senders.try_join_next().is_some() {}
-        by_name.retain(|_, sender| !sender.is_finished());
+        by_name.retain(|_, (_, sender)| !sender.is_finished());
 
         let Some(unsealed) = unsealed_leader(&cluster) else { continue };
         refresh(&cluster, &unsealed, &mut settings);
-        for (name, _) in settings.receivers() {
-            let start = || {
-                senders.spawn(drain(
-                    job.sibling(work_of(name)),
-                    Arc::clone(&cluster),
-                    Arc::clone(&client),
-                    name.to_owned(),
-                    console.clone(),
-                ))
-            };
-            by_name.entry(name.to_owned()).or_insert_with(start);
-        }
-    }
-}
+        for (name, receiver) in settings.receivers() {
+            if let Some((known, running)) = by_name.get(name) {
+                if *known == receiver {
+                    continue;
+                }
+                // A receiver that was corrected must not wait out the pause that its old address asked for.
+                running.abort();
+            }
 
-/// Sends a receiver's messages until its queue is empty, the receiver is gone, or this node no longer leads.
-async fn drain(
-    job: Job,
-    cluster: Arc<Cluster>,
-    client: Arc<ExternalClient>,
-    name: String,
-    console: Option<String>,
-) {
-    let mut pause = Duration::ZERO;
-    loop {
-        pause = match send_next(&job, &cluster, &client, &name, console.as_deref()).await {
-            Ok(true) => Duration::ZERO,
-            Ok(false) => return,
-            Err(Failed) => (pause * 2).clamp(PAUSE * 2, PAUSE_MAX),
-        };
-        tokio::time::sleep(pause).await;
+            let sender = Sender {
+                job: job.sibling(work_of(name)),
+                cluster: Arc::clone(&cluster),
+                client: Arc::clone(&client),
+                name: name.to_owned(),
+                console: console.clone(),
+                last_tried: None,
+            };
+            by_name.insert(name.to_owned(), (receiver, senders.spawn(sender.drain())));
+        }
     }
 }
 
@@ -81,40 +70,118 @@ fn work_of(receiver: &str) -> &'static str {
     if receiver == REQUESTS_WEBHOOK { "announcing requests" } else { WHAT }
 }
 
-/// Sends the next message in a receiver's queue. Returns whether there was one. A rejection is no failure of
-/// `job`, because it has the finding `receiver`.
-async fn send_next(
-    job: &Job,
-    cluster: &Cluster,
-    client: &ExternalClient,
-    name: &str,
-    console: Option<&str>,
-) -> Result<bool, Failed> {
-    let next = unsealed_leader(cluster).map_or(Ok(None), |unsealed| {
-        cluster.plan(&unsealed, |ctx| {
-            let Some(waiting) = Queue(name).next(ctx)? else { return Ok(None) };
-            let Some(receiver) = Settings::load(ctx.view, ctx.barrier)?.receiver(name) else {
-                return Ok(None);
-            };
-            Ok::<_, Error>(Some((
-                waiting.key,
-                waiting.message.with_link(&receiver, console).request(ctx, &receiver)?,
-            )))
-        })
-    });
-    let Ok(Some((key, request))) = next else { return commit(cluster, next.map(|_| None), job).await };
+/// Sends the messages of one receiver.
+struct Sender {
+    /// A rejection is no failure of this job, because it has the finding `receiver`.
+    job: Job,
+    cluster: Arc<Cluster>,
+    client: Arc<ExternalClient>,
+    name: String,
+    console: Option<String>,
+    /// The key of the newest message that has been posted.
+    last_tried: Option<Vec<u8>>,
+}
 
-    let rejection = post(client, &request).await;
-    if let Some(rejection) = &rejection {
-        metrics::background_failure(work_of(name), "error");
-        tracing::warn!(receiver = name, reason = rejection.reason, "a receiver did not accept a message");
+/// Which message a sender posts.
+#[derive(Clone, Copy)]
+enum Attempt {
+    Oldest,
+    /// The oldest message that has not been posted yet.
+    Untried,
+    /// The oldest message, just after the receiver has accepted a newer one.
+    OldestAgain,
+}
+
+enum Sent {
+    /// No such message waits, the receiver is gone, or this node no longer leads.
+    Nothing,
+    Accepted,
+    Rejected(Rejection),
+}
+
+impl Sender {
+    /// Sends messages until nothing is left to send.
+    async fn drain(mut self) {
+        let mut backoff = Duration::ZERO;
+        loop {
+            let (has_failed, retry_after) = match self.send_oldest().await {
+                Ok(Sent::Nothing) => return,
+                Ok(Sent::Accepted) => (false, None),
+                Ok(Sent::Rejected(rejection)) => (rejection.blame != Blame::Message, rejection.retry_after),
+                Err(Failed) => (true, None),
+            };
+
+            backoff = if has_failed { (backoff * 2).clamp(PAUSE * 2, PAUSE_MAX) } else { Duration::ZERO };
+            tokio::time::sleep(backoff.max(retry_after.unwrap_or_default())).await;
+        }
     }
 
-    let is_retried = rejection.as_ref().is_some_and(|rejection| !rejection.is_final);
-    let Some(unsealed) = cluster.seal.unsealed() else { return Ok(false) };
-    commit(cluster, cluster.plan(&unsealed, |ctx| Queue(name).plan_outcome(ctx, Some(key), rejection)), job)
-        .await?;
-    if is_retried { Err(Failed) } else { Ok(true) }
+    /// Sends the oldest message. If it is unclear why the receiver refuses it, a newer message is tried. So a
+    /// faulty message does not hold up the others, and a chat that is switched off loses none.
+    async fn send_oldest(&mut self) -> Result<Sent, Failed> {
+        let rejection = match self.send(Attempt::Oldest).await? {
+            Sent::Rejected(rejection) if rejection.blame == Blame::Unclear => rejection,
+            other => return Ok(other),
+        };
+        if rejection.retry_after.is_some() {
+            return Ok(Sent::Rejected(rejection));
+        }
+
+        match self.send(Attempt::Untried).await? {
+            Sent::Nothing => Ok(Sent::Rejected(rejection)),
+            Sent::Accepted => self.send(Attempt::OldestAgain).await,
+            rejected @ Sent::Rejected(_) => Ok(rejected),
+        }
+    }
+
+    /// Posts one message, and records the outcome.
+    async fn send(&mut self, attempt: Attempt) -> Result<Sent, Failed> {
+        let (key, request) = match self.request_for(attempt) {
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(Sent::Nothing),
+            Err(error) => return commit(&self.cluster, Err(error), &self.job).await.map(|_| Sent::Nothing),
+        };
+
+        let mut rejection = post(&self.client, &request).await;
+        if rejection.as_ref().is_none_or(|rejection| rejection.blame != Blame::Receiver) {
+            self.last_tried = self.last_tried.take().max(Some(key.clone()));
+        }
+        if let Some(rejection) = &mut rejection {
+            metrics::background_failure(work_of(&self.name), "error");
+            tracing::warn!(
+                receiver = self.name,
+                reason = rejection.reason,
+                "a receiver did not accept a message"
+            );
+            if matches!(attempt, Attempt::OldestAgain) && rejection.blame == Blame::Unclear {
+                rejection.blame = Blame::Message;
+            }
+        }
+
+        let Some(unsealed) = self.cluster.seal.unsealed() else { return Ok(Sent::Nothing) };
+        let queue = Queue(&self.name);
+        let plan = self.cluster.plan(&unsealed, |ctx| queue.plan_outcome(ctx, Some(key), rejection.as_ref()));
+        commit(&self.cluster, plan, &self.job).await?;
+        Ok(rejection.map_or(Sent::Accepted, Sent::Rejected))
+    }
+
+    /// Returns the key of the message for this attempt, and the request that posts it.
+    fn request_for(&self, attempt: Attempt) -> Result<Option<(Vec<u8>, ExternalRequest)>, Error> {
+        let Some(unsealed) = unsealed_leader(&self.cluster) else { return Ok(None) };
+        let after = match attempt {
+            Attempt::Oldest | Attempt::OldestAgain => None,
+            Attempt::Untried => self.last_tried.as_deref(),
+        };
+
+        self.cluster.plan(&unsealed, |ctx| {
+            let Some(waiting) = Queue(&self.name).next(ctx, after)? else { return Ok(None) };
+            let Some(receiver) = Settings::load(ctx.view, ctx.barrier)?.receiver(&self.name) else {
+                return Ok(None);
+            };
+            let message = waiting.message.with_link(&receiver, self.console.as_deref());
+            Ok(Some((waiting.key, message.request(ctx, &receiver)?)))
+        })
+    }
 }
 
 /// Sends a message directly, for when nothing can be queued: without a majority, or before an upgrade is
@@ -136,7 +203,12 @@ pub(super) fn send_unqueued(
             let Some(rejection) = post(&client, &request).await else { return true };
             metrics::background_failure(WHAT, "error");
             tracing::warn!(reason = rejection.reason, "a receiver did not accept a message");
-            tokio::time::sleep(Duration::from_secs(pause_s)).await;
+
+            let asked_pause = rejection.retry_after.unwrap_or_default();
+            if asked_pause > PAUSE_MAX {
+                return false;
+            }
+            tokio::time::sleep(Duration::from_secs(pause_s).max(asked_pause)).await;
         }
         false
     }));

@@ -67,6 +67,26 @@ class Chat(BaseHTTPRequestHandler):
         pass
 
 
+class Scripted(BaseHTTPRequestHandler):
+    """A chat that gives each message the response of `respond`, and notes when it came."""
+
+    respond = staticmethod(lambda body: (200, {}, "1"))
+    posts = []
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        status, headers, content = Scripted.respond(body)
+        Scripted.posts.append((time.monotonic(), status, body))
+        self.send_response(status)
+        for name, value in (headers | {"Content-Length": len(content)}).items():
+            self.send_header(name, str(value))
+        self.end_headers()
+        self.wfile.write(content.encode())
+
+    def log_message(self, *_):
+        pass
+
+
 def call(path: str, body: Any = None, token: str = TOKEN) -> Any:
     answer = request(NODES[0]["api_addr"], "GET" if body is None else "POST", f"/v1/{path}", body, token)
     check(answer.status < 300, f"{path}: {answer.status} {answer.body!r}")
@@ -111,6 +131,45 @@ def failures_are_findings(url: str) -> None:
     equal(len(findings("receiver")), 1, "failing receivers after one was removed")
 
 
+def a_chat_loses_no_message_that_it_could_take_later():
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Scripted)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    conclave("receiver", "add", "moody", f"url=http://127.0.0.1:{server.server_port}/", "format=teams", "topics=requests")
+    call("sys/auth/people", {"type": "userpass"})
+    call("auth/people/users/eve", {"password": CANARY})
+    eve = call("auth/people/login/eve", {"password": CANARY})["auth"]["client_token"]
+
+    def notify(word):
+        call(f"sys/projects/{word}", {})
+        call(f"sys/projects/{word}/members/people/eve", {"role": "developer"})
+        call(f"sys/projects/{word}/requests", {"environment": "prod", "reason": word}, eve)
+
+    def posts(word, status):
+        return [at for at, got, body in list(Scripted.posts) if got == status and word in body]
+
+    off = '{"error": {"code": "WorkflowTriggerIsNotEnabled", "message": "canary"}}'
+    for word, status, content, cause in (("workflow", 400, off, "turned off"), ("apikey", 400, "API key not valid", "its URL"),
+                                         ("connector", 200, "Webhook message delivery failed with error: ...", "has refused")):
+        Scripted.respond = lambda _, status=status, content=content: (status, {}, content)
+        notify(word)
+        eventually(lambda cause=cause: any(cause in problem for problem in findings("receiver")), f"no finding for {word}")
+        Scripted.respond = lambda _: (202, {}, "")
+        eventually(lambda word=word: posts(word, 202), f"the message {word} is lost")
+
+    Scripted.respond = lambda body: (202, {}, "") if posts("busy", 429) else (429, {"Retry-After": 4}, "")
+    notify("busy")
+    eventually(lambda: posts("busy", 202), "the message is lost after a 429")
+    check(posts("busy", 202)[0] - posts("busy", 429)[0] >= 4, "Retry-After is ignored")
+
+    Scripted.respond = lambda body: (400 if "faulty" in body else 202, {}, "")
+    notify("faulty")
+    notify("sound")
+    eventually(lambda: posts("sound", 202), "a faulty message holds up another")
+    eventually(lambda: any("which are lost" in problem for problem in findings("receiver")), "a faulty message is not dropped")
+
+    conclave("receiver", "remove", "moody")
+
+
 def hurry_the_failing_rotation() -> None:
     """A rotation is a finding after six failures. They take a minute by themselves, but each request ends the pause before the next."""
 
@@ -151,6 +210,7 @@ def main() -> None:
     server = ThreadingHTTPServer(("127.0.0.1", 0), Chat)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     url = f"http://127.0.0.1:{server.server_port}"
+    a_chat_loses_no_message_that_it_could_take_later()
     store_expiring_secrets()
     call("secret/data/key", {"data": {"password": CANARY}})
     call("secret/rotation/key", {"url": f"http://127.0.0.1:{free_port()}/"})

@@ -203,6 +203,7 @@ pub fn sts_answer(input: &[u8]) {
     let response = ExternalResponse {
         status: 200,
         content_type: content_type.to_owned(),
+        retry_after: None,
         body: Zeroizing::new(answer.clone().into_bytes()),
     };
     let mut responses = ExternalResponses::default();
@@ -235,7 +236,8 @@ pub fn ocsp_answer(input: &[u8]) {
             Ok(PlanOutcome::Blocked(_, Effect::Request(external))) if responses.has_room() => {
                 assert_eq!(external.url, "http://r");
                 let body = Zeroizing::new(input.to_vec());
-                let response = ExternalResponse { status: 200, content_type: String::new(), body };
+                let response =
+                    ExternalResponse { status: 200, content_type: String::new(), retry_after: None, body };
                 responses.add(external, Arc::new(Ok(response)));
             }
             Ok(PlanOutcome::Ready(_)) => {

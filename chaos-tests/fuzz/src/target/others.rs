@@ -22,7 +22,12 @@ impl Default for Others {
 fn answer(text: &str) -> ExternalResult {
     let (status, body) = text.split_once(' ').unwrap_or((text, ""));
     let status = status.parse().map_err(|_| "it did not answer".to_owned())?;
-    Ok(ExternalResponse { status, content_type: String::new(), body: body.as_bytes().to_vec().into() })
+    Ok(ExternalResponse {
+        status,
+        content_type: String::new(),
+        retry_after: None,
+        body: body.as_bytes().to_vec().into(),
+    })
 }
 
 impl Others {

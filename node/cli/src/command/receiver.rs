@@ -53,6 +53,9 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
     match command {
         Receiver::Add { name, fields } => {
             let answer = client.send(Request::post(format!("{API}/{name}"), settings(&fields)?)).await?;
+            for warning in answer.warnings() {
+                eprintln!("Warning: {warning}");
+            }
             let key = Option::<WebhookKey>::from_json(answer.data())?;
             let key = key.as_ref().map(|key| key.secret_key.as_str());
 

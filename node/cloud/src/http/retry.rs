@@ -46,7 +46,7 @@ impl Answer {
     }
 
     /// Parses the header `Retry-After`, which is in seconds or a date.
-    fn retry_after(&self) -> Option<Duration> {
+    pub fn retry_after(&self) -> Option<Duration> {
         let text = self.header("retry-after")?;
         text.parse().ok().map(Duration::from_secs).or_else(|| {
             let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;

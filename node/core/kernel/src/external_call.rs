@@ -13,6 +13,7 @@ pub mod ldap;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use zeroize::Zeroizing;
 
@@ -101,12 +102,14 @@ pub struct ExternalResponse {
     pub status: u16,
     /// Empty: the response has none.
     pub content_type: String,
+    /// How long the server has asked us to wait before the next request.
+    pub retry_after: Option<Duration>,
     pub body: Zeroizing<Vec<u8>>,
 }
 
 impl ExternalResponse {
     pub fn of_file(content: Vec<u8>) -> Self {
-        Self { status: 200, content_type: String::new(), body: content.into() }
+        Self { status: 200, content_type: String::new(), retry_after: None, body: content.into() }
     }
 
     pub fn is_success(&self) -> bool {

@@ -18,12 +18,23 @@ pub struct Finding {
     /// finding.
     #[serde(skip)]
     pub objects: Vec<String>,
+    /// When the problem takes effect, if that is known. A message names the earliest findings first.
+    #[serde(skip)]
+    pub due_ms: Option<u64>,
 }
 
 impl Finding {
     pub fn new(code: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         let (code, problem, remedy) = (code.to_owned(), problem.into(), remedy.into());
-        Self { code, problem, nodes: Vec::new(), remedy, commands: Vec::new(), objects: Vec::new() }
+        Self {
+            code,
+            problem,
+            nodes: Vec::new(),
+            remedy,
+            commands: Vec::new(),
+            objects: Vec::new(),
+            due_ms: None,
+        }
     }
 
     #[must_use]

@@ -254,7 +254,12 @@ impl World {
         let known = self.web.get(&external.url).map(|(status, body)| {
             let content_type = if body.starts_with('<') { "text/xml" } else { "" };
             let body = body.as_bytes().to_vec().into();
-            Ok(ExternalResponse { status: *status, content_type: content_type.to_owned(), body })
+            Ok(ExternalResponse {
+                status: *status,
+                content_type: content_type.to_owned(),
+                retry_after: None,
+                body,
+            })
         });
         self.asked.push(external.clone());
         self.responses.add(external, Arc::new(known.unwrap_or_else(|| self.elsewhere.clone())));

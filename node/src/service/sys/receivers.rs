@@ -28,7 +28,7 @@ pub async fn test(cluster: &Cluster, name: &str) -> Result<Answer, Failure> {
     let rejection = post(&ExternalClient::default(), &request).await;
 
     if let Some(txn) =
-        cluster.plan(&unsealed, |ctx| Queue(name).plan_outcome(ctx, None, rejection.clone()))?
+        cluster.plan(&unsealed, |ctx| Queue(name).plan_outcome(ctx, None, rejection.as_ref()))?
         && let Err(error) = cluster.propose(txn).await
     {
         tracing::warn!(%error, "the result of a receiver's test was not recorded");

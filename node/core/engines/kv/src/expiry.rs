@@ -29,26 +29,43 @@ const FINDINGS_MAX: usize = 100;
 type Date = (&'static str, Option<i64>);
 
 pub(crate) fn findings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<Finding>, Error> {
-    let (mut findings, mut counts) = (Vec::new(), BTreeMap::<String, usize>::new());
+    let mut by_code = BTreeMap::<String, Earliest>::new();
     Location { mount, path: None }.each(ctx, None, |secret| {
-        for finding in
-            dates(ctx, &secret)?.iter().filter_map(|(label, date)| finding(ctx, &secret, label, *date))
-        {
-            let count = counts.entry(finding.code.clone()).or_default();
-            *count += 1;
-            findings.extend((*count <= FINDINGS_MAX).then_some(finding));
+        for (label, date) in dates(ctx, &secret)? {
+            if let Some(finding) = finding(ctx, &secret, &label, date) {
+                by_code.entry(finding.code.clone()).or_default().add(finding);
+            }
         }
         Ok(ControlFlow::Continue(()))
     })?;
 
-    findings.extend(counts.iter().filter(|(_, count)| **count > FINDINGS_MAX).map(|(code, count)| {
-        Finding::new(
-            code,
-            format!("{} has {} more of these", mount.path(), count - FINDINGS_MAX),
-            "They are named once the others are replaced",
-        )
-    }));
+    let mut findings = Vec::new();
+    for (code, earliest) in by_code {
+        findings.extend(earliest.findings);
+        if earliest.omitted > 0 {
+            let problem = format!("{} has {} more of these", mount.path(), earliest.omitted);
+            findings.push(Finding::new(&code, problem, "They are named once the others are replaced"));
+        }
+    }
     Ok(findings)
+}
+
+/// The findings of one code that are due first, in that order.
+#[derive(Default)]
+struct Earliest {
+    findings: Vec<Finding>,
+    omitted: usize,
+}
+
+impl Earliest {
+    fn add(&mut self, finding: Finding) {
+        let position = self.findings.partition_point(|other| other.due_ms <= finding.due_ms);
+        self.findings.insert(position, finding);
+        if self.findings.len() > FINDINGS_MAX {
+            self.findings.pop();
+            self.omitted += 1;
+        }
+    }
 }
 
 /// Returns the expiry dates of a secret's current version, keyed by the labels that would set them. Replicas
@@ -119,9 +136,11 @@ fn finding(ctx: &Context<'_>, secret: &Secret<'_>, label: &str, (kind, end_s): D
         Some(_) => return None,
     };
 
+    let with_remedy = |remedy| Finding { due_ms: end_ms, ..Finding::new(code, problem, remedy) };
+
     // A secret of KV v1 has no custom metadata, so there is no command to suggest.
     if secret.meta.is_none() {
-        return Some(Finding::new(code, problem, "Replace it").about(secret.shown()));
+        return Some(with_remedy("Replace it").about(secret.shown()));
     }
 
     let (remedy, date) = match kind {
@@ -134,7 +153,7 @@ fn finding(ctx: &Context<'_>, secret: &Secret<'_>, label: &str, (kind, end_s): D
         quoted(&format!("{label}={date}")),
         quoted(&secret.shown())
     );
-    Some(Finding::new(code, problem, remedy).with_command(command).about(format!(
+    Some(with_remedy(remedy).with_command(command).about(format!(
         "{}metadata/{}",
         secret.mount.path(),
         secret.path.as_str()

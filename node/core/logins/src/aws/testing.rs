@@ -50,7 +50,7 @@ pub fn refusal(namespace: &str, code: &str) -> String {
 
 pub fn response(status: u16, content_type: &str, body: &str) -> ExternalResult {
     let body = Zeroizing::new(body.as_bytes().to_owned());
-    Ok(ExternalResponse { status, content_type: content_type.to_owned(), body })
+    Ok(ExternalResponse { status, content_type: content_type.to_owned(), retry_after: None, body })
 }
 
 pub fn body(arn: &str, account: &str, user_id: &str) -> String {

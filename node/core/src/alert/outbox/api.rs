@@ -12,6 +12,7 @@ use conclave_schema::list::KeysWithInfo;
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::format::is_retired_connector;
 use super::{ALERTS_WEBHOOK, Format, Message, Queue, REQUESTS_WEBHOOK, Receiver, Topic, quoted};
 use crate::alert::{Settings, Webhook};
 
@@ -109,12 +110,17 @@ pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Re
         None => before.map_or(vec![Topic::Alerts, Topic::Requests, Topic::Findings], |before| before.topics),
     };
 
-    settings.named_receivers.insert(name.to_owned(), Receiver { webhook, format, topics });
     // No chat checks signatures, so a generated key is returned only for the format `json`.
-    Ok(Plan {
-        txn: settings.plan_save(ctx)?,
-        reply: if format == Format::Json { reply } else { Reply::no_content() },
-    })
+    let mut reply = if format == Format::Json { reply } else { Reply::no_content() };
+    if is_retired_connector(&webhook.host()) {
+        let warning =
+            "Microsoft has retired the connectors at webhook.office.com: use the URL of a Teams workflow";
+        reply.warnings.push(warning.to_owned());
+        reply.show_warnings();
+    }
+
+    settings.named_receivers.insert(name.to_owned(), Receiver { webhook, format, topics });
+    Ok(Plan { txn: settings.plan_save(ctx)?, reply })
 }
 
 pub fn delete(ctx: &mut Context<'_>, name: &str) -> Result<Plan, Error> {

@@ -164,7 +164,8 @@ fn plan_messages(
             }
         }
 
-        for (code, findings) in new {
+        for (code, mut findings) in new {
+            findings.sort_by_key(|finding| finding.due_ms.unwrap_or(u64::MAX));
             let message = message(ctx, code, &findings);
             Queue(name).push(ctx, &mut txn, &message)?;
         }

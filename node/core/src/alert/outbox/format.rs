@@ -10,12 +10,13 @@ const QUOTED_MAX: usize = 300;
 /// Maximum length of a whole text, in bytes. Discord has the lowest limit: 2,000 characters.
 const TEXT_BYTES_MAX: usize = 1_990;
 const LINK_TITLE: &str = "Open in the console";
+const TEAMS_CONNECTORS: &str = "webhook.office.com";
 const HOSTS: [(&str, Format); 7] = [
     ("hooks.slack.com", Format::Slack),
     ("discord.com", Format::Discord),
     ("discordapp.com", Format::Discord),
     ("chat.googleapis.com", Format::GoogleChat),
-    ("webhook.office.com", Format::Teams),
+    (TEAMS_CONNECTORS, Format::Teams),
     ("logic.azure.com", Format::Teams),
     ("api.powerplatform.com", Format::Teams),
 ];
@@ -32,10 +33,7 @@ pub enum Format {
 
 impl Format {
     pub(super) fn of_host(host: &str) -> Option<Self> {
-        let is_in = |domain: &str| {
-            host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-        };
-        HOSTS.into_iter().find(|(domain, _)| is_in(domain)).map(|(_, format)| format)
+        HOSTS.into_iter().find(|(domain, _)| is_in_domain(host, domain)).map(|(_, format)| format)
     }
 
     pub(super) fn render(self, body: &Value) -> Value {
@@ -74,6 +72,14 @@ impl Format {
             Self::GoogleChat => json!({ "text": linked(text) }),
         }
     }
+}
+
+pub(super) fn is_retired_connector(host: &str) -> bool {
+    is_in_domain(host, TEAMS_CONNECTORS)
+}
+
+fn is_in_domain(host: &str, domain: &str) -> bool {
+    host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Converts a line to a block of an Adaptive Card. These have no code spans, but a `TextRun` is never read as

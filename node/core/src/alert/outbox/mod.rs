@@ -13,13 +13,14 @@
 pub mod api;
 pub mod findings;
 mod format;
+mod rejection;
 #[cfg(test)]
 mod tests;
 
 use std::ops::ControlFlow;
 
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
+use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::finding::{Finding, shown};
 use conclave_kernel::format::OUTBOX;
 use conclave_kernel::scan::scan;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use self::format::{Format, quoted};
+pub use self::rejection::{Blame, Rejection};
 use super::{Settings, Webhook};
 
 /// The receivers that `sys/alerts/webhook` and `sys/requests/webhook` configure.
@@ -93,45 +95,24 @@ impl Message {
     }
 }
 
-/// Why a message was not accepted. It quotes neither the URL, which may be a secret, nor the response.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rejection {
-    pub reason: String,
-    /// Whether this one message is at fault. It is then dropped, so that it does not hold up the others.
-    pub is_final: bool,
-}
-
-impl Rejection {
-    /// Returns why a delivery has failed, or `None` if the message was accepted.
-    pub fn of(result: &ExternalResult) -> Option<Self> {
-        let status = match result {
-            Ok(response) if response.is_success() => return None,
-            Ok(response) => response.status,
-            Err(reason) => return Some(Self { reason: reason.clone(), is_final: false }),
-        };
-
-        let is_final = matches!(status, 400 | 413 | 422);
-        let advice = match status {
-            _ if is_final => ": check its format",
-            300..=399 => ", and redirects are not followed",
-            401 | 403 | 404 | 410 => ": check its URL",
-            _ => "",
-        };
-        Some(Self { reason: format!("it answered with status {status}{advice}"), is_final })
-    }
-}
-
 #[derive(Serialize, Deserialize)]
 struct Failure {
     since_ms: u64,
-    rejection: Rejection,
+    rejection: StoredRejection,
+}
+
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct StoredRejection {
+    reason: String,
+    /// Whether the message was dropped.
+    is_final: bool,
 }
 
 /// The messages of the receiver with this name.
 #[derive(Clone, Copy)]
 pub struct Queue<'a>(pub &'a str);
 
-/// The oldest message of a queue.
+/// A message in a queue.
 pub struct Waiting {
     pub key: Vec<u8>,
     pub message: Message,
@@ -180,22 +161,25 @@ impl Queue<'_> {
         stored::put(ctx, txn, &key, &message.id, &message.body, until_ms)
     }
 
-    /// The keys of the oldest messages.
-    fn keys(self, ctx: &Context<'_>, count_max: usize) -> Result<Vec<Vec<u8>>, Error> {
+    /// Returns the keys of the oldest messages that follow the key `after`.
+    fn keys(self, ctx: &Context<'_>, after: Option<&[u8]>, count_max: usize) -> Result<Vec<Vec<u8>>, Error> {
         let mut keys = Vec::new();
-        scan(ctx.view, &self.prefix(ctx), None, |key, record| {
-            keys.extend((!stored::has_expired(record.expires_at_ms, ctx.now_ms)).then(|| key.to_vec()));
+        scan(ctx.view, &self.prefix(ctx), after, |key, record| {
+            if after != Some(key) && !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
+                keys.push(key.to_vec());
+            }
             Ok(if keys.len() < count_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         })?;
         Ok(keys)
     }
 
     fn count(self, ctx: &Context<'_>) -> Result<usize, Error> {
-        Ok(self.keys(ctx, WAITING_MAX)?.len())
+        Ok(self.keys(ctx, None, WAITING_MAX)?.len())
     }
 
-    pub fn next(self, ctx: &Context<'_>) -> Result<Option<Waiting>, Error> {
-        let Some(key) = self.keys(ctx, 1)?.pop() else { return Ok(None) };
+    /// Returns the oldest message that follows the key `after`, or the oldest of all.
+    pub fn next(self, ctx: &Context<'_>, after: Option<&[u8]>) -> Result<Option<Waiting>, Error> {
+        let Some(key) = self.keys(ctx, after, 1)?.pop() else { return Ok(None) };
         let found = stored::load_named(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
         Ok(found.map(|(id, found)| Waiting { key, message: Message { id, body: found.value } }))
     }
@@ -206,13 +190,19 @@ impl Queue<'_> {
         self,
         ctx: &mut Context<'_>,
         key: Option<Vec<u8>>,
-        rejection: Option<Rejection>,
+        rejection: Option<&Rejection>,
     ) -> Result<Option<Txn>, Error> {
+        let rejection = rejection.map(|rejection| StoredRejection {
+            reason: rejection.reason.clone(),
+            is_final: rejection.blame == Blame::Message,
+        });
         let (mut txn, before, failure_key, is_test) =
             (Txn::default(), self.failure(ctx)?, self.failure_key(ctx), key.is_none());
 
         // A message leaves the queue when it is accepted, or refused for good.
-        if let Some(key) = key.filter(|_| rejection.as_ref().is_none_or(|rejection| rejection.is_final)) {
+        if let Some(key) = key
+            && rejection.as_ref().is_none_or(|rejection| rejection.is_final)
+        {
             txn.delete(key);
         }
 
@@ -246,7 +236,9 @@ impl Queue<'_> {
             .map(|scope| scope.key(ctx, self.0))
             .into_iter()
             .chain([self.failure_key(ctx)]);
-        for key in others.filter(|_| ctx.view.format() >= OUTBOX).chain(self.keys(ctx, 2 * WAITING_MAX)?) {
+        for key in
+            others.filter(|_| ctx.view.format() >= OUTBOX).chain(self.keys(ctx, None, 2 * WAITING_MAX)?)
+        {
             txn.delete(key);
         }
         Ok(())

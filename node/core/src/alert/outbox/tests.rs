@@ -22,8 +22,8 @@ fn with_receiver() -> Harness {
 }
 
 /// Answers the oldest message, and returns its text.
-fn answer(harness: &mut Harness, rejection: Option<Rejection>) -> Option<String> {
-    let waiting = OPS.next(&harness.context()).unwrap()?;
+fn answer(harness: &mut Harness, rejection: Option<&Rejection>) -> Option<String> {
+    let waiting = OPS.next(&harness.context(), None).unwrap()?;
     commit(harness, |ctx| OPS.plan_outcome(ctx, Some(waiting.key), rejection));
     waiting.message.body["text"].as_str().map(str::to_owned)
 }
@@ -90,14 +90,15 @@ fn a_failure_is_a_finding_until_the_message_arrives_and_a_lost_message_until_a_t
     for code in ["first", "second", "third"] {
         examine(&mut harness, &[Finding::new(code, "", "")]);
     }
-    for (is_final, code, is_finding) in [
-        (Some(false), "first", true),
+    for (blame, code, is_finding) in [
+        (Some(Blame::Receiver), "first", true),
+        (Some(Blame::Unclear), "first", true),
         (None, "first", false),
-        (Some(true), "second", true),
+        (Some(Blame::Message), "second", true),
         (None, "third", true),
     ] {
-        let rejection = is_final.map(|is_final| Rejection { reason: "no".to_owned(), is_final });
-        assert!(answer(&mut harness, rejection).unwrap().contains(code));
+        let rejection = blame.map(|blame| Rejection { reason: "no".to_owned(), blame, retry_after: None });
+        assert!(answer(&mut harness, rejection.as_ref()).unwrap().contains(code));
         assert_eq!(failing(&harness.context()).unwrap().len(), usize::from(is_finding), "{code}");
     }
     commit(&mut harness, |ctx| OPS.plan_outcome(ctx, None, None));
@@ -132,5 +133,27 @@ fn what_users_have_chosen_stays_in_its_code_span_wherever_the_text_is_cut() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn a_notice_names_first_what_is_due_first() {
+    let mut harness = with_receiver();
+    let findings = Vec::from_iter((1..=20).rev().map(|day| Finding {
+        due_ms: Some(day * DAY_MS),
+        ..Finding::new("secret-expiry", format!("day {day}"), "").about(day.to_string())
+    }));
+    examine(&mut harness, &findings);
+
+    let text = answer(&mut harness, None).unwrap();
+    assert!(text.contains("`day 1`\n`day 2`\n`day 3`\n`day 4`\n`day 5`\nand 15 more"), "{text}");
+}
+
+#[test]
+fn a_retired_connector_is_warned_of() {
+    let mut harness = with_receiver();
+    for (url, warnings) in [("https://a.webhook.office.com/x", 1), ("https://a.logic.azure.com/x", 0)] {
+        let plan = api::write(&mut harness.context(), "teams", json!({ "url": url }).as_object().unwrap());
+        assert_eq!(plan.unwrap().reply.warnings.len(), warnings, "{url}");
     }
 }

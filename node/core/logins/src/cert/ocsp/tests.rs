@@ -97,7 +97,7 @@ impl<'a> ResponseSpec<'a> {
 }
 
 fn response(body: Vec<u8>) -> ExternalResult {
-    Ok(ExternalResponse { status: 200, content_type: String::new(), body: body.into() })
+    Ok(ExternalResponse { status: 200, content_type: String::new(), retry_after: None, body: body.into() })
 }
 
 impl World {
@@ -231,7 +231,12 @@ fn who_does_not_answer_is_as_the_role_says() {
     let mut world = World::asking(&root);
     for outcome in [
         Err("canary".to_owned()),
-        Ok(ExternalResponse { status: 302, content_type: String::new(), body: b"canary".to_vec().into() }),
+        Ok(ExternalResponse {
+            status: 302,
+            content_type: String::new(),
+            retry_after: None,
+            body: b"canary".to_vec().into(),
+        }),
     ] {
         world.elsewhere = outcome;
         world.role("web", json!({ "ocsp_fail_open": false }));

@@ -27,6 +27,7 @@ impl Cluster {
                 Ok(ExternalResponse {
                     status: 200,
                     content_type: String::new(),
+                    retry_after: None,
                     body: answer.as_bytes().to_vec().into(),
                 })
             },

@@ -39,7 +39,7 @@ enum Fault {
 
 fn answer(status: u16, body: &str) -> ExternalResult {
     let body = body.as_bytes().to_vec().into();
-    Ok(ExternalResponse { status, content_type: String::new(), body })
+    Ok(ExternalResponse { status, content_type: String::new(), retry_after: None, body })
 }
 
 fn body_of(request: &ExternalRequest) -> Value {
