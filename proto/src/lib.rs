@@ -9,11 +9,13 @@
 //! - [`duration`]: durations as Go writes them;
 //! - [`error_code`]: the stable codes of errors;
 //! - [`glob`]: patterns with `*`;
+//! - [`key_name`]: the names of a secret's keys, in messages;
 //! - [`path`]: the validation of names and paths;
 //! - [`pem`]: keys and certificates as text;
 //! - [`reference`](mod@reference): the syntax of references between secrets;
 //! - [`secret`]: values that must never be printed;
 //! - [`time_layout`]: times in the layouts of Go;
+//! - [`variable`]: which keys can be environment variables;
 //! - [`wire`]: header names and limits that clients and servers share.
 //!
 //! This crate contains no logic of the server, and third parties may link it.
@@ -25,6 +27,7 @@ pub mod duration;
 mod epoch;
 pub mod error_code;
 pub mod glob;
+pub mod key_name;
 pub mod path;
 pub mod pem;
 pub mod policy_name;
@@ -32,6 +35,7 @@ pub mod reference;
 pub mod secret;
 pub mod time_layout;
 pub mod txn;
+pub mod variable;
 pub mod wire;
 
 /// The Raft log's own format (`proto/log.proto`).

@@ -1,5 +1,6 @@
 //! Reads the JSON of answers.
 
+pub use conclave_proto::variable::text as variable_text;
 use conclave_schema::Response;
 use serde_json::{Map, Value, json};
 
@@ -7,15 +8,6 @@ use serde_json::{Map, Value, json};
 pub fn object(value: &Value) -> &Map<String, Value> {
     static NONE: std::sync::LazyLock<Map<String, Value>> = std::sync::LazyLock::new(Map::new);
     value.as_object().unwrap_or(&NONE)
-}
-
-/// Formats a field as the value of an environment variable.
-pub fn variable_text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Null => String::new(),
-        other => other.to_string(),
-    }
 }
 
 /// Like [`Response::from_json`], but a member or an item of an unexpected type counts as absent.

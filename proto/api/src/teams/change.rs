@@ -11,8 +11,8 @@ pub struct ChangeRequest<'a> {
     /// The environment whose secrets change.
     #[api(required)]
     pub environment: String,
-    /// For each secret: `secret`, `base_version`, and an `action`. `patch` and `put` take `set`, `remove` and
-    /// `references`; `promote` takes `keys` and `from_version`; `rollback` takes `version` and `keys`; `rename` takes `key` and `to`;
+    /// For each secret: `secret`, `base_version`, and an `action`. `patch` and `put` take `set`, `remove`,
+    /// `references` and `replace_references`; `promote` takes `keys` and `from_version`; `rollback` takes `version` and `keys`; `rename` takes `key` and `to`;
     /// `destroy` takes `version`; `delete`, `rotate` and `confirm-rotation` take nothing.
     #[api(kind = Objects)]
     pub changes: Option<&'a Value>,
@@ -43,6 +43,7 @@ pub struct EditRequest<'a> {
     pub set: Option<&'a Object>,
     pub remove: Vec<String>,
     pub references: Option<bool>,
+    pub replace_references: Option<bool>,
     pub keys: Vec<String>,
     pub from_version: Option<u64>,
     pub version: Option<u64>,
