@@ -100,6 +100,13 @@ def lefthook(top: Path) -> None:
     quiet.sh(f"{INSTALL}; git add .; git commit -m b", "can hide warnings")
     quiet.sh("echo b > file; CONCLAVE_TOKEN=expired git commit -am c", "NOT looked for", code=1)
 
+    # The setting is in another file, or in a variable, and comes after the installation.
+    extended = repository(top / "extended", {"lefthook.yml": f"extends: [shared.yml]\n{LEFTHOOK}", "shared.yml": "colors: false"}, "lefthook install")
+    extended.sh(f"{INSTALL}; git add .; git commit -m b; echo b > file")
+    extended.sh("LEFTHOOK_OUTPUT=failure CONCLAVE_TOKEN=expired git commit -am c", "NOT looked for", "could hide", code=1)
+    extended.sh("echo 'output: [failure]' > shared.yml; CONCLAVE_TOKEN=expired git commit -am c", "NOT looked for", "could hide", code=1)
+    extended.sh(INSTALL, "can hide warnings")
+
 
 def pre_commit(top: Path) -> None:
     install = "pre-commit install -t pre-commit -t pre-push"

@@ -4,8 +4,10 @@
 //! file, as in a push of a tag or of another branch.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use conclave_toolkit::failure::Failure;
+use serde_json::Value;
 
 use super::{Hook, text_of};
 
@@ -28,10 +30,26 @@ fn files(top: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Whether lefthook may hide the output of a script that passes.
-pub fn limits_output(top: &Path) -> bool {
-    let is_setting = |line: &str| matches!(key(line), "output" | "skip_output");
-    files(top).iter().any(|file| text_of(file).lines().any(is_setting))
+/// Whether lefthook may hide the output of a script that passes. `entry` is a hook that lefthook has written.
+/// The answer is yes if lefthook cannot be asked.
+pub fn limits_output(top: &Path, entry: &Path) -> bool {
+    let is_set = |variable: &str| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
+    if is_set("LEFTHOOK_OUTPUT") || is_set("LEFTHOOK_QUIET") {
+        return true;
+    }
+
+    let Some(settings) = merged_settings(top, entry) else { return true };
+    !settings["output"].is_null() || !settings["skip_output"].is_null()
+}
+
+/// Asks lefthook for its configuration, which includes the files of `extends` and `remotes`. lefthook need not
+/// be on the PATH, so the hook's own function finds it.
+fn merged_settings(top: &Path, entry: &Path) -> Option<Value> {
+    let hook = text_of(entry);
+    let (definitions, _) = hook.rsplit_once("call_lefthook run")?;
+    let script = format!("{definitions}call_lefthook dump --format json");
+    let output = Command::new("sh").args(["-c", &script]).current_dir(top).output().ok()?;
+    serde_json::from_slice(&output.stdout).ok()
 }
 
 impl Config {

@@ -116,6 +116,13 @@ pub fn install(scope: &str, is_strict: bool) -> Result<[Installed; 2], Failure> 
     Ok([install(Hook::Commit)?, install(Hook::Push)?])
 }
 
+/// Whether the tool that manages this repository's `pre-push` or `pre-commit` hook may hide a warning of the
+/// scan. Its settings can have changed since the hook was installed.
+pub fn hides_warnings(is_push: bool) -> bool {
+    let hook = if is_push { Hook::Push } else { Hook::Commit };
+    Repository::current().is_ok_and(|repository| Site::find(&repository, hook).hides_warnings())
+}
+
 /// Returns a warning if the hooks were installed in this clone, and git no longer runs them. No hook is run
 /// to find that out.
 pub fn displaced() -> Option<String> {

@@ -51,7 +51,8 @@ impl<'a> Site<'a> {
     }
 
     pub fn hides_warnings(&self) -> bool {
-        matches!(self.manager, Manager::Lefthook(_)) && lefthook::limits_output(&self.repository.top)
+        matches!(self.manager, Manager::Lefthook(_))
+            && lefthook::limits_output(&self.repository.top, &self.entry)
     }
 
     /// Whether git runs the scan in this hook, as far as the files show.

@@ -30,6 +30,8 @@ const PUSH_REMEDY: &str =
     "A further commit does not remove them from the history: use 'git commit --amend' or 'git rebase -i'.";
 const HIDDEN_BY_PRE_COMMIT: &str = "pre-commit would hide this warning if the scan passed, so it fails. \
     For a hook that only warns, remove this entry of its configuration, and run: conclave scan -install-hook";
+const HIDDEN_BY_LEFTHOOK: &str = "lefthook's output setting could hide this warning if the scan passed, so it fails. \
+    For a hook that only warns, remove that setting: 'lefthook dump' shows it";
 /// Maximum number of a list's items that a message names.
 const NAMED_MAX: usize = 5;
 
@@ -189,11 +191,17 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
         let report = report.with_code(CODE_REFUSED).with_hint(REMEDY);
         return Ok(if args.pre_push.is_some() { report.with_hint(PUSH_REMEDY) } else { report });
     }
+
+    let is_push = args.pre_push.is_some();
+    let is_hook = args.staged || is_push;
     Ok(match unasked {
         Some(failure) if args.offline != Some(Offline::Warn) => report.with_code(failure.code()),
         _ if has_no_file || !gaps.unreadable.is_empty() => report.with_code(CODE_LOCAL),
         Some(failure) if is_run_by_pre_commit() => {
             report.with_code(failure.code()).with_hint(HIDDEN_BY_PRE_COMMIT)
+        }
+        Some(failure) if is_hook && git_hook::hides_warnings(is_push) => {
+            report.with_code(failure.code()).with_hint(HIDDEN_BY_LEFTHOOK)
         }
         _ => report,
     })
