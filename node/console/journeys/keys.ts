@@ -21,7 +21,7 @@ const set = (environment: string, keys: object) =>
   api("POST", "sys/projects/basket/changes", { environment, changes: [{ set: keys, references: true }] });
 
 async function files(): Promise<void> {
-  for (const { file, stored: expected, kept } of CASES) {
+  for (const { file, stored: expected, kept, disputed } of CASES) {
     if (/^(\w+)=[^]*^\1=/m.test(file)) {
       assert.throws(() => convertVariables(file), /a second time/);
       continue;
@@ -29,6 +29,7 @@ async function files(): Promise<void> {
     const conversion = convertVariables(file);
     assert.deepEqual(Object.fromEntries(withReferences(fromEnv(file), conversion.converted)), expected);
     assert.deepEqual(conversion.kept.toSorted(), kept);
+    assert.deepEqual(conversion.disputed.toSorted(), disputed);
   }
   const flat = fromFlatYaml("---\r\n# note\r\nA: 0123 # why\nB: 'it''s #1'\nC: \"a\\nb\"\nD:\nE: http://h/#x \n");
   assert.deepEqual(Object.fromEntries(flat ?? []), { A: "0123", B: "it's #1", C: "a\nb", D: "", E: "http://h/#x" });

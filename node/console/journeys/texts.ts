@@ -37,11 +37,12 @@ async function files(): Promise<void> {
 }
 
 async function loaders(): Promise<void> {
-  const portable = fields({ A: "it's", B: '{\n  "key": "a\\nb"\n}', C: "$5 #1", D: "it's\ntwo" });
+  const portable = fields({ A: "it's", B: '{\n  "key": "a\\nb"\n}', C: "5$ #1", D: "it's\ntwo" });
   const read = new Map([...portable, ["E", "it's$5"]]);
   assert.deepEqual({ ...parseEnv(toEnv(read)) }, Object.fromEntries(read));
   assert.deepEqual(envWarnings(portable), []);
   assert.match(envWarnings(fields({ A: "it's$5", B: "a", C: `'"`, D: "a\r", E: "a\\\\b" })).join(), /read A, C, D, E\./);
+  assert.match(envWarnings(fields({ A: "pa$word1", "b-c": "a" })).join(), /read A, b-c\./);
   assert.equal(toEnv(fields({ A: "'$(id)" })), 'A="\'\\$(id)"\n', "a shell would run it");
 }
 

@@ -1,60 +1,76 @@
-"""`import -references` and `-format=env` agree with the real dotenv libraries, or name the key."""
+"""`import -references` and `-format=env` agree with the real dotenv libraries and Docker Compose, or name the key."""
 
-import io
 import json
-import shutil
-import sys
+import re
 import tempfile
 from itertools import product
 from pathlib import Path
 
 from basics import check, equal
-from dotenv import dotenv_values
-from team_dev import PROGRAM, ROOT, Person
+from env_readers import by_compose, by_libraries, variables
+from team_dev import PROGRAM, ROOT, Person, api
 
 CASES = Path(__file__).resolve().parents[2] / "toolkit/src/interpolation.json"
-TARGET = Path(sys.prefix).parent
-NODE = shutil.which("node", path=TARGET / "node/bin") or "node"
-LOAD = 'console.log(JSON.stringify(require("dotenv").config({quiet: true}).parsed))'
-EXPAND = 'console.log(JSON.stringify(require("dotenv-expand").expand(require("dotenv").config({quiet: true})).parsed))'
+PARTS = ["", "t", "1", " ", "#", "'", '"', "`", "$", "${A}", "(true)", "\\", "\n", "\r", "\t", "é"]
+TEXTS = sorted({"".join(chosen) for chosen in product(PARTS, repeat=3)})
 
 
-def compare(lead: Person, secret: str, text: str, kept: list[str]) -> None:
-    (lead.home / "code/.env").write_text(text)
+def import_file(lead: Person, secret: str, text: str) -> list[str]:
+    """Returns the keys that have a warning."""
+    (lead.home / "code/.env").write_bytes(text.encode())
     said = lead.sh(f"conclave import -references -project=dotenv -secret={secret} .env 2>&1 >/dev/null")
-    named = [key for note in said.split("Not expanded in ")[1:] for key in note.partition(":")[0].split(", ")]
-    equal(sorted(named), kept, f"the keys with a warning in {text!r}")
-    printed = lead.sh(f"conclave run -without-token -path=secret/dotenv/dev/{secret} -- printenv -0")
-    ours = dict(variable.split("=", 1) for variable in printed.split("\0")[:-1])
-    libraries = {
-        "python-dotenv": dotenv_values(stream=io.StringIO(text)),
-        "dotenv-expand": json.loads(lead.sh(f"'{NODE}' -e '{EXPAND}'")),
-    }
-    for library, theirs in libraries.items():
-        check(theirs, f"{library} has read nothing")
-        for key in theirs.keys() - kept:
-            equal(ours[key], theirs[key], f"{key} of {text!r}, by {library}")
+    return sorted(key for keys in re.findall(r"(?:Not expanded in|disagree on) ([\w, ]+):", said) for key in keys.split(", "))
+
+
+def compare(lead: Person, secret: str, named: list[str]) -> None:
+    ours = json.loads(lead.sh(f"conclave kv get -format=json -field=data secret/dotenv/dev/{secret}"))
+    loaders = by_libraries(lead) | {"Compose": by_compose(lead)}
+    # This one expands nothing.
+    if "${" in (lead.home / "code/.env").read_text():
+        del loaders["dotenv"]
+    # Compose refuses the whole file for one value that it cannot read.
+    if named and loaders["Compose"] is None:
+        del loaders["Compose"]
+
+    for loader, theirs in loaders.items():
+        check(theirs, f"{loader} has read nothing of {secret}")
+        equal({key: (ours[key], theirs.get(key)) for key in ours.keys() - named if theirs.get(key) != ours[key]}, {}, f"{secret}, by {loader}")
+
+
+def imported_values_are_read_alike_or_named(lead: Person) -> None:
+    written = [text for text in TEXTS if not re.search("^[ \t]*['\"`]|[\r\n]", text)]
+    written += [f"'{text}'" for text in TEXTS if not re.search("['\r]", text)]
+    written += [f'"{text}"' for text in TEXTS if re.fullmatch(r'([^"\\\r]|\\[^\r])*', text)]
+    lines = {f"K{number}": text for number, text in enumerate(written)}
+    # Each spelling is also inserted into another value.
+    lines |= {f"R{number}": f"x${{K{number}}}x" for number, text in enumerate(written) if len(text) < 4}
+
+    def import_lines(secret: str) -> list[str]:
+        return import_file(lead, secret, "A=a\n" + "".join(f"{key}={text}\n" for key, text in lines.items()))
+
+    for key in import_lines("all"):
+        del lines[key]
+    check({"t t", "t #", "t$", "t\\t", "'t#'", '"t\n\'"', "t${A}t"} <= set(lines.values()), "ordinary values get a warning")
+    equal(import_lines("expanded"), [], "warnings about the other values")
+    compare(lead, "expanded", [])
+
+    lines = {key: text for key, text in lines.items() if "${" not in text}
+    import_lines("plain")
+    compare(lead, "plain", [])
 
 
 def exported_values_are_read_alike_or_named(lead: Person) -> None:
-    parts = ["", "a", " #", "'", '"', "`", "$", "${a}", "\\", "\n", "\r"]
-    values = {f"K{number}": "".join(chosen) for number, chosen in enumerate(product(parts, repeat=3))}
+    values = {f"K{number}": text for number, text in enumerate(TEXTS)} | {"a.b": "t", "a-b": "t"}
 
     def export() -> str:
-        (lead.home / "code/values.json").write_text(json.dumps(values))
-        lead.sh("conclave kv put secret/exported @values.json")
+        api("secret/data/exported", data=values)
         return lead.sh("conclave kv get -format=env secret/exported 2>&1 >.env")
 
     for key in export().partition("how to read ")[2].partition(". ")[0].split(", "):
         del values[key]
-    check({"a'a", "a$a", 'a"\n', "a\\a"} <= set(values.values()), "ordinary values get a warning")
+    check({"t't", "t$ ", 't"\n', "t\\t"} <= set(values.values()), "ordinary values get a warning")
     equal(export(), "", "warnings about the other values")
-    printed = lead.sh("set -a; . ./.env; printenv -0")
-    readers = {
-        "the shell": dict(variable.split("=", 1) for variable in printed.split("\0")[:-1]),
-        "python-dotenv": dotenv_values(lead.home / "code/.env"),
-        "dotenv": json.loads(lead.sh(f"'{NODE}' -e '{LOAD}'")),
-    }
+    readers = by_libraries(lead) | {"Compose": by_compose(lead), "the shell": variables(lead.sh("set -a; . ./.env; printenv -0"))}
     for reader, theirs in readers.items():
         equal([value for key, value in values.items() if theirs.get(key) != value], [], f"misread by {reader}")
 
@@ -62,10 +78,13 @@ def exported_values_are_read_alike_or_named(lead: Person) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         Path(name, "conclave").symlink_to(PROGRAM)
-        lead = Person(Path(name, "lead"), ROOT | {"NODE_PATH": str(TARGET / "npm-tools/node_modules")})
+        lead = Person(Path(name, "lead"), ROOT)
         lead.sh("mkdir code; conclave project create dotenv", folder="")
         for number, case in enumerate(json.loads(CASES.read_text())):
-            compare(lead, f"case{number}", case["file"], case["kept"])
+            named = import_file(lead, f"case{number}", case["file"])
+            equal(named, sorted(case["kept"] + case["disputed"]), f"the keys with a warning in {case['file']!r}")
+            compare(lead, f"case{number}", named)
+        imported_values_are_read_alike_or_named(lead)
         exported_values_are_read_alike_or_named(lead)
 
 

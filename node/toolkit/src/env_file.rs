@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 
 use crate::failure::Failure;
 use crate::json::variable_text;
-use crate::text_file;
+use crate::{dialects, text_file};
 
 /// A parsed file. It has no `Debug`, because it may hold passwords.
 #[derive(Default)]
@@ -33,6 +33,8 @@ pub(crate) struct Definition {
     pub(crate) line: usize,
     /// Whether the value is in single quotes or backticks, or has an escaped `${`.
     pub(crate) is_literal: bool,
+    /// Why other loaders read the value differently, if they do.
+    pub(crate) dispute: Option<&'static str>,
 }
 
 impl EnvFile {
@@ -59,6 +61,7 @@ pub fn read(path: &Path) -> Result<EnvFile, Failure> {
 
 /// Parses the text of a `.env` file. If a name is given twice, the last value counts, as in a shell.
 pub fn parse(text: &str) -> Result<EnvFile, Failure> {
+    let line_break = if text.contains('\r') { "\r\n" } else { "\n" };
     let text = text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n").replace('\r', "\n");
     let mut rest = text.as_str();
     let mut file = EnvFile::default();
@@ -90,7 +93,7 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
             .chars()
             .next()
             .filter(|first| matches!(first, '"' | '\'') || (*first == '`' && is_closed()));
-        let value = match quote {
+        let (value, written) = match quote {
             Some(quote) => {
                 let (value, behind) = quoted(&begun[1..], quote)
                     .ok_or_else(|| refuse(&format!("begins a value with {quote} that is never closed")))?;
@@ -98,20 +101,23 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
                     return Err(refuse("has text after the closing quote of its value"));
                 }
                 rest = behind.split_once('\n').map_or("", |(_, after)| after);
-                value
+                (value, &begun[..begun.len() - behind.len()])
             }
             None => {
                 rest = after;
                 let line = begun.split_once('\n').map_or(begun, |(line, _)| line);
                 // Only the spaces of this line were skipped, so an empty value does not take the next line.
                 // After a space, `#` begins a comment.
-                if is_spaced && line.starts_with('#') { String::new() } else { plain(line).to_owned() }
+                let value = if is_spaced && line.starts_with('#') { "" } else { plain(line) };
+                // All loaders agree only on a comment that follows a value and a space.
+                let written = line.split_once(" #").map_or(line, |(before, _)| before);
+                (value.to_owned(), written.trim_end_matches([' ', '\t']))
             }
         };
 
-        let written = &begun[..begun.len() - rest.len()];
         let is_literal = matches!(quote, Some('\'' | '`')) || written.contains("\\${");
-        file.definitions.insert(name.to_owned(), Definition { line: number, is_literal });
+        let dispute = dialects::dispute(&written.replace('\n', line_break));
+        file.definitions.insert(name.to_owned(), Definition { line: number, is_literal, dispute });
         file.optional.remove(name);
         file.optional.extend((quote.is_some() && value.is_empty()).then(|| name.to_owned()));
         file.values.insert(name.to_owned(), Value::String(value));
@@ -127,6 +133,12 @@ fn ends_line(rest: &str) -> bool {
             .next(),
         None | Some('#' | '\n')
     )
+}
+
+/// Whether a shell can have a variable of this name. It would take `a-b=c` for a command, and print it in an
+/// error.
+pub(crate) fn is_shell_name(name: &str) -> bool {
+    is_name(name) && !name.contains(['.', '-'])
 }
 
 /// Whether this is a valid name. It has no character that would let a shell expand or chain commands.
@@ -161,7 +173,7 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     None
 }
 
-/// Prints fields so that [`parse`] and a shell read them unchanged. Values other than strings become JSON.
+/// Prints fields so that [`parse`] reads them unchanged. Values other than strings become JSON.
 /// Fails on a name that is not valid in a `.env` file.
 pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
     let mut text = String::new();
@@ -179,7 +191,7 @@ pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
 /// Returns a warning that names the fields which shells and `.env` loaders read differently in the output of
 /// [`print()`].
 pub fn portability_warning(fields: &Map<String, Value>) -> Option<String> {
-    let misread = fields.iter().filter(|(_, value)| !is_portable(&variable_text(value)));
+    let misread = fields.iter().filter(|(name, value)| !is_portable(name, &variable_text(value)));
     let names = Vec::from_iter(misread.map(|(name, _)| name.as_str())).join(", ");
     (!names.is_empty()).then(|| {
         format!(
@@ -189,14 +201,9 @@ pub fn portability_warning(fields: &Map<String, Value>) -> Option<String> {
     })
 }
 
-fn is_portable(value: &str) -> bool {
-    if value.contains(['\'', '\r']) {
-        // In double quotes, each of these needs an escape that some loader or shell lacks.
-        return !value.contains(['"', '\\', '$', '`', '\r']);
-    }
-
-    // python-dotenv interprets these even in single quotes.
-    !(value.contains("${") || value.contains(r"\\") || value.ends_with('\\'))
+fn is_portable(name: &str, value: &str) -> bool {
+    // A shell does not interpret the escape for a carriage return.
+    is_shell_name(name) && !value.contains(['\r', '\0']) && dialects::is_portable(&quote_value(value))
 }
 
 fn quote_value(value: &str) -> String {

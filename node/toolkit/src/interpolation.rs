@@ -13,6 +13,11 @@ const UNDEFINED: &str = "the file does not define the variable: add it above tha
 const DEFINED_LATER: &str = "the variable is defined on that line or below: define it only above";
 const EMPTY: &str = "dotenv libraries disagree on whether a default replaces an empty variable";
 const OTHER_FORM: &str = "only ${NAME} and ${NAME:-text} mean the same to all dotenv libraries";
+const INHERITED: &str =
+    "they refer to a key that the loaders disagree on, or whose $ some would expand again";
+const BESIDE_DOLLAR: &str = "Next.js does not expand a variable that is followed by another $";
+const WITH_DEFAULT: &str =
+    "Next.js prefers a default to the file's own key, and ends a default at a backslash";
 
 /// The result of a conversion. It has no `Debug`, because it may hold passwords.
 #[derive(Default)]
@@ -23,12 +28,15 @@ pub struct Converted {
     pub changed: Vec<String>,
     /// The keys that stay plain text although a library may expand them, grouped by the reason.
     pub kept: BTreeMap<&'static str, Vec<String>>,
+    /// The other keys to which some loader gives a different value, grouped by the reason.
+    pub disputed: BTreeMap<&'static str, Vec<String>>,
 }
 
 /// Converts all values of a file. Each value is converted completely or not at all.
 pub fn convert(file: &EnvFile) -> Converted {
     let mut converted = Converted::default();
     let mut empty = BTreeSet::new();
+    let mut unclear = BTreeSet::new();
     let mut lines = Vec::from_iter(&file.values);
     lines.sort_by_key(|(name, _)| file.definitions.get(*name).map(|definition| definition.line));
 
@@ -36,13 +44,26 @@ pub fn convert(file: &EnvFile) -> Converted {
         let line = value.as_str().zip(file.definitions.get(name));
         let mut value = value.clone();
         escape(&mut value);
-        match line.map(|(text, definition)| convert_text(file, &empty, definition, text)) {
-            Some(Ok(text)) if value != text => {
-                value = text.into();
-                converted.changed.push(name.clone());
+        if let Some((text, definition)) = line {
+            match convert_text(file, &empty, definition, text) {
+                Ok(new_text) => {
+                    let dispute = definition.dispute.or_else(|| dispute_of_variables(file, &unclear, text));
+                    if let Some(reason) = dispute {
+                        converted.disputed.entry(reason).or_default().push(name.clone());
+                    }
+                    if dispute.is_some() || has_lone_dollar(text) || text.ends_with('\\') {
+                        unclear.insert(name.as_str());
+                    }
+                    if value != new_text {
+                        value = new_text.into();
+                        converted.changed.push(name.clone());
+                    }
+                }
+                Err(reason) => {
+                    converted.kept.entry(reason).or_default().push(name.clone());
+                    unclear.insert(name.as_str());
+                }
             }
-            Some(Err(reason)) => converted.kept.entry(reason).or_default().push(name.clone()),
-            _ => {}
         }
 
         // A value that is empty, or refers only to empty keys, expands to nothing.
@@ -53,6 +74,30 @@ pub fn convert(file: &EnvFile) -> Converted {
         converted.values.insert(name.clone(), value);
     }
     converted
+}
+
+/// Returns why the loaders disagree on the `${...}` in a value that can be converted. `unclear` holds the keys
+/// on earlier lines that the loaders do not all insert alike.
+fn dispute_of_variables(file: &EnvFile, unclear: &BTreeSet<&str>, text: &str) -> Option<&'static str> {
+    for variable in text.split("${").skip(1) {
+        let (expression, after) = variable.split_once('}')?;
+        let (name, default) = split_name(expression);
+        if unclear.contains(name) {
+            return Some(INHERITED);
+        }
+        if after.contains('$') {
+            return Some(BESIDE_DOLLAR);
+        }
+        if !default.is_empty() && (file.definitions.contains_key(name) || default.contains('\\')) {
+            return Some(WITH_DEFAULT);
+        }
+    }
+    None
+}
+
+/// Whether `text` has a `$` that does not begin a `${...}`.
+fn has_lone_dollar(text: &str) -> bool {
+    text.replace("${", "").contains('$')
 }
 
 /// Converts one value, or returns the reason why it cannot be. `empty` holds the keys on earlier lines whose
@@ -128,6 +173,10 @@ mod tests {
             kept.sort();
             assert_eq!(Value::from(converted.values), case["stored"], "{case}");
             assert_eq!(Value::from(kept), case["kept"], "{case}");
+
+            let mut disputed: Vec<_> = converted.disputed.into_values().flatten().collect();
+            disputed.sort();
+            assert_eq!(Value::from(disputed), case["disputed"], "{case}");
         }
     }
 }

@@ -4,6 +4,7 @@
 //! No error message here contains a token or a secret.
 
 pub mod aws_login;
+mod dialects;
 pub mod env_file;
 pub mod failure;
 pub mod interpolation;

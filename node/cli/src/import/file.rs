@@ -59,6 +59,12 @@ fn read(path: &str, references: bool) -> Result<(Map<String, Value>, Vec<String>
     let kept =
         converted.kept.iter().map(|(reason, keys)| format!("Not expanded in {}: {reason}", keys.join(", ")));
     let mut notes: Vec<_> = kept.collect();
+    for (reason, keys) in &converted.disputed {
+        notes.push(format!(
+            "Loaders of .env files disagree on {}: {reason}. Check that the stored value is what your application got",
+            keys.join(", ")
+        ));
+    }
     if references {
         return Ok((converted.values, notes));
     }

@@ -1,13 +1,14 @@
 //! The fields of a secret: as JSON and `.env` text, their differences, and the merge of two edits.
 
+import { isDisputed } from "./env-dialects.ts";
 import { isObject, type Json, type JsonObject, parse, plain, repeatedName, stringify, typeOf } from "./json.ts";
 import { fromFlatYaml } from "./yaml.ts";
 
 /** A map, since a field may be named `__proto__` or `constructor`. */
 export type Fields = Map<string, Json>;
 export type Change = { name: string; before: Json | undefined; after: Json | undefined };
-/** `isLiteral`: its quotes or a backslash keep a shell from expanding `${…}`. */
-export type EnvEntry = { value: string; isLiteral: boolean };
+/** `isLiteral`: its quotes or a backslash keep a shell from expanding `${…}`. `isDisputed`: loaders read it differently. */
+export type EnvEntry = { value: string; isLiteral: boolean; isDisputed: boolean };
 
 const SECRET_BYTES_MAX = 1 << 20;
 /** Windows PowerShell writes UTF-16. */
@@ -57,7 +58,17 @@ export function envEntries(given: string): Map<string, EnvEntry> {
       double?.replace(/\\([^])/g, (all, sign: string) => ESCAPES[sign] ?? all) ??
       literal?.slice(1, -1) ??
       bare.replace(/[ \t]#[^]*/, "").trim();
-    fields.set(name, { value, isLiteral: literal !== undefined || (double ?? value).includes("\\${") });
+    // All loaders agree only on a comment that follows a value and a space.
+    const unquoted = bare
+      .replace(/^[ \t]+/, "")
+      .replace(/ #[^]*/, "")
+      .replace(/[ \t]+$/, "");
+    const written = double === undefined ? (literal ?? unquoted) : `"${double}"`;
+    fields.set(name, {
+      value,
+      isLiteral: literal !== undefined || written.includes("\\${"),
+      isDisputed: isDisputed(written) || (written.includes("\n") && given.includes("\r")),
+    });
   }
 }
 
@@ -71,28 +82,31 @@ function withTypeOf(known: Json | undefined, text: string): Json {
   }
 }
 
-/** A value as `.env` has it, and whether shells and the common loaders all read that alike. */
-function envValue(text: string): { written: string; isPortable: boolean } {
-  if (/^[\w@%+=:,./-]*$/.test(text)) return { written: text, isPortable: true };
-  // python-dotenv reads two backslashes as one, and expands ${…}, even here.
-  if (!/['\r]/.test(text)) return { written: `'${text}'`, isPortable: !/\\(\\|$)|\$\{/.test(text) };
+/** A value as `.env` has it. */
+function envValue(text: string): string {
+  if (/^[\w@%+=:,./-]*$/.test(text)) return text;
+  if (!/['\r]/.test(text)) return `'${text}'`;
   // Loaders keep the backslash before a $, so it is written only where a shell might run a command.
-  const escaped = text.replace(/["\\`]|\$(?=[({[])/g, "\\$&").replaceAll("\r", "\\r");
-  return { written: `"${escaped}"`, isPortable: !/["\\$`\r]/.test(text) };
+  return `"${text.replace(/["\\`]|\$(?=[({[])/g, "\\$&").replaceAll("\r", "\\r")}"`;
+}
+
+/** Whether shells and the common loaders all read a field alike. */
+function isPortable(name: string, text: string): boolean {
+  const written = envValue(text);
+  const isChangedByShell = /[\r\0]/.test(text) || (written.startsWith('"') && text.includes("$"));
+  return /^[A-Za-z_]\w*$/.test(name) && !isChangedByShell && !isDisputed(written) && !written.includes("${");
 }
 
 export function toEnv(fields: Fields): string {
   const lines = [...fields].map(([name, value]) => {
     if (!ENV_NAME.test(name)) throw new Error(`A .env file cannot have the name “${name}”.`);
-    return `${name}=${envValue(plain(value, 0)).written}\n`;
+    return `${name}=${envValue(plain(value, 0))}\n`;
   });
   return lines.join("");
 }
 
 export function envWarnings(fields: Fields): string[] {
-  const names = [...fields]
-    .filter(([name, value]) => !/^[\w.-]+$/.test(name) || !envValue(plain(value, 0)).isPortable)
-    .map(([name]) => name);
+  const names = [...fields].filter(([name, value]) => !isPortable(name, plain(value, 0))).map(([name]) => name);
   return names.length > 0
     ? [`Shells and .env loaders disagree on how to read ${names.join(", ")}. Check what yours gets, or copy as JSON.`]
     : [];

@@ -1,6 +1,7 @@
 //! Importing files into the environments of a project.
 
 import { useState } from "preact/hooks";
+import { disputeWarning } from "../lib/env-dialects.ts";
 import { type Conversion, convertVariables, withReferences } from "../lib/env-references.ts";
 import { type Fields, fromFiles, hasReference, isEnvFile, textOf } from "../lib/fields.ts";
 import { messageOf } from "../lib/format.ts";
@@ -35,7 +36,7 @@ async function readFiles(project: Project, environment: string, files: File[]): 
   const converted = new Map(conversions.flatMap((one) => Array.from(one.converted)));
   // A file with nothing to convert may have Conclave's own references, which the review offers to expand.
   const kept = conversions.flatMap((one) => one.kept).filter((name) => converted.size > 0 || !hasReference(fields.get(name) ?? ""));
-  return { environment, fields, converted, kept };
+  return { environment, fields, converted, kept, disputed: conversions.flatMap((one) => one.disputed) };
 }
 
 type ReviewProps = { project: Project; secret: string; imports: Imported[]; converts: boolean; setConverts: (isOn: boolean) => void };
@@ -43,6 +44,7 @@ type ReviewProps = { project: Project; secret: string; imports: Imported[]; conv
 function ReviewImport({ project, secret, imports, converts, setConverts }: ReviewProps) {
   const convertible = [...new Set(imports.flatMap(({ converted }) => Array.from(converted.keys())))];
   const kept = [...new Set(imports.flatMap((one) => one.kept))];
+  const disputed = [...new Set(imports.flatMap((one) => one.disputed))];
   const batchOf = ({ environment, fields, converted }: Imported): Batch => {
     if (!converts || converted.size === 0)
       return { environment, changes: [{ secret, set: Object.fromEntries(fields), references: false }] };
@@ -66,6 +68,7 @@ function ReviewImport({ project, secret, imports, converts, setConverts }: Revie
           Not converted: {kept.join(", ")}. {"Only ${OTHER} outside single quotes is converted, and OTHER must be set on an earlier line."}
         </Notice>
       )}
+      {disputed.length > 0 && <Notice tone="warn">{disputeWarning(disputed)}</Notice>}
       <Review project={project} batches={imports.map(batchOf)} />
     </>
   );

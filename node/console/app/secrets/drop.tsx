@@ -1,15 +1,27 @@
 //! Importing files, which are dropped anywhere on the page or chosen by a button.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { type Fields, fromFiles } from "../lib/fields.ts";
+import { disputeWarning } from "../lib/env-dialects.ts";
+import { disputedKeys } from "../lib/env-references.ts";
+import { type Fields, fromFiles, isEnvFile, textOf } from "../lib/fields.ts";
 import { Button, type Children, complain } from "../ui/basics.tsx";
 
 /** What a folder hands to the editor of a new secret. In memory, since values go into no address. */
 export const handed: { name: string; fields: Fields | null } = { name: "", fields: null };
 
+/** Names the keys of `.env` texts that some loader reads differently. */
+export function warnOfDialects(texts: string[]): void {
+  const names = texts.flatMap(disputedKeys);
+  if (names.length > 0) complain(new Error(disputeWarning(names)));
+}
+
 export function Import({ take }: { take: (fields: Fields, fileNames: string[]) => void }) {
-  const namesOf = (files: File[]) => files.map((file) => file.name);
-  return <ChooseFiles take={async (files) => take(await fromFiles(files), namesOf(files))}>Import</ChooseFiles>;
+  const read = async (files: File[]) => {
+    const names = files.map((file) => file.name);
+    take(await fromFiles(files), names);
+    warnOfDialects(await Promise.all(files.filter(isEnvFile).map(textOf)));
+  };
+  return <ChooseFiles take={read}>Import</ChooseFiles>;
 }
 
 /** A failure of `take` is shown as a toast. */

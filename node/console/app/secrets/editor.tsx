@@ -24,7 +24,7 @@ import { proposalTarget } from "../requests/ask.ts";
 import { Await, Button, Card, Check, Choice, complain, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
 import { report } from "./changes.tsx";
 import { type Draft, draftOf, fieldsOf, type Mode, MODES, newRow, type Row } from "./draft.ts";
-import { handed, Import } from "./drop.tsx";
+import { handed, Import, warnOfDialects } from "./drop.tsx";
 import { askForReference } from "./references.tsx";
 import { type Edit, Review, taken } from "./review.tsx";
 
@@ -35,9 +35,11 @@ function FieldRow({ row, number, isShown, change, paste }: RowProps) {
   // Names are never hidden, so NAME=value must not become one.
   const pasteName = (event: ClipboardEvent) => {
     try {
-      const fields = fromPasted(event.clipboardData?.getData("text/plain") ?? "");
+      const text = event.clipboardData?.getData("text/plain") ?? "";
+      const fields = fromPasted(text);
       if (!fields) return;
       paste(fields);
+      if (!text.trimStart().startsWith("{")) warnOfDialects([text]);
     } catch {
       complain(new Error("This is neither a name, nor lines of NAME=value, nor a JSON object. Paste a value into its own box."));
     }
