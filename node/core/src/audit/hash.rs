@@ -14,6 +14,7 @@ use sha2::Sha256;
 
 use super::caller::{Caller, CallerFields, Callers};
 use super::json::{Scanner, Token};
+use super::reads::Reads;
 use super::words::Words;
 
 /// The start of every hash, as in Vault's records, with the opening quote.
@@ -29,6 +30,7 @@ pub struct Salt {
     of_nothing: Stated,
     words: Words,
     callers: Callers,
+    pub(super) reads: Reads,
 }
 
 /// The kind of text that is hashed.
@@ -57,9 +59,9 @@ impl Salt {
     }
 
     pub fn new(key: &[u8]) -> Self {
-        let words = Words::new(key);
+        let (words, reads) = (Words::new(key), Reads::new(key));
         let key = Hmac::new_from_slice(key).expect("HMAC takes keys of any length");
-        Self { of_nothing: stated(&key, ""), key, words, callers: Callers::default() }
+        Self { of_nothing: stated(&key, ""), key, words, callers: Callers::default(), reads }
     }
 
     /// The members that describe the caller whose token is `token`.

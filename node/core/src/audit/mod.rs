@@ -16,6 +16,7 @@ mod headers;
 mod json;
 mod memory;
 mod path;
+mod reads;
 mod record;
 mod retention;
 mod shorten;

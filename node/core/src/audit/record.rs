@@ -19,6 +19,7 @@ use super::hash::{Salt, Texts};
 use super::headers::{AuditedHeader, write_headers};
 use super::memory::Memory;
 use super::path::without_tokens;
+use super::reads::ReadPath;
 use super::write::{OMITTED, member, member_if_any, object, raw, raw_hash, text, time, word};
 
 /// Longest data of a request or an answer in a record, in bytes; longer data is marked as omitted.
@@ -115,6 +116,8 @@ pub struct Record {
     mount_at: usize,
     /// The kind of texts in the response's data, which decides whether their hashes may be cached.
     answers: Texts,
+    /// The request's path, if the request is a read.
+    read_path: Option<ReadPath>,
 }
 
 /// Vault's name of an operation. Whether a write creates or updates is not known before it is
@@ -169,7 +172,13 @@ impl AuditedRequest<'_> {
         }
 
         let answers = if self.path.starts_with(TOKEN_MOUNT_PATH) { Texts::OfTokens } else { Texts::Secrets };
-        Record { shared: out, request_at, mount_at, answers }
+        let read_path = match salt {
+            Some(salt) if self.operation == operation_name(Operation::Read) => {
+                Some(salt.reads.path(self.path))
+            }
+            _ => None,
+        };
+        Record { shared: out, request_at, mount_at, answers, read_path }
     }
 
     /// Appends the members of the `request` object. Returns the range of `out` that has the members which
@@ -287,7 +296,7 @@ impl Record {
             }
             out.extend_from_slice(&self.shared[self.mount_at..]);
             if let Some(salt) = salt {
-                answered.write_contents(salt, self.answers, plain_keys, out);
+                answered.write_contents(salt, self, plain_keys, out);
             }
         });
 
@@ -320,7 +329,7 @@ impl Record {
 }
 
 impl AuditedResponse<'_> {
-    fn write_contents(&self, salt: &Salt, texts: Texts, plain_keys: &[String], out: &mut Vec<u8>) {
+    fn write_contents(&self, salt: &Salt, record: &Record, plain_keys: &[String], out: &mut Vec<u8>) {
         if let Some(id) = self.lease_id {
             out.extend_from_slice(b",\"secret\":");
             object(out, |out| raw("lease_id", id, out));
@@ -330,7 +339,11 @@ impl AuditedResponse<'_> {
             salt.write_hash(refusal, out);
             out.push(b'}');
         } else if let Some(json) = self.data.filter(|json| json.trim_ascii() != b"null") {
-            data(salt, texts, json, plain_keys, out);
+            let write = |out: &mut Vec<u8>| data(salt, record.answers, json, plain_keys, out);
+            match record.read_path {
+                Some(path) => salt.reads.write(path, json, plain_keys, out, write),
+                None => write(out),
+            }
         }
         if !self.warnings.is_empty() {
             member("warnings", self.warnings, out);
