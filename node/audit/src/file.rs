@@ -192,6 +192,10 @@ impl Sink for FileSink {
         self.append(lines)
     }
 
+    fn syncs(&self) -> bool {
+        self.sync
+    }
+
     fn undoes(&self) -> bool {
         self.undone
     }

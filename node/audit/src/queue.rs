@@ -32,6 +32,9 @@ const DOZE: Duration = Duration::from_millis(1);
 /// Replaces [`DOZE`] while records are written in place. Also how long such a write may take before it counts
 /// as hanging.
 pub(super) const WATCH: Duration = Duration::from_millis(20);
+/// How long a busy device gathers records for one sync at most, and how often it looks whether more have come.
+const GATHERING_MAX: Duration = Duration::from_millis(1);
+const GATHERING_STEP: Duration = Duration::from_micros(200);
 
 /// The concatenated records of several requests, which are written in one batch.
 ///
@@ -61,6 +64,11 @@ impl Group {
 
     pub(super) fn is_empty(&self) -> bool {
         self.jobs.is_empty()
+    }
+
+    /// The number of requests.
+    pub(super) fn len(&self) -> usize {
+        self.jobs.len()
     }
 
     /// The records of each request.
@@ -221,6 +229,23 @@ impl Queue {
                 None => self.due.wait_while(&mut waiting, |waiting| !waiting.due),
             }
             waiting.asleep = false;
+        }
+    }
+
+    /// Called by the device's thread: waits while further records keep arriving, so that they share one sync.
+    pub(super) fn gather(&self) {
+        let until = Instant::now() + GATHERING_MAX;
+        let mut jobs_seen = 0;
+        loop {
+            let waiting = self.waiting.lock();
+            let is_growing = waiting.jobs > jobs_seen;
+            if !is_growing || waiting.bytes >= GROUP_BYTES || Instant::now() + GATHERING_STEP > until {
+                return;
+            }
+
+            jobs_seen = waiting.jobs;
+            drop(waiting);
+            std::thread::sleep(GATHERING_STEP);
         }
     }
 

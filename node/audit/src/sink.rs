@@ -17,6 +17,11 @@ pub trait Sink: Send {
     /// The system's error; then see [`Sink::undoes`] and [`Sink::may_take_later`].
     fn write(&mut self, lines: &[u8]) -> io::Result<()>;
 
+    /// Whether each write waits for the disk. Its cost then hardly depends on the number of lines.
+    fn syncs(&self) -> bool {
+        false
+    }
+
     /// Whether the last failed write left nothing behind, so that later lines may reuse its numbers in the
     /// hash chain.
     fn undoes(&self) -> bool {

@@ -28,6 +28,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const SETTLE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of writes whose requests have not been notified yet: beyond it, the device's thread waits.
 const WRITTEN_MAX: usize = 64;
+/// A device is busy if one write has had the records of this many requests. A single client never makes it so.
+const BUSY_REQUESTS: usize = 4;
 /// At most, a log deletes its rotated files, rotates its current file, and deletes that too.
 const GIVING_WAY_STEPS_MAX: usize = 3;
 
@@ -98,9 +100,13 @@ impl WriteOutcome {
 
 /// The loop of the device's thread: writes the queued records until the device is closed.
 fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc::Sender<WriteOutcome>) {
-    let mut is_unsettled = false;
+    let (mut is_unsettled, mut should_gather) = (false, false);
     loop {
         queue.wait(is_unsettled.then_some(SETTLE_DELAY));
+        if should_gather {
+            queue.gather();
+        }
+
         let mut writer = lock_watching(writer, runtime);
         let Some(work) = queue.take() else {
             if writer.is_file {
@@ -125,6 +131,7 @@ fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc:
             writer.give_way();
         }
 
+        should_gather = writer.sink.syncs() && group.len() >= BUSY_REQUESTS;
         let written = writer.write(&mut group);
         queue.done(group);
         is_unsettled = writer.sink.is_unsettled();
