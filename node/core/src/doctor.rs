@@ -97,7 +97,7 @@ impl Examiner<'_> {
 
 /// Converts a finding to the form that clients get.
 pub fn described(finding: Finding) -> DoctorFinding {
-    let Finding { code, problem, nodes, remedy, commands, objects: _ } = finding;
+    let Finding { code, problem, nodes, remedy, commands, objects: _, due_ms: _ } = finding;
     DoctorFinding { code, problem, nodes, remedy, commands }
 }
 
