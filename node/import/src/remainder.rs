@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::importer::Importer;
 use crate::json::{is_empty, object, text, texts};
 use crate::mounts::Mount;
+use crate::stored::system::NO_UI;
 
 /// Maximum number of names in one line of the report.
 const NAMES_MAX: usize = 10;
@@ -20,7 +21,6 @@ const PLUGINS: &str = "this server runs no plugins: keep using the other server 
 const SENTINEL: &str =
     "this server has no Sentinel policies, so they restrict nothing here: write ACL policies instead";
 const EXTERNAL_KEYS: &str = "this server uses no keys of other systems: keep using the other server for them";
-const NO_UI: &str = "the console has no such settings: set headers and messages at a proxy";
 
 /// A kind of data that is not imported.
 pub struct NotImported {

@@ -10,10 +10,12 @@ use crate::importer::{DIFFERS, Importer, read};
 use crate::json::{has_members, is_empty, object, set_members, texts};
 use crate::remainder::DEFAULT_AUDIT_HEADERS;
 use crate::removal::Removal;
+use crate::stored::system::NO_UI;
 
 const KIND: &str = "settings of the server";
 const HEADERS: &str = "sys/config/auditing/request-headers";
 const CORS: &str = "sys/config/cors";
+const UI_HEADERS: &str = "sys/config/ui/headers";
 const AUTOPILOT: &str = "sys/storage/raft/autopilot/configuration";
 const QUOTAS: &str = "sys/quotas/config";
 
@@ -40,6 +42,11 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
             setting(importer, CORS, &body.into(), &|data| (data["enabled"] == true).then_some(data)).await?;
         }
         None => {}
+    }
+
+    if let Some(config) = importer.selected(UI_HEADERS).await? {
+        let names = Vec::from_iter(object(&config["headers"]).keys().map(String::as_str));
+        importer.skip(format!("{UI_HEADERS} ({}): {NO_UI}", names.join(", ")));
     }
 
     if let Some(config) = importer.selected(AUTOPILOT).await? {

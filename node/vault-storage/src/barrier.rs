@@ -15,9 +15,11 @@ use crate::seal::{ROOT_KEY, Seal, cipher, decrypt};
 use crate::{Bytes, Error};
 
 pub const KEYRING: &str = "core/keyring";
-/// Folders where servers also write entries without the barrier's encryption: seals and locks, chunks of
-/// Raft's entries, probes, and Enterprise's replication.
-const PARTLY_ENCRYPTED: [&str; 6] = ["core/", "raftchunking/", "diagnose/", "index/", "index-dr/", "wal/"];
+/// The folders with the data of mounts. An entry here that does not have the barrier's form is damaged.
+/// Elsewhere, servers also write in clear: seals, locks, Raft's non-voters and chunks, and probes.
+const MOUNT_FOLDERS: [&str; 3] = ["auth/", "logical/", "sys/"];
+/// The one entry in these folders that is in clear: a copy of the UI's headers, which a sealed server sends.
+const UI_HEADERS_COPY: &str = "sys/uiconfig_plaintext";
 /// Maximum number of slashes in a path that are tried doubled, when its entry cannot be decrypted.
 const SLASHES_MAX: usize = 16;
 const WRONG_SHARES: &str = "the key shares do not open it: at least one is wrong, is of another server, or was \
@@ -97,9 +99,9 @@ impl Keyring {
     /// empty value for the keyring, and for entries that the barrier does not encrypt.
     pub fn open(&self, path: &str, key: &str, value: &[u8]) -> Result<Bytes, Error> {
         let is_encrypted = matches!(value, [0, _, _, _, 1 | 2, ..]);
-        let is_outside_barrier =
-            !is_encrypted && PARTLY_ENCRYPTED.iter().any(|folder| key.starts_with(folder));
-        if key == KEYRING || is_outside_barrier {
+        let may_be_clear =
+            key == UI_HEADERS_COPY || !MOUNT_FOLDERS.iter().any(|folder| key.starts_with(folder));
+        if key == KEYRING || (may_be_clear && !is_encrypted) {
             return Ok(Bytes::default());
         }
 

@@ -122,6 +122,17 @@ fn a_snapshot_that_is_cut_or_altered_anywhere_is_refused() {
 }
 
 #[test]
+fn an_entry_in_clear_is_damage_only_among_the_data_of_mounts() {
+    let with_clear = |key: &str| open(&snapshot(with(storage(&[]), key, b"{}")), "");
+    for key in ["sys/uiconfig_plaintext", "autopilot/non-voters", "core/lock", "of-a-later-release/a"] {
+        assert!(with_clear(key).unwrap().get(key).unwrap().unwrap().is_empty(), "{key}");
+    }
+    for key in ["sys/policy/a", "sys/uiconfig", "logical/a/b", "auth/a/b"] {
+        assert_refused(with_clear(key), "cannot be decrypted");
+    }
+}
+
+#[test]
 fn a_fault_of_a_compressed_entry_shows_at_the_opening() {
     let snappy = |bytes: &[u8]| {
         let mut encoder = snap::write::FrameEncoder::new(b"S".to_vec());

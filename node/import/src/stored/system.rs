@@ -14,13 +14,14 @@ use crate::json::{is_empty, text};
 pub const AREA: Area = Area { types: &["system"], is_auth: false, read, list, classify };
 
 /// Pairs of a path in the API and its path in storage.
-const PLACES: [(&str, &str); 7] = [
+const PLACES: [(&str, &str); 8] = [
     ("policies/acl/", "policy/"),
     ("policies/password/", "password_policy/"),
     ("quotas/rate-limit/", "quotas/rate-limit/"),
     ("quotas/lease-count/", "quotas/lease-count/"),
     ("quotas/config", "quotas/config"),
     ("config/cors", "config/cors"),
+    ("config/ui/headers", "uiconfig"),
     ("config/auditing/request-headers", "audited-headers-config/audited-headers"),
 ];
 const AUTOPILOT: &str = "core/raft/autopilot/configuration";
@@ -167,6 +168,9 @@ fn classify(folder: &Folder, key: &str) -> Class {
         }
     }
 
+    if key == "uiconfig_plaintext" {
+        return Class::Needless("a copy of the UI's headers");
+    }
     if let Some(path) =
         PLACES.iter().find_map(|(api, stored)| Some(format!("{api}{}", key.strip_prefix(stored)?)))
     {
@@ -199,8 +203,9 @@ pub const LOCKOUTS: &str =
 pub const NO_UI: &str = "the console has no such settings: set headers and messages at a proxy";
 /// The names in `core/` that hold the source's own keys, seal, members and version.
 const OWN_NAMES: &str = "autoloaded-license canary-keyring cluster hsm index-header-hmac-key initialize-lock keyring leader license \
-                         lock master migration poison-pill raft recovery-config recovery-key recovery-keys-backup root-key \
-                         seal-config seal-gen-info shamir-kek unseal-keys-backup upgrade versions wrapping";
+                         lock master migration poison-pill poison-pill-dr raft recovery-config recovery-key \
+                         recovery-keys-backup recovery-seal-config root-key seal-config seal-gen-info \
+                         seal-initialization-flag shamir-kek status unseal-keys-backup upgrade versions wrapping";
 
 /// Classifies a key that belongs to no mount.
 pub fn classify_unmounted(store: &Store, key: &str) -> Class {
@@ -228,6 +233,8 @@ pub fn classify_unmounted(store: &Store, key: &str) -> Class {
             Class::Left("this server runs no plugins: keep using the other server for their mounts")
         }
         ["core", name, ..] if OWN_NAMES.split(' ').any(|own| own == name) => Class::Needless(OWN),
+        ["autopilot", "non-voters"] => Class::Needless(OWN),
+        ["raftchunking" | "diagnose", ..] => Class::Needless("what remains of interrupted writes and probes"),
         ["logical" | "auth", ..] => Class::Needless("what remains of disabled mounts"),
         _ => Class::Unknown,
     }
