@@ -36,6 +36,14 @@ pub fn texts(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
+/// Returns the items of a list as this server stores them: strings are trimmed, and blank ones are dropped.
+/// The server refuses a list whose blank items are a restriction.
+pub fn trimmed_items(list: &[Value]) -> impl Iterator<Item = Value> {
+    let trimmed =
+        list.iter().map(|item| item.as_str().map_or_else(|| item.clone(), |text| text.trim().into()));
+    trimmed.filter(|item| *item != "")
+}
+
 /// Returns the value as a string, or an empty string if it has another type.
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
@@ -56,22 +64,27 @@ pub fn has_members(target: &Value, body: &Value) -> bool {
 }
 
 /// Returns the names of the members of `body` that have another value in `target`. An empty value equals a
-/// missing one, and the order of lists does not matter.
+/// missing one, and neither the order of a list nor its blanks matter.
 pub fn differing<'v>(target: &'v Value, body: &'v Value) -> impl Iterator<Item = &'v str> {
     let sorted = |value: &Value| match value.as_array() {
         Some(list) => {
-            let mut texts: Vec<String> = list.iter().map(Value::to_string).collect();
+            let mut texts: Vec<String> = trimmed_items(list).map(|item| item.to_string()).collect();
             texts.sort_unstable();
             json!(texts)
         }
         None => value.clone(),
     };
-    let lower_case = |list: &Value| BTreeSet::from_iter(texts(list).map(str::to_lowercase));
+    let lower_case = |list: &Value| {
+        BTreeSet::from_iter(
+            texts(list).map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()),
+        )
+    };
     let is_same = move |name: &str, value: &Value| {
         if name.ends_with("policies") && value.is_array() && target[name].is_array() {
             return lower_case(value) == lower_case(&target[name]);
         }
-        (is_empty(value) && is_empty(&target[name])) || sorted(value) == sorted(&target[name])
+        let [wanted, present] = [value, &target[name]].map(sorted);
+        (is_empty(&wanted) && is_empty(&present)) || wanted == present
     };
 
     object(body).iter().filter(move |(name, value)| !is_same(name, value)).map(|(name, _)| name.as_str())
@@ -86,6 +99,7 @@ mod tests {
         let target = json!({ "a": ["x", "y"], "b": "", "c": 5, "more": 1 });
         for (body, is_here) in [
             (json!({ "a": ["y", "x"], "b": [], "d": false }), true),
+            (json!({ "a": ["y ", "", "x"], "d": [""] }), true),
             (json!({ "c": 0 }), false),
             (json!({ "a": ["x"] }), false),
             (json!({ "d": true }), false),

@@ -134,18 +134,32 @@ async fn issuer_only_here(servers: &Servers, mount: &str, path: &str) -> Verdict
     Err(if is_empty(&target["key_id"]) { Finding::OnlyHere.or_own() } else { Finding::OnlyHere })
 }
 
+/// Compares the key of an SSH mount's default issuer.
+pub async fn ssh_key(servers: &Servers, path: &str) -> Verdict {
+    let (source, target) = servers.both(Request::get(path)).await?;
+    same_ssh_key(&source, &target)
+}
+
+/// Compares the public keys of two SSH issuers, without their comments. The base64 part has the type too.
+fn same_ssh_key(source: &Value, target: &Value) -> Verdict {
+    let [there, here] =
+        [source, target].map(|issuer| text(&issuer["public_key"]).split_whitespace().take(2).last());
+    expect(there == here, "it differs in public_key")
+}
+
 /// Compares an SSH issuer. Its name counts too, because roles choose an issuer by name.
 pub async fn ssh_issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
     if source.is_null() && !target.is_null() {
         // Vault lists no issuers. Its only key is compared as `config/ca`.
         let default = servers.source(Request::get(format!("{mount}config/ca"))).await?;
-        if members::compare(&default, &target, "public_key").is_ok() {
+        if same_ssh_key(&default, &target).is_ok() {
             return Err(Finding::Absent);
         }
     }
     expect_both(&source, &target)?;
-    members::compare(&source, &target, "public_key issuer_name")
+    same_ssh_key(&source, &target)?;
+    members::compare(&source, &target, "issuer_name")
 }
 
 async fn revocations(servers: &Servers, mount: &str, path: &str, issuer_pem: &str) -> Verdict {

@@ -1,5 +1,6 @@
 //! Compares two responses by what they mean. The values of secrets are compared more strictly, in `secrets.rs`.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use jiff::Timestamp;
@@ -8,7 +9,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::findings::{Verdict, expect};
-use crate::json::{is_empty, object, text, texts};
+use crate::json::{is_empty, object, text, texts, trimmed_items};
 use crate::logins::capped_ttl;
 use crate::policy_names;
 use crate::stored::fields::to_list;
@@ -62,7 +63,8 @@ fn meaning(item: &Value, name: &str) -> Value {
     })
 }
 
-/// Normalizes a value: all empty values become null, lists are sorted, and times get this server's precision.
+/// Normalizes a value: all empty values become null, times get this server's precision, and lists are sorted
+/// and lose their blank items.
 fn normalized(value: &Value) -> Value {
     match value {
         _ if is_empty(value) => Value::Null,
@@ -70,10 +72,8 @@ fn normalized(value: &Value) -> Value {
         // Old versions of Vault have one length for each type of SSH key, instead of a list.
         Value::Array(list) if list.len() == 1 && list[0].is_number() => normalized(&list[0]),
         Value::Array(list) => {
-            let mut texts: Vec<String> = list.iter().map(|item| normalized(item).to_string()).collect();
-            texts.sort_unstable();
-            texts.dedup();
-            texts.into()
+            let texts = BTreeSet::from_iter(trimmed_items(list).map(|item| normalized(&item).to_string()));
+            if texts.is_empty() { Value::Null } else { texts.into_iter().collect() }
         }
         Value::Object(members) => {
             members.iter().map(|(name, value)| (name.clone(), normalized(value))).collect()
@@ -97,6 +97,8 @@ mod tests {
         for (source, target, is_same) in [
             (json!(["a", "b"]), json!(["b", "a"]), true),
             (json!([]), json!(null), true),
+            (json!([""]), json!([]), true),
+            (json!([" a", ""]), json!(["a"]), true),
             (json!("2026-01-01T01:00:00.1234+01:00"), json!("2026-01-01T00:00:00.123Z"), true),
             (json!(["a"]), json!(["a", "b"]), false),
             (json!(["10.0.0.0/8"]), json!(null), false),

@@ -160,6 +160,7 @@ async fn compare(servers: &Servers, rights: &Rights, subject: &Subject, mount: &
         Check::Lease => credentials::lease(servers, &path).await,
         Check::Transit => keys::transit(servers, mount, name).await,
         Check::Issuer => keys::issuer(servers, mount, &path).await,
+        Check::SshKey => keys::ssh_key(servers, &path).await,
         Check::SshIssuer => keys::ssh_issuer(servers, mount, &path).await,
         Check::Certificate => keys::certificate(servers, &path).await,
         Check::Code => keys::code(servers, &path).await,

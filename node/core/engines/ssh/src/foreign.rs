@@ -25,11 +25,13 @@ pub const ROWS: &[Importable] = &[
 #[derive(Request)]
 struct ForeignIssuer {
     private_key: Zeroizing<String>,
+    public_key: String,
 }
 
 fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let key = PrivateKey::parse(ctx, &ForeignIssuer::parse(body)?.private_key)?;
-    let new = Issuer::new(ctx, id.to_owned(), String::new(), key)?;
+    let given = ForeignIssuer::parse(body)?;
+    let key = PrivateKey::parse(ctx, &given.private_key)?;
+    let new = Issuer::new(ctx, id.to_owned(), String::new(), key, &given.public_key)?;
     let plan = change(ctx, mount, "issuers/import", |issuers| {
         if issuers.twin_of(&new).is_none() && issuers.check_name(id, "").is_err() {
             return Err(Error::invalid("its ID is malformed, or another issuer has it here"));

@@ -65,6 +65,10 @@ pub struct Issuer {
     pub name: String,
     /// The public key, as a line for `TrustedUserCAKeys`.
     pub public_key: String,
+    /// The public key in the spelling in which it was given, with its comment. Terraform would replace an
+    /// issuer that reads back differently. Earlier releases drop this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    given_public_key: Option<String>,
     pub key: PrivateKey,
     /// Whether deleting this issuer leaves an entry in `Issuers::deleted`, which earlier releases did not
     /// write. If such an issuer is absent without an entry, an exact restore has removed it.
@@ -73,16 +77,42 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    pub fn new(ctx: &Context<'_>, id: String, name: String, key: PrivateKey) -> Result<Self, Error> {
-        let public_key = key.public()?.to_openssh().map_err(|_| stored::unknown())? + "\n";
-        Ok(Self { id, name, public_key, key, is_deletion_recorded: ctx.view.format() >= format::HISTORY })
+    /// Creates an issuer. `given` is kept as the text of its public key if it is that key and nothing else.
+    pub fn new(
+        ctx: &Context<'_>,
+        id: String,
+        name: String,
+        key: PrivateKey,
+        given: &str,
+    ) -> Result<Self, Error> {
+        let public = key.public()?;
+        let public_key = public.to_openssh().map_err(|_| stored::unknown())? + "\n";
+
+        // Hosts would trust a further key that is hidden in a second line of the comment.
+        let is_same_key = !given.trim().contains(['\n', '\r'])
+            && key::parse_public(given).is_ok_and(|parsed| parsed.key_data() == public.key_data());
+        let given_public_key = is_same_key.then(|| given.to_owned());
+
+        let is_deletion_recorded = ctx.view.format() >= format::HISTORY;
+        Ok(Self { id, name, public_key, given_public_key, key, is_deletion_recorded })
+    }
+
+    fn shown_public_key(&self) -> &str {
+        self.given_public_key.as_deref().unwrap_or(&self.public_key)
+    }
+
+    /// Returns the public key for a host's file: as it was given, if that is a whole line.
+    fn line(&self) -> &str {
+        let shown = self.shown_public_key();
+        let is_line = shown.starts_with(self.public_key.trim_end()) && shown.ends_with('\n');
+        if is_line { shown } else { &self.public_key }
     }
 
     pub fn described(&self) -> SshIssuer {
         SshIssuer {
             issuer_id: self.id.clone(),
             issuer_name: self.name.clone(),
-            public_key: self.public_key.clone(),
+            public_key: self.shown_public_key().to_owned(),
         }
     }
 }
@@ -130,9 +160,11 @@ impl Issuers {
         known.is_none()
     }
 
-    /// Adds `new` unless an issuer already has its key. Returns the issuer that has the key afterwards.
+    /// Adds `new` unless an issuer already has its key. That issuer then only takes the key's new spelling.
+    /// Returns the issuer that has the key afterwards.
     pub fn add(&mut self, new: Issuer) -> Result<Issuer, Error> {
-        if let Some(known) = self.twin_of(&new) {
+        if let Some(known) = self.all.iter_mut().find(|issuer| issuer.public_key == new.public_key) {
+            known.given_public_key = new.given_public_key;
             return Ok(known.clone());
         }
         if self.all.len() >= ISSUERS_MAX {
@@ -193,7 +225,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 
     let add = |ctx: &mut Context<'_>, key: PrivateKey| {
         let id = new_uuid(ctx);
-        let new = Issuer::new(ctx, id, name, key)?;
+        let new = Issuer::new(ctx, id, name, key, &given.public_key)?;
         change(ctx, mount, request.path, |issuers| {
             let issuer = issuers.add(new)?;
             if is_default {
@@ -222,7 +254,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     Ok(match request.pattern {
         "config/issuers" => Reply::of(&DefaultIssuer { default: issuer.id.clone() }),
         pattern if pattern.ends_with("public_key") => {
-            Reply::raw("text/plain", issuer.public_key.clone().into())
+            Reply::raw("text/plain", issuer.line().to_owned().into())
         }
         _ => Reply::of(&issuer.described()),
     }
@@ -238,7 +270,7 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         let info = IssuerInfo {
             issuer_name: issuer.name.clone(),
             is_default: id == issuers.default,
-            public_key: issuer.public_key.clone(),
+            public_key: issuer.shown_public_key().to_owned(),
         };
         (id, info)
     });

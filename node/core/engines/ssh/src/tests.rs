@@ -70,6 +70,7 @@ fn each_type_of_key_signs_and_comes_back_from_its_export() {
             "config/ca",
             json!({"private_key": made["private_key"], "public_key": public}),
         );
+        assert_eq!(issuer["public_key"], public, "the key reads back as it was written");
         let signed = post(&mut harness, "sign/r", json!({"public_key": public, "valid_principals": "b, a"}));
         let certificate = Certificate::from_openssh(signed["signed_key"].as_str().unwrap().trim()).unwrap();
         let trusted = PublicKey::from_openssh(issuer["public_key"].as_str().unwrap().trim()).unwrap();

@@ -19,12 +19,15 @@ pub const AREA: Area = Area {
 const PRIVATE_KEY: &str = "config/ca_private_key";
 /// Where the oldest stores keep the private key, without JSON around it.
 const BARE_PRIVATE_KEY: &str = "config/ca_bundle";
+const PUBLIC_KEY: &str = "config/ca_public_key";
+/// Where the oldest stores keep the public key, without JSON around it.
+const BARE_PUBLIC_KEY: &str = "public_key";
 /// If this key exists, OpenBao has migrated the private key to an issuer.
 const MIGRATED: &str = "config/migrationLog";
 const ZERO_ADDRESS: &str = "config/zeroaddress";
 const DYNAMIC: &str = "dynamic keys do not exist here: use a role for certificates";
 
-const ISSUER: &[Field] = &[same("private_key"), ignored("id name public_key version")];
+const ISSUER: &[Field] = &[same("private_key public_key"), ignored("id name version")];
 const ROLE: &[Field] = &[same("key_type default_user allowed_users"), ignored("role_version key_bits")];
 const OTP_ROLE: &[Field] =
     &[same("cidr_list exclude_cidr_list port"), ignored("not_before_duration issuer_ref algorithm_signer")];
@@ -73,7 +76,7 @@ fn classify(folder: &Folder, key: &str) -> Class {
             Class::Item("config/ca".to_owned())
         }
         PRIVATE_KEY | BARE_PRIVATE_KEY | MIGRATED => Class::Needless("an earlier layout of the issuers"),
-        "config/ca_public_key" | "public_key" => Class::Needless("it follows from the private key"),
+        PUBLIC_KEY | BARE_PUBLIC_KEY => Class::Needless("it follows from the private key"),
         ZERO_ADDRESS if matches!(folder.json(key), Ok(Some(stored)) if is_empty(&stored["roles"])) => {
             Class::Needless("it is empty")
         }
@@ -110,17 +113,28 @@ pub fn issuers(folder: &Folder) -> Result<(Vec<EngineItem>, EngineItem), ImportE
     }
 
     // A single key that was never migrated becomes the default issuer.
-    let (key, private) = match (folder.json(PRIVATE_KEY)?, folder.get(BARE_PRIVATE_KEY)?) {
-        (Some(stored), _) => (PRIVATE_KEY, stored["key"].clone()),
-        (None, bare) => {
-            (BARE_PRIVATE_KEY, bare.map_or(Value::Null, |bare| json!(String::from_utf8_lossy(&bare))))
-        }
-    };
+    let (key, private) = single_key(folder, PRIVATE_KEY, BARE_PRIVATE_KEY)?;
     if !is_empty(&private) && folder.get(MIGRATED)?.is_none() {
-        let (id, stored) = (item::id_of(text(&private)), json!({ "private_key": private }));
+        let (_, public) = single_key(folder, PUBLIC_KEY, BARE_PUBLIC_KEY)?;
+        let id = item::id_of(text(&private));
+        let stored = json!({ "private_key": private, "public_key": text(&public) });
         issuers.push(EngineItem::translated(folder, format!("issuer/{id}"), &stored, ISSUER).stored_at(key));
         names.fields["default"] = id.as_str().into();
         names.fields[id] = "".into();
     }
     Ok((issuers, names))
+}
+
+/// Reads one half of a mount's only key pair from `key`, or else from `bare_key`. Returns the storage key
+/// that was read, and the text, which is null if there is none.
+fn single_key(
+    folder: &Folder,
+    key: &'static str,
+    bare_key: &'static str,
+) -> Result<(&'static str, Value), ImportError> {
+    if let Some(stored) = folder.json(key)? {
+        return Ok((key, stored["key"].clone()));
+    }
+    let bare = folder.get(bare_key)?;
+    Ok((bare_key, bare.map_or(Value::Null, |bare| json!(String::from_utf8_lossy(&bare)))))
 }
