@@ -138,7 +138,7 @@ class History:
 
     def change_entity(self) -> None:
         changes = [{"policies": self.some_policies()}] * 4 + [{"disabled": True}, {"metadata": {"desk": "7"}}]
-        self.post(f"identity/entity/id/{self.some_entity()}", self.dice.choice(changes + [{"name": " padded "}] * self.has_blockers))
+        self.post(f"identity/entity/id/{self.some_entity()}", self.dice.choice(changes + [{"name": "two\nlines"}] * self.has_blockers))
 
     def write_group(self) -> None:
         body = {"name": f"Group {len(self.groups)}", "policies": self.some_policies()}

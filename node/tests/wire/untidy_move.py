@@ -157,7 +157,7 @@ def from_the_running_server(move: Move) -> None:
 
 def a_dry_run_of_the_running_server(move: Move) -> None:
     old = move.old
-    for name in ("first", " padded ", "last"):
+    for name in ("first", "two\nlines", "last"):
         old.write("identity/entity", {"name": name})
     old.write("plain/back%5Cslash", {"a": "b"})
     old.write("transit/keys/free", {"exportable": True, "allow_plaintext_backup": True})

@@ -45,6 +45,7 @@ pub(super) fn plan_method(
 ) -> Result<Plan, Error> {
     let path = mount_path(&format!("{AUTH_PREFIX}{path}"))?;
     let request = MountRequest::parse(body)?;
+    let is_imported = !accessor.is_empty();
     let mut mount = new_record(context, &path, accessor, &request);
 
     let method = match request.r#type.as_str() {
@@ -70,7 +71,7 @@ pub(super) fn plan_method(
             "user_lockout_config cannot be set here: tune the mount after it is enabled",
         ));
     }
-    settings::apply_to_new(table, &mut mount, &request.config)?;
+    settings::apply_to_new(table, &mut mount, &request.config, is_imported)?;
 
     let conflict = if path.starts_with(TOKEN_PATH) { Some(&table.token) } else { table.conflict(&path) };
     if let Some(conflict) = conflict {

@@ -91,6 +91,7 @@ fn plan_engine(
 ) -> Result<Plan, Error> {
     let path = mount_path(path)?;
     let request = MountRequest::parse(body)?;
+    let is_imported = !accessor.is_empty();
     let mut mount = new_record(context, &path, accessor, &request);
     let engine_type = request.r#type.as_str();
     mount.engine_type = match engine_type {
@@ -100,7 +101,7 @@ fn plan_engine(
         }
         _ => engines.of_type(engine_type)?.configure(engine_type, &mut mount.options)?.to_owned(),
     };
-    settings::apply_to_new(table, &mut mount, &request.config)?;
+    settings::apply_to_new(table, &mut mount, &request.config, is_imported)?;
 
     if is_reserved(&path) {
         return Err(Error::invalid(format!("cannot mount \"{path}\"")));

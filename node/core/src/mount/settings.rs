@@ -7,11 +7,13 @@ use conclave_kernel::{Error, MountTable};
 
 use super::auth;
 
-/// Applies the `config` field of a new mount.
+/// Applies the `config` field of a new mount. An imported mount may have a default lifetime above the
+/// cluster's maximum, because it was tuned so, or its server had a higher maximum.
 pub(super) fn apply_to_new(
     table: &MountTable,
     mount: &mut MountRecord,
     config: &MountConfigRequest,
+    is_imported: bool,
 ) -> Result<(), Error> {
     mount.default_lease_s = config.default_lease_ttl.get()?.unwrap_or_default();
     mount.max_lease_s = config.max_lease_ttl.get()?.unwrap_or_default();
@@ -20,7 +22,7 @@ pub(super) fn apply_to_new(
     }
 
     let max_s = table.defaults.effective_max_lease_s();
-    if mount.max_lease_s == 0 && mount.default_lease_s > max_s {
+    if !is_imported && mount.max_lease_s == 0 && mount.default_lease_s > max_s {
         return Err(Error::invalid(format!(
             "given default lease TTL greater than system max lease TTL of {max_s}"
         )));

@@ -55,6 +55,9 @@ pub fn write(
         _ => false,
     };
     let existing = owner.as_ref().and_then(|owner| owner.value.aliases.iter().find(is_meant)).cloned();
+    if let Some(given) = &asked.name {
+        name::refuse_new_padding(given, existing.as_ref().map(|alias| alias.name.as_str()))?;
+    }
 
     let mut plan = match (owner, existing) {
         (Some(owner), Some(alias)) => change(ctx, &owner, &alias, &asked)?,

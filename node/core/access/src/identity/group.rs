@@ -46,6 +46,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         None => fresh(ctx, given_name, kind),
     };
     if let Some(given) = given_name {
+        name::refuse_new_padding(given, before.as_ref().map(|before| before.value.name.as_str()))?;
         let holder = store::group_by_name(ctx, given)?;
         if holder.is_some_and(|holder| holder.value.id != after.id) {
             return Err(Error::invalid("group name is already in use"));

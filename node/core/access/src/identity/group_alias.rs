@@ -66,6 +66,7 @@ pub fn write(
     };
     let known = held_by.as_ref().and_then(|held_by| held_by.value.alias.clone());
     let known = known.or_else(|| after.alias.clone());
+    name::refuse_new_padding(&given, known.as_ref().map(|known| known.name.as_str()))?;
     let mut alias = match known {
         Some(known) => Alias { updated_ms: ctx.now_ms, ..known },
         None => Alias::new(name::new_id(ctx), &accessor, &given, ctx.now_ms),

@@ -87,6 +87,7 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
             store::put_login_metadata(ctx, txn, known, &entity_id)?;
         }
         None => {
+            name::refuse_new_padding(login.name, None)?;
             let mut new = Alias::new(name::new_id(ctx), login.mount_accessor, login.name, ctx.now_ms);
             new.metadata.clone_from(&login.metadata);
             new.custom_metadata.clone_from(login.custom_metadata);

@@ -16,18 +16,28 @@ pub const METADATA_VALUE_BYTES_MAX: usize = 512;
 /// Random bytes in the name of an entity or a group that was made without a name.
 const GENERATED_NAME_BYTES: usize = 8;
 
-/// Checks a name. It is never corrected, since the result could be the name of another entity.
+/// Checks that a name can be stored. It is never corrected, since the result could be the name of another
+/// entity.
 pub fn checked(name: &str) -> Result<&str, Error> {
-    let is_usable = !name.is_empty()
-        && name.len() <= NAME_BYTES_MAX
-        && name.trim() == name
-        && !name.chars().any(char::is_control);
-    if is_usable {
-        return Ok(name);
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
+        return Err(unusable());
     }
-    Err(Error::invalid(format!(
+    Ok(name)
+}
+
+/// Refuses a new name with spaces at its ends, because it looks like another name. An imported record may
+/// have such a name, and keeps it: `present` is the name that the record has.
+pub fn refuse_new_padding(name: &str, present: Option<&str>) -> Result<(), Error> {
+    if name.trim() != name && present.is_none_or(|present| !names_match(present, name)) {
+        return Err(unusable());
+    }
+    Ok(())
+}
+
+fn unusable() -> Error {
+    Error::invalid(format!(
         "a name must have 1 to {NAME_BYTES_MAX} bytes, no control characters, and no spaces at its ends"
-    )))
+    ))
 }
 
 /// Returns the form in which a name is looked up. Two names with the same form count as the same.
@@ -101,8 +111,14 @@ mod tests {
             assert_eq!(checked(name), Ok(name));
         }
         let long = "x".repeat(NAME_BYTES_MAX + 1);
-        for name in ["", " ", " alice", "alice ", "alice\u{a0}", "a\nb", "a\u{0}", "\u{7f}", &long] {
+        for name in ["", "a\nb", "a\u{0}", "\u{7f}", &long] {
             assert!(checked(name).is_err());
+        }
+        for name in [" ", " alice", "alice ", "alice\u{a0}"] {
+            assert!(
+                refuse_new_padding(name, None).is_err() && refuse_new_padding(name, Some("alice")).is_err()
+            );
+            assert_eq!(refuse_new_padding(name, Some(name)), Ok(()));
         }
     }
 

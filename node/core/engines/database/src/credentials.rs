@@ -94,7 +94,7 @@ fn intend(
     if let Credential::ClientCertificate(_) = role.credential {
         // A certificate's expiry is fixed, so a renewal must not extend the lease.
         ttl_s = if ttl_s > 0 { ttl_s } else { mount.effective_default_lease_s() };
-        max_ttl_s = ttl_s;
+        max_ttl_s = dynamic_user::capped_ttl_s(ttl_s, role.max_ttl_s, mount);
     }
     let new = NewSecret {
         engine: NAME,

@@ -137,9 +137,6 @@ pub fn write(
     role.renew_statements = given.renew_statements.unwrap_or(role.renew_statements);
     role.default_ttl_s = given.default_ttl.unwrap_or(role.default_ttl_s);
     role.max_ttl_s = given.max_ttl.unwrap_or(role.max_ttl_s);
-    if role.max_ttl_s > 0 && role.default_ttl_s > role.max_ttl_s {
-        return Err(Error::invalid("default_ttl must not be longer than max_ttl"));
-    }
 
     role.credential.configure(&given.credential_type, given.credential_config)?;
     role.credential.check_statements("creation_statements", &role.creation_statements)?;
@@ -151,7 +148,13 @@ pub fn write(
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+
+    let mut reply = Reply::no_content();
+    if role.max_ttl_s > 0 && role.default_ttl_s > role.max_ttl_s {
+        reply.warnings.push("default_ttl is longer than max_ttl, so users get max_ttl.".to_owned());
+        reply.show_warnings();
+    }
+    Ok(Plan { txn, reply })
 }
 
 /// Deletes a role. Its users stay until their leases end, because each lease has all that its revocation

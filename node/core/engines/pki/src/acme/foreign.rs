@@ -119,8 +119,12 @@ fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
     }
 
     let given = AccountState::parse(body)?;
-    account.status = serde_json::from_value(given.status.into())
-        .map_err(|_| Error::invalid("status must be valid, deactivated or revoked"))?;
+    account.status = match given.status.as_str() {
+        "valid" => Status::Valid,
+        "deactivated" => Status::Deactivated,
+        "revoked" => Status::Revoked,
+        _ => return Err(Error::invalid("status must be valid, deactivated or revoked")),
+    };
     account.revoked_ms = given.revoked_time;
     account.contact = given.contacts;
     account.has_certificate |= given.has_certificate;
