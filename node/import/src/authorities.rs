@@ -1,7 +1,7 @@
 //! Imports PKI and SSH mounts. Only storage has the private keys of their issuers. A running server returns
 //! only the public parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::engine_items::{make_room, send, send_credentials, send_names};
 use crate::error::ImportError;
 use crate::importer::{Importer, names, read, read_item};
-use crate::json::{set_members, text};
+use crate::json::{set_members, text, texts};
 use crate::mounts::Mount;
 use crate::refusals::Refused;
 use crate::remainder::{self, NotImported};
@@ -29,6 +29,9 @@ const ISSUER_SETTINGS: [&str; 8] = [
     "ocsp_servers",
     "enable_aia_url_templating",
 ];
+/// The fields of a PKI role that go into a certificate's subject, and may have several values.
+const SUBJECT_LISTS: [&str; 7] =
+    ["country", "province", "locality", "street_address", "postal_code", "organization", "ou"];
 /// Fields that are not imported: Vault's limit on the size of its CRLs, and the size of SSH keys of a kind
 /// that Vault no longer generates.
 const OBSOLETE: [&str; 2] = ["max_crl_entries", "key_bits"];
@@ -103,11 +106,27 @@ async fn roles(importer: &mut Importer, base: &str, ids: &BTreeMap<String, Strin
             role.insert("issuer_ref".to_owned(), id.as_str().into());
         }
         importer.put("PKI roles", &path, role.into()).await?;
+        note_subject(importer, &path, &source);
         if source["key_bits"] == 224 || source["key_bits"] == 8_192 {
             importer.skip(format!("{path}: it cannot issue here, since this server generates no keys of its size: choose other key_bits"));
         }
     }
     Ok(())
+}
+
+/// Reports a role that has several values for one attribute of the subject, because its certificates get
+/// another subject at the target.
+fn note_subject(importer: &mut Importer, path: &str, role: &Value) {
+    let has_several =
+        |name: &&str| BTreeSet::from_iter(texts(&role[*name]).filter(|value| !value.is_empty())).len() > 1;
+    let names = Vec::from_iter(SUBJECT_LISTS.into_iter().filter(has_several));
+    if !names.is_empty() {
+        importer.note(format!(
+            "{path} ({}): its certificates get another subject here. Several values are one part of it there (OU=a+OU=b), and \
+             separate parts here (OU=b,OU=a): add the new form to access lists that match the whole subject",
+            names.join(", ")
+        ));
+    }
 }
 
 async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folder) -> Result<(), Failure> {

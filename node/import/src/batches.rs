@@ -15,6 +15,7 @@ use crate::json::text;
 use crate::ledger::{NAMED, NOT_SELECTED};
 use crate::refusals::Refused;
 use crate::removal::Removal;
+use crate::report::line;
 use crate::server::Writer;
 use crate::stored::Fate;
 
@@ -215,7 +216,7 @@ impl Batches {
                         "another one is in its place here: remove that, and import again"
                     };
                     let cause = result["error"].as_str().unwrap_or(differs);
-                    importer.skip_one_of_many(self.kind, format!("{path}: {cause}"));
+                    importer.skip_one_of_many(self.kind, line(&path, cause));
                     importer.keep_refusal(Refused::BatchItem(path, id.clone()), cause);
                     self.failed.push(id);
                     Fate::Left(NAMED)

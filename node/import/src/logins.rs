@@ -472,7 +472,15 @@ async fn entry(
     }
 
     let outcome = importer.put(kind, path, Value::Object(body)).await?;
-    if outcome == Outcome::Refused || role_id(importer, method, path, source, is_new).await? {
+    if outcome == Outcome::Refused {
+        return Ok(outcome);
+    }
+
+    // Mute the cluster's warnings: it is no news that a new role gets the rights of its entity.
+    let writer = importer.mute(is_new);
+    let has_id = role_id(importer, method, path, source, is_new).await;
+    importer.writer = writer;
+    if has_id? {
         return Ok(outcome);
     }
 

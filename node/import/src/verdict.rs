@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use crate::json::{text, texts};
-use crate::report::Report;
+use crate::report::{Report, split_line};
 use crate::stored::system::{AUDIT_DEVICES, LOCKOUTS, NO_UI};
 use crate::{ledger, tokens};
 
@@ -25,7 +25,7 @@ struct Causes(BTreeMap<String, Vec<String>>);
 
 impl Causes {
     fn add(&mut self, line: &str, remedy: &str) {
-        let (item, cause) = line.split_once(": ").unwrap_or((line, "others"));
+        let (item, cause) = split_line(line).unwrap_or((line, "others"));
         self.0.entry([cause, remedy].concat()).or_default().push(item.to_owned());
     }
 
@@ -82,10 +82,17 @@ impl Verdict {
         texts(&compared.data["unknown"]).for_each(|line| list.add(line, UNKNOWN));
         texts(&compared.data["notes"]).for_each(|line| self.notes.add(line, ""));
 
+        let settings = &compared.data["settings_to_make"];
+        texts(settings).for_each(|line| self.by_hand.add(line, ""));
+
+        let condition =
+            if settings.is_null() { "" } else { " once every node has the settings under \"To do by hand\"" };
         let conclusion = match (self.is_safe(), self.is_partial) {
-            (true, false) => "It is safe to switch.",
-            (true, true) => "For what was selected, it is safe to switch.",
-            (false, _) => "Do not switch yet: remove the blockers, and rehearse with a new snapshot.",
+            (true, false) => format!("It is safe to switch{condition}."),
+            (true, true) => format!("For what was selected, it is safe to switch{condition}."),
+            (false, _) => {
+                "Do not switch yet: remove the blockers, and rehearse with a new snapshot.".to_owned()
+            }
         };
         let text = format!(
             "Imported into a throwaway node, and compared that with the other server.\nNot compared: {}.\n{}{}{}{}\n{conclusion}\n",

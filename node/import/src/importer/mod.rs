@@ -22,7 +22,7 @@ use crate::offboarded::Offboarded;
 use crate::progress::Progress;
 use crate::refusals::{Refusals, Refused};
 use crate::removal::Removal;
-use crate::report::Report;
+use crate::report::{Report, line};
 use crate::selection::Selection;
 use crate::server::Writer;
 pub use crate::server::{Server, read, read_item};
@@ -255,7 +255,7 @@ impl Importer {
         match found {
             Ok(found) => Ok(found),
             Err(ImportError::Item(cause)) => {
-                self.skip(format!("{what}: {cause}"));
+                self.skip(line(what, &cause));
                 Ok(T::default())
             }
             Err(ImportError::Fatal(failure)) => Err(failure),

@@ -77,6 +77,13 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
         return Err(Finding::Note("it is a root token, and those are not imported".to_owned()));
     }
 
+    // A use leaves no time in the token. So in a rehearsal, fewer uses at the source count as a later change.
+    let uses = |token: &Value| token["num_uses"].as_u64().unwrap_or_default();
+    let was_used = servers.snapshot_ms.is_some() && (1..uses(&target)).contains(&uses(&source));
+    if was_used {
+        source["num_uses"] = target["num_uses"].clone();
+    }
+
     let is_imported = target["imported"] == true;
     let compared = async {
         expect_both(&source, &target)
@@ -84,7 +91,8 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
         members::compare(&servers.translated(&source), &servers.translated(&target), TOKEN)?;
         lifetime(&source, &target)?;
         rights.compare(servers, &source).await.map_err(Finding::required)?;
-        end(&source, &target, "expire_time")
+        end(&source, &target, "expire_time")?;
+        if was_used { Err(Finding::changed_since()) } else { Ok(()) }
     };
     let verdict = servers.unless_changed(&source, compared.await);
     if verdict.is_err() && is_shut_out(servers, text(&source["entity_id"])).await? {

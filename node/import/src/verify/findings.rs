@@ -7,7 +7,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use crate::progress::Progress;
-use crate::report::Report;
+use crate::report::{Report, line};
 
 /// Maximum number of lines for each kind of item in each list. The rest are only counted.
 const LINES_MAX: u64 = 100;
@@ -64,13 +64,15 @@ pub struct Findings {
     /// The number of items, by result and kind of item.
     counts: BTreeMap<&'static str, BTreeMap<&'static str, u64>>,
     lines: BTreeMap<&'static str, Vec<String>>,
+    /// In a rehearsal, the settings that the real cluster needs in its configuration files.
+    settings_to_make: Vec<String>,
     progress: Progress,
 }
 
 impl Findings {
     pub fn new() -> Self {
         let counts = [SAME, DIFFERENT, UNKNOWN, NOTES].map(|result| (result, BTreeMap::new())).into();
-        Self { counts, lines: BTreeMap::new(), progress: Progress::new() }
+        Self { counts, lines: BTreeMap::new(), settings_to_make: Vec::new(), progress: Progress::new() }
     }
 
     pub fn add(&mut self, kind: &'static str, path: &str, verdict: Verdict) -> Result<(), Failure> {
@@ -89,11 +91,15 @@ impl Findings {
         let count = self.counts.entry(result).or_default().entry(kind).or_default();
         *count += 1;
         if result != SAME && *count <= LINES_MAX {
-            self.lines.entry(result).or_default().push(format!("{path}: {reason}"));
+            self.lines.entry(result).or_default().push(line(path, &reason));
         }
         self.progress
             .show(|| format!("compared: {}", self.counts.values().flat_map(BTreeMap::values).sum::<u64>()));
         Ok(())
+    }
+
+    pub fn add_setting_to_make(&mut self, name: &str, reason: &str) {
+        self.settings_to_make.push(line(name, reason));
     }
 
     pub fn is_success(&self) -> bool {
@@ -117,6 +123,9 @@ impl Findings {
                     writeln!(text, "  and {} more: -only selects a part", count - lines.len() as u64);
             }
             data[result] = lines.into();
+        }
+        if !self.settings_to_make.is_empty() {
+            data["settings_to_make"] = json!(self.settings_to_make);
         }
         let _written = writeln!(text, "\nNot compared: {NOT_COMPARED}.");
         Report { has_failed: !self.is_success(), ..Report::new(text, data) }

@@ -5,6 +5,8 @@
 
 mod credentials;
 mod findings;
+mod identities;
+mod inherited;
 mod keys;
 mod members;
 pub mod secrets;
@@ -20,6 +22,7 @@ use serde_json::{Value, json};
 
 use self::credentials::Rights;
 use self::findings::{Finding, Findings, Verdict};
+use self::inherited::Inherited;
 use self::servers::Servers;
 use self::subjects::{Check, SUBJECTS, Subject};
 use crate::ids::Ids;
@@ -35,6 +38,7 @@ struct Verifier {
     servers: Servers,
     rights: Rights,
     selection: Selection,
+    inherited: Inherited,
     findings: Findings,
 }
 
@@ -47,10 +51,17 @@ pub async fn run(
 ) -> Result<Report, Failure> {
     let ids = Ids::load(&mut Importer::new(from.clone(), to.clone(), Selection::new(&[])?)).await?;
     let servers = Servers { from, to, ids, snapshot_ms };
-    let mut verifier = Verifier { servers, rights: Rights::default(), selection, findings: Findings::new() };
+    let mut verifier = Verifier {
+        servers,
+        rights: Rights::default(),
+        selection,
+        inherited: Inherited::default(),
+        findings: Findings::new(),
+    };
 
     verifier.mounts("sys/mounts", "").await?;
     verifier.mounts("sys/auth", "auth/").await?;
+    verifier.configuration().await?;
     if verifier.findings.is_success() {
         verifier.selection.expect_all_found()?;
     }
@@ -79,8 +90,25 @@ impl Verifier {
             if self.selection.selects(&path) || !is_comparable {
                 self.findings.add("mounts", &path, mount(source, target))?;
             }
+            if is_comparable {
+                self.inherited.add(&kind, source);
+            }
             for subject in SUBJECTS.iter().filter(|subject| is_comparable && subject.is_of(&kind)) {
                 self.subject(subject, &path).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the settings that the compared mounts inherit from their server.
+    async fn configuration(&mut self) -> Result<(), Failure> {
+        for (name, verdict) in self.inherited.compare(&self.servers).await {
+            match verdict {
+                // A rehearsal's node always has the defaults, so no new snapshot would clear this difference.
+                Err(Finding::Different(reason)) if self.servers.snapshot_ms.is_some() => {
+                    self.findings.add_setting_to_make(&name, &reason);
+                }
+                verdict => self.findings.add("settings", &name, verdict)?,
             }
         }
         Ok(())
@@ -150,7 +178,9 @@ async fn compare(servers: &Servers, rights: &Rights, subject: &Subject, mount: &
         Check::Members => servers.same(Request::get(path), "").await.map(drop),
         Check::Only(names) => servers.same(Request::get(path), names).await.map(drop),
         Check::Settings(names) => servers.settings(&path, names).await,
-        Check::Alias => alias(servers, &path).await,
+        Check::Entity => identities::entity(servers, &path).await,
+        Check::Group => identities::group(servers, &path).await,
+        Check::Alias => identities::alias(servers, &path).await,
         Check::Connection => connection(servers, &path).await,
         Check::Secret => secrets::plain(servers, &path).await,
         Check::Versions => secrets::versioned(servers, mount, name).await,
@@ -166,23 +196,6 @@ async fn compare(servers: &Servers, rights: &Rights, subject: &Subject, mount: &
         Check::Code => keys::code(servers, &path).await,
         Check::KeySet => keys::key_set(servers, &path).await,
     }
-}
-
-async fn alias(servers: &Servers, path: &str) -> Verdict {
-    let members = "name canonical_id mount_accessor metadata custom_metadata";
-    let verdict = servers.same(Request::get(path), members).await.map(drop);
-    if matches!(verdict, Err(Finding::Different(_)))
-        && let (source, Value::Null) = servers.each(Request::get(servers.ids.replace(path))).await?
-    {
-        let login = json!({ "alias_name": source["name"], "alias_mount_accessor": source["mount_accessor"] });
-        let owner = servers.target(Request::post("identity/lookup/entity", login)).await?;
-        if owner.is_object() && owner["id"] == source["canonical_id"] {
-            return Err(Finding::Note(
-                "its entity has the same alias in another case, which serves for both".to_owned(),
-            ));
-        }
-    }
-    verdict
 }
 
 /// Compares a database connection. Only some details count, because Vault stores among them any field that it

@@ -3,10 +3,10 @@
 use conclave_client::Request;
 use serde_json::Value;
 
-use super::findings::{Verdict, expect};
+use super::findings::{Finding, Verdict, expect};
 use super::members;
 use super::servers::Servers;
-use crate::json::object;
+use crate::json::{is_empty, object};
 
 const METADATA: &str = "current_version max_versions cas_required custom_metadata";
 
@@ -17,7 +17,13 @@ pub async fn plain(servers: &Servers, path: &str) -> Verdict {
 
 pub async fn versioned(servers: &Servers, mount: &str, name: &str) -> Verdict {
     let (source, target) = servers.same(Request::get(format!("{mount}metadata/{name}")), METADATA).await?;
+    let mut has_changed = false;
     for (number, state) in object(&source["versions"]) {
+        if was_removed_or_restored(servers, state, &target["versions"][number]) {
+            has_changed = true;
+            continue;
+        }
+
         let request = Request::get(format!("{mount}data/{name}")).query("version", number);
         let (there, here) = servers.each(request).await?;
         expect(is_equal(&there["data"], &here["data"]), &format!("the value of version {number} differs"))?;
@@ -25,10 +31,26 @@ pub async fn versioned(servers: &Servers, mount: &str, name: &str) -> Verdict {
             members::compare(state, &target["versions"][number], "created_time deletion_time destroyed");
         expect(states.is_ok(), &format!("version {number} differs in its times, or in being destroyed"))?;
     }
+
     expect(
         object(&source["versions"]).len() == object(&target["versions"]).len(),
         "it has more versions here",
-    )
+    )?;
+    if has_changed { Err(Finding::changed_since()) } else { Ok(()) }
+}
+
+/// Whether a client of the source has deleted, undeleted or destroyed a version since the snapshot of a
+/// rehearsal. None of these changes the secret's `updated_time`. `source` and `target` are the version's states.
+fn was_removed_or_restored(servers: &Servers, source: &Value, target: &Value) -> bool {
+    if servers.snapshot_ms.is_none() || target["destroyed"] != false {
+        return false;
+    }
+
+    let [deleted_there, deleted_here] =
+        [source, target].map(|state| members::unix_ms(&state["deletion_time"]));
+    let was_deleted = deleted_there != deleted_here && servers.is_after_snapshot(deleted_there);
+    let was_undeleted = is_empty(&source["deletion_time"]) && deleted_here.is_some();
+    was_deleted || was_undeleted || source["destroyed"] == true
 }
 
 /// Whether two values of a secret are equal. Numbers are compared as doubles, because Vault stores them as

@@ -8,6 +8,8 @@ pub enum Check {
     Only(&'static str),
     /// Like `Only`, for settings that the source may lack. An empty string compares all members.
     Settings(&'static str),
+    Entity,
+    Group,
     Alias,
     Connection,
     Secret,
@@ -81,10 +83,9 @@ pub const SUBJECTS: &[Subject] = &[
     row("database rabbitmq aws kubernetes pki", "leases", "*", Check::Lease).or_own(),
     row("system", "policies", "policies/acl/*", Check::Policy).or_own(),
     row("system", "policies", "policies/password/*", Check::Only("policy")).or_own(),
-    identity("entities", "entity/id/*", "name disabled policies metadata group_ids").or_own(),
+    row("identity", "entities", "entity/id/*", Check::Entity).or_own(),
     row("identity", "aliases", "entity-alias/id/*", Check::Alias).or_own(),
-    identity("groups", "group/id/*", "name type policies metadata member_entity_ids member_group_ids")
-        .or_own(),
+    row("identity", "groups", "group/id/*", Check::Group).or_own(),
     identity("aliases", "group-alias/id/*", "name canonical_id mount_accessor").or_own(),
     identity("MFA", "mfa/method/*", "type algorithm digits period skew"),
     row("identity", "MFA", "mfa/login-enforcement/*", Check::Members),

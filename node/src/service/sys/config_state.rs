@@ -1,5 +1,6 @@
 //! `sys/config/state/sanitized`: the settings that this node runs with.
 
+use conclave_kernel::mount::LockoutConfig;
 use conclave_schema::Response;
 
 use crate::config::ApiTls;
@@ -7,6 +8,8 @@ use crate::config::listener::ListenerSettings;
 use crate::logging::LogFormat;
 use crate::node::Node;
 use crate::raft::ReadProof;
+
+const NS_PER_S: u64 = 1_000_000_000;
 
 /// Under Vault's names where it has them. Each setting is named here, so that a new one with a secret cannot slip in.
 #[derive(Response)]
@@ -21,6 +24,7 @@ pub struct SanitizedConfig {
     seals: Vec<SanitizedSeal>,
     service_registration: Option<SanitizedRegistration>,
     storage: SanitizedStorage,
+    user_lockout_configs: Vec<SanitizedLockout>,
     block_cache_bytes: usize,
     election_timeout_max_ms: Option<u64>,
     election_timeout_min_ms: Option<u64>,
@@ -74,6 +78,31 @@ struct SanitizedRaft {
     path: String,
 }
 
+/// 0 stands for the default.
+#[derive(Response)]
+struct SanitizedLockout {
+    #[api(rename = "type")]
+    kind: String,
+    lockout_threshold: u64,
+    /// In nanoseconds.
+    lockout_duration: u64,
+    /// In nanoseconds.
+    lockout_counter_reset: u64,
+    disable_lockout: bool,
+}
+
+impl SanitizedLockout {
+    fn of(method: &str, lockout: LockoutConfig) -> Self {
+        Self {
+            kind: method.to_owned(),
+            lockout_threshold: lockout.threshold,
+            lockout_duration: lockout.duration_s.saturating_mul(NS_PER_S),
+            lockout_counter_reset: lockout.counter_reset_s.saturating_mul(NS_PER_S),
+            disable_lockout: lockout.disabled,
+        }
+    }
+}
+
 pub fn sanitized(node: &Node) -> SanitizedConfig {
     let config = &node.config;
     let own = node.address();
@@ -96,6 +125,7 @@ pub fn sanitized(node: &Node) -> SanitizedConfig {
         seals.push(SanitizedSeal { kind: "shamir".to_owned(), disabled: false });
     }
 
+    let defaults = config.mount_defaults;
     SanitizedConfig {
         api_addr: own.api_addr,
         cluster_addr: format!("https://{}", own.cluster_addr),
@@ -116,6 +146,10 @@ pub fn sanitized(node: &Node) -> SanitizedConfig {
                 path: config.data_dir.display().to_string(),
             },
         },
+        user_lockout_configs: vec![
+            SanitizedLockout::of("userpass", defaults.lockout),
+            SanitizedLockout::of("ldap", defaults.ldap_lockout.unwrap_or(defaults.lockout)),
+        ],
         block_cache_bytes: config.cache.block_bytes(),
         election_timeout_max_ms: config.election_timeout_max_ms,
         election_timeout_min_ms: config.election_timeout_min_ms,

@@ -1,0 +1,46 @@
+//! Compares entities, groups and their aliases.
+
+use conclave_client::Request;
+use serde_json::{Value, json};
+
+use super::findings::{Finding, Verdict};
+use super::members;
+use super::servers::Servers;
+
+pub async fn entity(servers: &Servers, path: &str) -> Verdict {
+    let mut names = "name disabled policies metadata".to_owned();
+    // A change of memberships leaves no time in the entity. So a rehearsal judges them only at the groups.
+    if servers.snapshot_ms.is_none() {
+        names.push_str(" group_ids");
+    }
+    servers.same(Request::get(path), &names).await.map(drop)
+}
+
+pub async fn group(servers: &Servers, path: &str) -> Verdict {
+    let (source, target) =
+        servers.same(Request::get(path), "name type policies metadata member_group_ids").await?;
+    let verdict = members::compare(&servers.translated(&source), &target, "member_entity_ids");
+
+    // Logins change the members of an external group, and leave no time in it.
+    if verdict.is_err() && servers.snapshot_ms.is_some() && source["type"] == "external" {
+        return Err(Finding::changed_since());
+    }
+    servers.unless_changed(&source, verdict)
+}
+
+pub async fn alias(servers: &Servers, path: &str) -> Verdict {
+    let members = "name canonical_id mount_accessor metadata custom_metadata";
+    let verdict = servers.same(Request::get(path), members).await.map(drop);
+    if matches!(verdict, Err(Finding::Different(_)))
+        && let (source, Value::Null) = servers.each(Request::get(servers.ids.replace(path))).await?
+    {
+        let login = json!({ "alias_name": source["name"], "alias_mount_accessor": source["mount_accessor"] });
+        let owner = servers.target(Request::post("identity/lookup/entity", login)).await?;
+        if owner.is_object() && owner["id"] == source["canonical_id"] {
+            return Err(Finding::Note(
+                "its entity has the same alias in another case, which serves for both".to_owned(),
+            ));
+        }
+    }
+    verdict
+}
