@@ -202,4 +202,8 @@ async fn sealed_members_do_not_count_as_healthy() {
     cluster.call((leader + 1) % 3, "PUT", "sys/seal", json!({})).await.expect(204);
     reports(["vault.autopilot.healthy 0", "vault.autopilot.failure_tolerance 0"]).await;
     reports(["conclave_members_reachable 3", "conclave_raft_failure_tolerance 1"]).await;
+
+    let state = cluster.call(leader, "GET", "sys/storage/raft/autopilot/state", Value::Null).await.json();
+    assert_eq!(state["data"]["healthy"], false, "{state}");
+    assert_eq!(state["data"]["failure_tolerance"], 0, "{state}");
 }

@@ -197,7 +197,9 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
     let mut healthy_voters = BTreeSet::new();
     for (member, status) in futures::future::join_all(asked).await {
         let name = member.node.name.clone();
-        let healthy = settings.is_healthy(&member, status.as_ref(), last_index);
+        // A sealed member votes, but cannot take over as the leader. Vault's clients expect it not to count.
+        let is_unsealed = status.as_ref().is_some_and(|status| !status.sealed);
+        let healthy = is_unsealed && settings.is_healthy(&member, status.as_ref(), last_index);
         state.healthy &= healthy || member.awaits_vote();
         if member.role == Role::Learner {
             state.non_voters.push(name.clone());
