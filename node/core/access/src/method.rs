@@ -212,6 +212,24 @@ impl LoginMethods {
         let RenewalTerms { unchanged, params } = method.renewal_terms(ctx, origin, entry)?;
         Ok(([unchanged].into_iter().chain(checked).collect(), Some(params)))
     }
+
+    /// Whether the user or role of a token's login is known to give other policies by now, or to admit the
+    /// login no longer.
+    pub fn is_outdated(self, ctx: &Context<'_>, entry: &TokenEntry) -> bool {
+        let Some(origin) = &entry.login else { return false };
+        // Where policies depend on another system's groups, only a new login could tell.
+        let Some(method) = self.of_kind(origin.method).filter(|method| method.group_folder().is_none())
+        else {
+            return false;
+        };
+
+        let terms = method.renewal_terms(ctx, origin, entry);
+        match terms.and_then(|terms| crate::login::policies_of(&terms.params)) {
+            Ok(policies) => policies != entry.policies,
+            // The token itself is valid, so a role that cannot be read must not make its lookup fail.
+            Err(error) => matches!(error, Error::Invalid(_)),
+        }
+    }
 }
 
 /// The settings for renewing the token of a login: those of its user or role, which must still be

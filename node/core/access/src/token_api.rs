@@ -166,13 +166,14 @@ fn lookup(ctx: &Context<'_>, caller: &Caller<'_>, token: &str) -> Result<Plan, E
     lookup_reply(ctx, &found, token)
 }
 
-/// Looks up the caller's own token, which needs no further reads: identifying the caller has made
-/// them.
+/// Looks up the caller's own token. Identifying the caller has read all that is needed, except for the role
+/// of its login.
 fn lookup_self(ctx: &Context<'_>, caller: &Caller<'_>) -> Plan {
     let Identified { entry, resolved, expires_at_ms, .. } = caller.identified;
     let policies = resolved.as_ref().map_or(&[][..], |resolved| &resolved.policies);
     let is_orphan = caller.identified.is_orphan();
-    let data = LookupData::of(entry, caller.token, is_orphan, *expires_at_ms, ctx.now_ms, policies);
+    let mut data = LookupData::of(entry, caller.token, is_orphan, *expires_at_ms, ctx.now_ms, policies);
+    data.outdated = caller.methods.is_outdated(ctx, entry);
     Reply::json(&data.after_this_use()).into()
 }
 

@@ -197,6 +197,9 @@ pub struct PkiCertificate {
     /// Only for a revoked certificate.
     #[api(omit_empty)]
     pub issuer_id: Option<String>,
+    /// Its role gives certificates a lease, so it is revoked when the token that has requested it ends.
+    #[api(omit_empty)]
+    pub leased: bool,
     /// Only at `cert/ca_chain`.
     #[api(omit_empty)]
     pub ca_chain: Option<String>,

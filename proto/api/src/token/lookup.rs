@@ -56,6 +56,9 @@ pub struct TokenLookup {
     /// Vault or OpenBao has issued it. Only in a lookup by accessor.
     #[api(omit_empty)]
     pub imported: bool,
+    /// The role or user of its login has other policies by now, or is gone. Only in a lookup by the token itself.
+    #[api(omit_empty)]
+    pub outdated: bool,
 }
 
 #[derive(Response)]

@@ -59,6 +59,8 @@ pub struct LookupData<'a> {
     /// Only in lookups by accessor: the token's holder gets the fields that the old server gave.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     imported: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) outdated: bool,
 }
 
 impl<'a> LookupData<'a> {
@@ -102,6 +104,7 @@ impl<'a> LookupData<'a> {
             // There is one namespace.
             external_namespace_policies: (!identity_policies.is_empty()).then(Map::new),
             imported: entry.imported.is_some() && id.is_empty(),
+            outdated: false,
         }
     }
 

@@ -13,6 +13,7 @@ use x509_parser::prelude::{FromDer as _, X509Name};
 use super::request::as_invalid;
 use crate::catalog::{Authority, DEFAULT};
 use crate::records::{self, now_s};
+use crate::role::Role;
 use crate::x509::certificate::Certificate;
 use crate::x509::der;
 use crate::x509::name::GeneralName;
@@ -82,12 +83,17 @@ pub fn read_authority(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let serial = Serial::parse(request.param("serial")).ok_or(Error::NotFound)?;
-    let found = inventory::find(ctx, mount.uuid(), &serial)?.map(|issued| issued.certificate);
+    let found = inventory::find(ctx, mount.uuid(), &serial)?;
     Ok(match request.pattern.rsplit('/').next() {
-        Some("raw") => raw(DER, found.map(|certificate| certificate.der)),
-        Some("pem") => raw(PEM, found.map(|certificate| certificate.pem().into())),
+        Some("raw") => raw(DER, found.map(|issued| issued.certificate.der)),
+        Some("pem") => raw(PEM, found.map(|issued| issued.certificate.pem().into())),
         _ => {
-            let mut data = unrevoked(found.ok_or(Error::NotFound)?.pem());
+            let issued = found.ok_or(Error::NotFound)?;
+            let mut data = unrevoked(issued.certificate.pem());
+            if !issued.role.is_empty() {
+                let role = Role::load(ctx, mount.uuid(), &issued.role)?;
+                data.leased = role.is_some_and(|role| role.value.generate_lease);
+            }
             if let Some(revocation) = revocation::find(ctx, mount.uuid(), &serial)? {
                 data.revocation_time = revocation.revoked_s();
                 data.revocation_time_rfc3339 = time_text(revocation.revoked_ms);
