@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::cache::{self, Answer, Caller, Cause, Fault, REFRESH_MIN, Refresh, Revocable};
+use crate::cache::{self, Answer, Caller, Cause, Fault, Lease, REFRESH_MIN, Refresh, Revocable, Status};
 use crate::certificate::Certificate;
 use crate::template::{Query, TemplateData, secret};
 
@@ -86,22 +86,31 @@ impl Fetched {
         Some((format!("{mount}consumers/{name}"), version))
     }
 
+    /// Describes the certificate in the response to a write, if it has one.
+    fn revocable(&self, replace_at: SystemTime) -> Option<Revocable> {
+        let path = &self.secret_path.path;
+        let data = &self.response["data"];
+        if data["signed_key"].is_string() {
+            return Revocable::of_ssh(path, &lenient(data), replace_at);
+        }
+
+        let SignedCertificate { certificate, serial_number, .. } = lenient(data);
+        if certificate.is_empty() || serial_number.is_empty() {
+            return None;
+        }
+        // A certificate in DER is not parsed, so its serial number is taken from the response.
+        let mut parsed = Certificate::issued(data).unwrap_or_default();
+        parsed.serial = serial_number;
+        Revocable::of_x509(path, &parsed, replace_at)
+    }
+
     fn answer(&self, query: &Query, at: SystemTime, refresh: Refresh) -> Answer {
         let body = serde_json::to_vec(self).expect("JSON becomes JSON").into();
         let answer = Answer::new(&self.secret_path.path, body, &self.response, at, refresh);
         match query {
             Query::List { .. } => Answer { paths: vec![format!("{}/", self.secret_path.path)], ..answer },
             Query::Write { .. } => {
-                let data = &self.response["data"];
-                let SignedCertificate { certificate, serial_number, .. } = lenient(data);
-                let is_certificate = !certificate.is_empty() && !serial_number.is_empty();
-                let path =
-                    cache::status_path(&self.secret_path.path, &serial_number).filter(|_| is_certificate);
-                let replace_at = at + answer.refresh_after;
-                let revocable = path.map(|path| {
-                    let authority_key_id = Certificate::issued(data).unwrap_or_default().authority_key_id;
-                    Revocable { path, authority_key_id, replace_at, is_in_doubt: false }
-                });
+                let revocable = self.revocable(at + answer.refresh_after);
                 Answer { kind: cache::Kind::Issued, revocable, ..answer }
             }
             // Reading a CRL needs no permission, so a policy may reveal only the events below `cert/`. The
@@ -117,6 +126,8 @@ impl Fetched {
 }
 
 impl cache::Query for Query {
+    const KEEPS_FIRST_BODY: bool = true;
+
     fn name(&self) -> Vec<u8> {
         let name = match self {
             Self::Read { path } => json!(["template", "read", path]),
@@ -151,7 +162,10 @@ impl cache::Query for Query {
             if let Self::Certificate { fields, file, .. } = self {
                 // A node that is cut off cannot confirm that a certificate is not revoked.
                 let client = &client.without_stale_fallback();
-                return certificate(client, self, fields, file.as_deref(), refresh).await;
+                // A certificate with a lease is fetched again only if it must be replaced.
+                let has_lease = before.is_some_and(|before| before.lease.is_some());
+                let file = if has_lease { None } else { file.as_deref() };
+                return certificate(client, self, fields, file, refresh).await;
             }
 
             let secret_path = match before {
@@ -234,8 +248,8 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
     Ok(response)
 }
 
-/// Returns the certificate in `file` if it is neither due for replacement nor revoked. Otherwise has a new
-/// certificate issued.
+/// Returns the certificate in `file` unless it is due for replacement, is revoked, or will be revoked with an
+/// earlier token. Otherwise has a new certificate issued.
 async fn certificate(
     client: &Client,
     query: &Query,
@@ -248,33 +262,35 @@ async fn certificate(
 
     let stored = file.and_then(|file| Certificate::stored(file, fields));
     let stored = stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN));
-    let status_path = |certificate: &Certificate| cache::status_path(&secret_path.path, &certificate.serial);
-    let is_revoked = match stored.as_ref().and_then(status_path).zip(stored.as_ref()) {
-        Some((path, stored)) => cache::is_revoked(client, &path, &stored.authority_key_id).await,
-        None => Some(false),
+    let path = &secret_path.path;
+    let asked_at = SystemTime::now();
+    let status = match stored.as_ref().and_then(|stored| Revocable::of_x509(path, stored, asked_at)) {
+        Some(revocable) => revocable.status(client).await,
+        None => Status::Valid,
     };
 
-    let certificate = match stored.filter(|_| is_revoked != Some(true)) {
-        Some(stored) => stored,
-        None => {
-            let path = &secret_path.path;
+    let (certificate, lease) = match stored {
+        Some(stored) if matches!(status, Status::Valid | Status::Unknown) => (stored, None),
+        _ => {
             let answer =
                 client.send(request(query, &secret_path)).await.map_err(|error| Fault::at(path, error))?;
-            Certificate::issued(answer.data()).ok_or_else(|| {
+            let issued = Certificate::issued(answer.data()).ok_or_else(|| {
                 Fault::new(Cause::Other, format!("{path} has not answered with a certificate in PEM"))
-            })?
+            })?;
+            (issued, Lease::of(&lenient(answer.body()), asked_at, refresh.threshold))
         }
     };
 
     let (now, left) = (SystemTime::now(), certificate.left(Timestamp::now()));
     // Certificates are backdated, so a short-lived one may be past the threshold when it is issued.
     let refresh_after = good_for(&certificate).unwrap_or(left / 2);
-    let (replace_at, is_in_doubt) = (now + refresh_after, is_revoked.is_none());
-    let authority_key_id = certificate.authority_key_id.clone();
-    let revocable =
-        status_path(&certificate).map(|path| Revocable { path, authority_key_id, replace_at, is_in_doubt });
+    let mut revocable = Revocable::of_x509(path, &certificate, now + refresh_after);
+    if let Some(revocable) = &mut revocable {
+        revocable.is_in_doubt = status == Status::Unknown;
+    }
     Ok(Answer {
-        kind: cache::Kind::Certificate,
+        kind: if lease.is_some() { cache::Kind::Issued } else { cache::Kind::Certificate },
+        lease,
         refresh_after,
         revocable,
         // A certificate that has expired on arrival means a wrong clock. It is still delivered.

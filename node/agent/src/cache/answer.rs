@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use conclave_api::kv::VersionedSecret;
 use conclave_api::token::Envelope;
@@ -16,6 +15,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::countdown;
 use super::lease::Lease;
 use super::lifetime::{Refresh, lifetime};
 use super::revocation::Revocable;
@@ -39,7 +39,7 @@ pub enum Kind {
     /// A new credential. The cached credential may expire with the token that it was issued to.
     #[serde(rename = "Made")]
     Issued,
-    /// A new certificate. The cached certificate outlives the token.
+    /// A new certificate or identity token. The cached one outlives the token that has requested it.
     Certificate,
 }
 
@@ -61,9 +61,13 @@ pub struct Answer {
     /// How long an answer without a lease is used before it is read again.
     #[serde(skip)]
     pub refresh_after: Duration,
-    /// A hash of the data alone: two bodies always differ in their request ID.
-    #[serde(skip)]
-    pub digest: Vec<u8>,
+    /// A hash of the response without the fields that change by themselves. Empty if an earlier release has
+    /// stored the answer.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub digest: String,
+    /// Whether the data has [fields that change by themselves](countdown::FIELDS).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub counts_down: bool,
     /// The certificate in the answer, if its revocation status can be looked up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revocable: Option<Revocable>,
@@ -89,6 +93,7 @@ impl Answer {
             || (data["keys"].is_array() && path.contains("/metadata/"))
             // KV version 1 sets `lease_duration` as a refresh hint.
             || envelope.lease_duration > 0;
+        let counts_down = !is_kv && countdown::is_in(data);
 
         // The answer also depends on the targets of its references. Vault's API and the route for AWS's agent
         // list them in different fields.
@@ -102,6 +107,7 @@ impl Answer {
             kind: match (&lease, is_kv) {
                 (Some(_), _) => Kind::Issued,
                 (None, true) => Kind::Watched,
+                (None, false) if path.starts_with("identity/oidc/token/") => Kind::Certificate,
                 (None, false) => Kind::Read,
             },
             verified_at: at,
@@ -114,7 +120,8 @@ impl Answer {
             lease,
             holder: None,
             refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },
-            digest: digest(&SHA256, data.to_string().as_bytes()).as_ref().to_vec(),
+            digest: countdown::digest(response, counts_down),
+            counts_down,
             revocable: None,
             templates: None,
             stale_for: envelope.warnings.iter().flatten().find_map(|warning| stale_for(warning)),

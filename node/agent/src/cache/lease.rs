@@ -11,6 +11,7 @@ use serde_json::Value as Json;
 
 use super::answer::{seconds, time_until};
 use super::fault::{Cause, Fault};
+use super::token::TokenExpiry;
 
 /// The fraction of its TTL after which a lease is renewed.
 const RENEWAL_PART: f64 = 0.66;
@@ -52,6 +53,25 @@ impl Lease {
         !self.is_renewable && time_until(self.due_at).is_zero()
     }
 
+    /// Returns when the lease is renewed or replaced. A new token causes a replacement too, so the lease waits
+    /// for that if it can. Otherwise the application would be restarted twice in a row.
+    pub fn due_with(&self, token: Option<TokenExpiry>) -> SystemTime {
+        let Some(token) = token.filter(|_| !self.is_renewable) else { return self.due_at };
+        // A successor would end with the token, and so would gain no time.
+        if token.expires_at <= self.ends_at + TTL_TOLERANCE {
+            return self.ends_at;
+        }
+
+        let halfway = self.due_at + self.ends_at.duration_since(self.due_at).unwrap_or_default() / 2;
+        if token.replace_at.is_some_and(|at| at <= halfway) { halfway } else { self.due_at }
+    }
+
+    /// Returns the part of the first TTL that is no longer left. A client that subtracts it from the
+    /// `lease_duration` of the first response gets the remaining time, also after renewals.
+    pub fn age(&self) -> Duration {
+        self.ttl.saturating_sub(time_until(self.ends_at))
+    }
+
     /// Renews the lease if that is due, or else looks it up, and returns its current state. Returns `None` if
     /// the lease has ended. After an error, its state is unknown.
     pub async fn confirmed(mut self, client: &Client, threshold: f64) -> Result<Option<Self>, Fault> {
@@ -69,6 +89,13 @@ impl Lease {
                 }
                 Err(fault) => {
                     self.is_renewable = false;
+                    if fault.cause == Cause::Forbidden {
+                        let path = self.id.rsplit_once('/').map_or("", |(path, _)| path);
+                        warn!(
+                            "Warning: the lease of {path} cannot be renewed, so its secret is replaced at each TTL: \
+                             give the token the policy default, or \"update\" at sys/leases/renew"
+                        );
+                    }
                     if fault.cause != Cause::Refused {
                         self.due_at = self.ends_at - self.ttl.mul_f64(1.0 - threshold);
                     }
@@ -139,6 +166,18 @@ mod tests {
         assert!(!renewed.is_exhausted());
         renewed.renewed(now, Duration::from_secs(40));
         assert!(renewed.is_exhausted() && renewed.ends_at == now + Duration::from_secs(40));
+    }
+
+    #[test]
+    fn a_lease_waits_for_a_new_token_that_comes_in_time() {
+        let now = SystemTime::now();
+        let after = |seconds| now + Duration::from_secs(seconds);
+        for (replace_s, expires_s, due_s) in [(70, 100, 100), (92, 130, 95), (97, 140, 90)] {
+            let token =
+                Some(TokenExpiry { replace_at: Some(after(replace_s)), expires_at: after(expires_s) });
+            assert_eq!(lease(false, now).due_with(token), after(due_s));
+            assert_eq!(lease(true, now).due_with(token), lease(true, now).due_at);
+        }
     }
 
     #[test]

@@ -45,10 +45,7 @@ impl Refresh {
             return Duration::from_secs(left_s).saturating_add(REFRESH_MIN).min(self.interval);
         }
 
-        let after = lifetime(answer, now).map_or(self.interval, |lifetime| lifetime.mul_f64(self.threshold));
-        // No event reports the revocation of an SSH certificate, so such a certificate is never kept for
-        // long.
-        if has("signed_key") { after.min(self.interval) } else { after }
+        lifetime(answer, now).map_or(self.interval, |lifetime| lifetime.mul_f64(self.threshold))
     }
 }
 
@@ -65,6 +62,9 @@ pub fn lifetime(answer: &Json, now: Timestamp) -> Option<Duration> {
         i128::from(lenient::<SshSignedKey>(data).expiration?) - now_s
     } else if has("secret_id") {
         lenient::<NewSecretId>(data).secret_id_ttl.into()
+    } else if has("token") && has("client_id") {
+        // An identity token, which is signed anew at each read.
+        data["ttl"].as_u64()?.into()
     } else {
         lenient::<Envelope>(answer).auth?.lease_duration.into()
     };
@@ -88,7 +88,9 @@ mod tests {
             (json!({"data": {"certificate": "", "expiration": 2_000}}), 900),
             (json!({"data": {"certificate": "", "expiration": 1}}), 300),
             (json!({"data": {"signed_key": "", "expiration": 1_020}}), 18),
-            (json!({"data": {"signed_key": "", "expiration": 9_000}}), 300),
+            (json!({"data": {"signed_key": "", "expiration": 9_000}}), 7_200),
+            (json!({"data": {"signed_key": ""}}), 300),
+            (json!({"data": {"token": "", "client_id": "", "ttl": 1_000}}), 900),
             (json!({"data": {"secret_id": "", "secret_id_ttl": 10}}), 9),
             (json!({"data": {"secret_id": "", "secret_id_ttl": 0}}), 300),
             (json!({"auth": {"lease_duration": 20}}), 18),

@@ -14,7 +14,7 @@ use super::backoff::Backoff;
 use super::entry::{Entry, affects_any};
 use super::fault::{Cause, Fault};
 use super::lifetime::REFRESH_MIN;
-use super::revocation::{Revocable, is_revoked};
+use super::revocation::{Revocable, Status};
 use super::store::{Store, format_duration, holder};
 use super::token::Access;
 use super::{Purpose, Query};
@@ -225,6 +225,13 @@ impl<Q: Query> Store<Q> {
                     self.connectivity.record_response();
                 }
 
+                // With a new token, all requests are sent again.
+                if matches!(fault.cause, Cause::Forbidden | Cause::Denied)
+                    && Box::pin(self.token.is_replaced_after_refusal(&caller.token)).await
+                {
+                    return;
+                }
+
                 // If the path has changed while the request was in flight, the failure may be outdated
                 // already.
                 let is_outdated = !fault.paths.is_empty() && self.changes.lock().affect(mark, &fault.paths);
@@ -257,8 +264,8 @@ impl<Q: Query> Store<Q> {
         };
 
         let mark = self.changes.lock().mark();
-        let is_revoked = is_revoked(&caller.client, &revocable.path, &revocable.authority_key_id).await;
-        if is_revoked == Some(true) {
+        let status = revocable.status(&caller.client).await;
+        if status == Status::Revoked {
             warn!(
                 "The certificate from {} was revoked, or its issuer is revoked or gone: asking for a new one",
                 query.path()
@@ -270,11 +277,15 @@ impl<Q: Query> Store<Q> {
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(query) else { return Verdict::NotChecked };
         let Some(answer) = &mut entry.answer else { return Verdict::NotChecked };
+        // A certificate whose lease is not known may be revoked at any time, when its token ends.
+        if status == Status::Leased && answer.kind == Kind::Certificate {
+            return Verdict::NotChecked;
+        }
         answer.revocable = Some(Revocable { is_in_doubt: false, ..revocable });
         entry.due = self.next_check(answer);
 
         // Check again soon if the status is unknown, or may have changed during the lookup.
-        if is_outdated || is_revoked.is_none() {
+        if is_outdated || status == Status::Unknown {
             entry.due = entry.due.min(Instant::now() + entry.backoff.pause());
         } else if entry.fault.is_none() {
             entry.backoff.reset();
@@ -328,7 +339,7 @@ impl<Q: Query> Store<Q> {
         if lease != before {
             entry.saved_at = None;
         }
-        let is_usable = !lease.is_exhausted();
+        let is_usable = !lease.is_exhausted() || !time_until(self.due_at(&lease)).is_zero();
         answer.lease = Some(lease);
         entry.due = self.next_check(answer);
         self.mark_verified(query, entry, count);

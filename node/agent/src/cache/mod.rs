@@ -9,7 +9,9 @@
 
 mod answer;
 mod backoff;
+mod body;
 mod connectivity;
+pub mod countdown;
 mod entry;
 mod fault;
 mod lease;
@@ -36,20 +38,26 @@ use tokio::time::Instant;
 
 pub use self::answer::{Answer, Kind, Templates, seconds, time_until};
 pub use self::backoff::Backoff;
+pub use self::body::{ANSWER_BYTES_MAX, collect_body};
 pub use self::connectivity::Connectivity;
 use self::entry::Entry;
 pub use self::entry::Mark;
 pub use self::fault::{Cause, Fault};
+pub use self::lease::Lease;
 pub use self::lifetime::{REFRESH_MIN, Refresh};
 pub use self::maintenance::Caller;
 pub use self::persistence::{Mirror, Mirrored, Partition, Persistence, fingerprint};
-pub use self::revocation::{Revocable, is_revoked, status_path};
+pub use self::revocation::{Revocable, Status};
 pub use self::store::{PROXY_CHECK_INTERVAL, format_duration};
 use self::store::{Store, holder};
-pub use self::token::{Access, CHECK_INTERVAL, TokenState, look_up};
+pub use self::token::{Access, CHECK_INTERVAL, TokenExpiry, TokenState, look_up};
 
 /// A request whose answer can be cached and fetched again.
 pub trait Query: Clone + Ord + Send + Sync + 'static {
+    /// Whether the cached body stays if a new one differs only in [what changes by itself](countdown). This is
+    /// for readers that may print any part of the body, and so cannot leave such fields out of a comparison.
+    const KEEPS_FIRST_BODY: bool = false;
+
     /// Returns the query's key in the disk cache.
     fn name(&self) -> Vec<u8>;
 
@@ -140,6 +148,10 @@ pub struct CacheHit {
     pub is_stale: bool,
     /// The time until the answer expires, if it has no lease.
     pub time_left: Option<Duration>,
+    /// The [age](Lease::age) of the answer's lease, or zero if it has none.
+    pub lease_age: Duration,
+    /// Whether the data has [fields that change by themselves](countdown::FIELDS).
+    pub counts_down: bool,
     pub templates: Option<Templates>,
 }
 
@@ -150,6 +162,8 @@ impl CacheHit {
             age: answer.age(),
             is_stale,
             time_left: answer.expires_at.map(time_until),
+            lease_age: answer.lease.as_ref().map(Lease::age).unwrap_or_default(),
+            counts_down: answer.counts_down,
             templates: answer.templates.clone(),
         }
     }

@@ -7,6 +7,8 @@ use aws_lc_rs::digest::{SHA256, digest};
 use conclave_client::{Kept, OfflineCache};
 use tokio::sync::watch;
 
+use super::answer::Answer;
+
 /// Records in memory, which another task copies to durable storage.
 pub type Mirror = watch::Sender<BTreeMap<String, Mirrored>>;
 
@@ -96,12 +98,17 @@ impl Persistence {
         Self { login: None, issued: disk.clone().map(Partition::Disk), reads: disk }
     }
 
-    pub(super) fn partition(&self, is_read: bool) -> Option<Partition> {
-        if is_read { self.reads.clone().map(Partition::Disk) } else { self.issued.clone() }
+    pub(super) fn partition(&self, answer: &Answer) -> Option<Partition> {
+        match &self.reads {
+            Some(reads) if answer.is_read() => Some(Partition::Disk(reads.clone())),
+            // An answer with a countdown is needed after a restart, to recognise that nothing has changed.
+            None if answer.is_read() && !answer.counts_down => None,
+            _ => self.issued.clone(),
+        }
     }
 
     fn partitions(&self) -> impl Iterator<Item = Partition> {
-        [false, true].into_iter().filter_map(|is_read| self.partition(is_read))
+        self.issued.clone().into_iter().chain(self.reads.clone().map(Partition::Disk))
     }
 
     pub fn find(&self, name: &[u8]) -> Option<Kept> {

@@ -17,6 +17,7 @@ use super::backoff::jittered;
 use super::connectivity::Connectivity;
 use super::entry::{ChangeLog, Entry, Mark, affects_any};
 use super::fault::{Cause, Fault};
+use super::lease::Lease;
 use super::lifetime::REFRESH_MIN;
 use super::persistence::{Partition, Persistence};
 use super::revocation::Revocable;
@@ -126,7 +127,7 @@ impl<Q: Query> Store<Q> {
     /// Writes the entry's answer to disk, unless it may not be used during an outage.
     pub fn save(&self, query: &Q, entry: &mut Entry) {
         let Some(answer) = &entry.answer else { return };
-        let Some(disk) = self.persistence.partition(answer.is_read()) else { return };
+        let Some(disk) = self.persistence.partition(answer) else { return };
         if self.offline_max(answer).is_zero() {
             return;
         }
@@ -153,8 +154,8 @@ impl<Q: Query> Store<Q> {
         let interval = (SAVE_INTERVAL * batches).min(self.offline_max(answer) / 4);
         // Each write to a mirror is a request to another server, so a mirrored answer is not saved again
         // merely to update its age.
-        let keeps_age =
-            answer.is_read() || !matches!(self.persistence.issued, Some(Partition::Mirror { .. }));
+        let is_on_disk = answer.is_read() && self.persistence.reads.is_some();
+        let keeps_age = is_on_disk || !matches!(self.persistence.issued, Some(Partition::Mirror { .. }));
         if entry.saved_at.is_none_or(|at| keeps_age && at.elapsed() >= interval) {
             self.save(query, entry);
         }
@@ -175,7 +176,7 @@ impl<Q: Query> Store<Q> {
     }
 
     /// Stores the answer to a request that began at `mark`.
-    pub fn insert(&self, query: &Q, answer: Answer, mark: Mark) {
+    pub fn insert(&self, query: &Q, mut answer: Answer, mark: Mark) {
         // A change that arrived while the request was in flight may be newer than this answer.
         let is_invalidated =
             answer.can_be_checked() && self.changes.lock().affect(mark, answer.watched_paths());
@@ -185,12 +186,18 @@ impl<Q: Query> Store<Q> {
         let mut entries = self.entries.lock();
         let count = entries.len();
         let entry = entries.entry(query.clone()).or_insert_with(Entry::new);
-        let is_same = |before: &Answer| before.is_read() && before.digest == answer.digest;
         if answer.expires_at.is_some() {
             // The same data may be on disk with a later expiry, or with none.
             entry.saved_at = None;
         }
-        if !entry.answer.as_ref().is_some_and(is_same) {
+        let is_same = |before: &&Answer| {
+            before.is_read() && before.digest == answer.digest && before.paths == answer.paths
+        };
+        if let Some(before) = entry.answer.as_ref().filter(is_same) {
+            if Q::KEEPS_FIRST_BODY {
+                answer.body = before.body.clone();
+            }
+        } else {
             // A later request has overtaken this one. The cached answer is probably the newer of the two, and
             // another read makes sure.
             if answer.is_read() && entry.answer.is_some() && entry.asked_at > Some(mark.at) {
@@ -225,15 +232,21 @@ impl<Q: Query> Store<Q> {
         self.fail(query, Fault::new(Cause::Outage, "the node that has answered is cut off from its cluster"));
     }
 
+    /// Returns when a lease is renewed or replaced.
+    pub fn due_at(&self, lease: &Lease) -> SystemTime {
+        // The proxy replaces no lease by itself, so it has no restarts to avoid.
+        if self.is_proxy() { lease.due_at } else { lease.due_with(self.token.expiry()) }
+    }
+
     /// Returns when the answer is next read again, or its lease renewed or looked up.
     pub fn next_check(&self, answer: &Answer) -> Instant {
         let of_proxy = || jittered(PROXY_CHECK_INTERVAL);
         let mut after = match &answer.lease {
             Some(lease) if self.is_proxy() && lease.is_exhausted() => of_proxy(),
             Some(lease) if matches!(self.settings.purpose, Purpose::Proxy | Purpose::Volume) => {
-                of_proxy().min(time_until(lease.due_at))
+                of_proxy().min(time_until(self.due_at(lease)))
             }
-            Some(lease) => jittered(LEASE_CHECK_INTERVAL).min(time_until(lease.due_at)),
+            Some(lease) => jittered(LEASE_CHECK_INTERVAL).min(time_until(self.due_at(lease))),
             None if self.is_proxy() && self.watched_since.lock().is_none() => {
                 of_proxy().min(answer.refresh_after)
             }

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use conclave_client::{Answer, Client, Request, Secret};
 use parking_lot::Mutex;
@@ -24,6 +24,16 @@ const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 /// How long a sign of life from the watch replaces a check of the token. A watch gets a heartbeat every ten
 /// seconds and ends with its token, so a recent heartbeat proves that the token is valid.
 const WATCH_TRUST: Duration = Duration::from_secs(12);
+/// How long a refused request waits for the login to decide on a new token.
+const DECISION_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The end of a token that cannot be renewed any further.
+#[derive(Clone, Copy)]
+pub struct TokenExpiry {
+    /// When a login replaces the token, or `None` if there is no login.
+    pub replace_at: Option<SystemTime>,
+    pub expires_at: SystemTime,
+}
 
 /// The state of the agent's login.
 #[derive(Clone)]
@@ -49,6 +59,10 @@ impl Access {
             _ => None,
         }
     }
+
+    pub fn has_token(&self, token: &Secret<String>) -> bool {
+        self.token().is_some_and(|own| own.matches(token.expose().as_ref()))
+    }
 }
 
 /// Shared by the users of a token and the task that checks or replaces it.
@@ -61,6 +75,9 @@ pub struct TokenState {
     login_failure: Arc<Mutex<Option<Fault>>>,
     check_now: Arc<Notify>,
     watched_at: Arc<Mutex<Option<Instant>>>,
+    expiry: Arc<Mutex<Option<TokenExpiry>>>,
+    /// Whether a refused request waits for the login to decide on a new token.
+    is_questioned: watch::Sender<bool>,
 }
 
 impl TokenState {
@@ -73,6 +90,8 @@ impl TokenState {
             login_failure: Arc::default(),
             check_now: Arc::default(),
             watched_at: Arc::default(),
+            expiry: Arc::default(),
+            is_questioned: watch::Sender::new(false),
         }
     }
 
@@ -106,6 +125,42 @@ impl TokenState {
         // A login that is not found must not look like a secret that is gone.
         let refusal = self.login_failure.lock().as_ref().and_then(|fault| fault.refusal);
         Fault { refusal: refusal.filter(|code| !code.is_absent()), ..Fault::new(Cause::Refused, message) }
+    }
+
+    pub(super) fn expiry(&self) -> Option<TokenExpiry> {
+        *self.expiry.lock()
+    }
+
+    pub fn set_expiry(&self, expiry: Option<TokenExpiry>) {
+        *self.expiry.lock() = expiry;
+    }
+
+    /// Tells the login that the policies of `token` have refused a request, and waits for its decision.
+    /// Returns whether the token is no longer in use, so that the request should be repeated.
+    pub async fn is_replaced_after_refusal(&self, token: &Secret<String>) -> bool {
+        if self.fixed.is_some() || self.login_failure.lock().is_some() {
+            return false;
+        }
+
+        self.is_questioned.send_replace(true);
+        let mut is_questioned = self.is_questioned.subscribe();
+        let mut access = self.access.subscribe();
+        tokio::select! {
+            _ = async { is_questioned.wait_for(|is_questioned| !is_questioned).await.is_ok() } => {}
+            _ = async { access.wait_for(|access| !access.has_token(token)).await.is_ok() } => {}
+            () = sleep(DECISION_WAIT_MAX) => {}
+        }
+        !self.access.borrow().has_token(token)
+    }
+
+    /// Resolves when a refused request waits for a decision. [`TokenState::decided`] ends its wait.
+    pub async fn questioned(&self) {
+        // The channel cannot close: `self` owns the sender.
+        let _is_open = self.is_questioned.subscribe().wait_for(|is_questioned| *is_questioned).await.is_ok();
+    }
+
+    pub fn decided(&self) {
+        self.is_questioned.send_replace(false);
     }
 
     /// Triggers a check of the token.

@@ -42,6 +42,7 @@ pub async fn renew_given_token(upstream: &Upstream) -> Option<String> {
     };
 
     renew(&client, upstream, &lease, 0.0).await;
+    upstream.token.set_expiry(lease.borrow().expiry(None));
     let left = lease.borrow().time_left().filter(|_| !upstream.token.is_refused())?;
     Some(format!("cannot be renewed any further, and expires in {}", format_duration(left)))
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::cache::{Backoff, Cause, Fault, Upstream, seconds, time_until};
+use crate::cache::{Backoff, Cause, Fault, TokenExpiry, Upstream, seconds, time_until};
 
 pub const PAUSE_MIN: Duration = Duration::from_millis(250);
 pub const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -51,6 +51,17 @@ impl TokenLease {
 
     pub fn time_left(&self) -> Option<Duration> {
         self.ends_at.map(time_until)
+    }
+
+    /// Returns the token's end, if no renewal can move it. A login replaces the token after the fraction
+    /// `threshold` of its TTL.
+    pub fn expiry(&self, threshold: Option<f64>) -> Option<TokenExpiry> {
+        if self.is_renewable {
+            return None;
+        }
+        let expires_at = self.ends_at?;
+        let replace_at = threshold.map(|threshold| expires_at - self.ttl.mul_f64(1.0 - threshold));
+        Some(TokenExpiry { replace_at, expires_at })
     }
 
     /// Resolves when this fraction of the TTL has passed.
@@ -102,6 +113,12 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
                 () = upstream.connectivity.restored() => {}
             },
             Err(fault) => {
+                if fault.cause == Cause::Forbidden {
+                    warn!(
+                        "Warning: the token cannot be renewed, so it ends at its TTL, and all its leases with it: \
+                         give it the policy default, or \"update\" at auth/token/renew-self"
+                    );
+                }
                 upstream.token.failed(fault.cause);
                 lease.send_modify(|lease| lease.is_renewable = false);
             }

@@ -3,12 +3,15 @@
 mod credentials;
 mod given;
 mod lease;
+mod role_change;
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
+use conclave_api::token::TokenLookup;
 use conclave_client::{Client, Environment, Request, Secret};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::lenient;
 use conclave_toolkit::login::token_of;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -19,6 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::credentials::{Consumed, Credentials};
 pub use self::given::{keep_given_token, renew_given_token};
 use self::lease::TokenLease;
+use self::role_change::RoleCheck;
 use crate::cache::{
     Access, Backoff, CHECK_INTERVAL, Cause, Fault, Persistence, Task, Upstream, connect, look_up,
 };
@@ -48,6 +52,8 @@ struct SavedLogin {
 struct Token {
     secret: Secret<String>,
     lease: TokenLease,
+    /// Whether the token is from before the agent's restart.
+    is_resumed: bool,
 }
 
 enum TokenEnd {
@@ -197,7 +203,8 @@ impl<'l> Login<'l> {
         sinks.iter().try_for_each(|sink| sink::write_text(sink, &wrapped))
     }
 
-    /// Returns the token from before the restart, unless it is refused or has expired.
+    /// Returns the token from before the restart, unless it is refused or has expired. If its role has changed,
+    /// returns a new token instead.
     async fn resume(&mut self) -> Option<Token> {
         let secret = Secret::new(self.saved_login.token.take()?);
         // The token file may name another token by now.
@@ -220,14 +227,22 @@ impl<'l> Login<'l> {
         });
 
         let lease = match looked_up.await {
-            Ok(answer) => TokenLease::looked_up(answer.data()),
+            Ok(answer) => {
+                let present: TokenLookup = lenient(answer.data());
+                if present.outdated
+                    && let Ok(Some(token)) = Box::pin(self.successor(Some(&present))).await
+                {
+                    return Some(token);
+                }
+                TokenLease::looked_up(answer.data())
+            }
             Err(Cause::Outage | Cause::Forbidden) => self.saved_login.lease,
             Err(_) => {
                 self.publish(Access::Revoked);
                 return None;
             }
         };
-        (!lease.has_ended()).then_some(Token { secret, lease })
+        (!lease.has_ended()).then_some(Token { secret, lease, is_resumed: true })
     }
 
     /// Publishes a token, and renews and checks it until it is replaced or has ended.
@@ -237,20 +252,25 @@ impl<'l> Login<'l> {
         let client =
             self.client(false).unwrap_or_else(|_| upstream.client.clone()).with_token(&token.secret)?;
         let (lease, mut renewed) = watch::channel(token.lease);
+        let mut role_check = RoleCheck::of(&token);
+        let threshold = self.method.renewal_threshold.unwrap_or(THRESHOLD);
 
         (self.saved_login.token, self.saved_login.lease) = (Some(token.secret.expose().clone()), token.lease);
         self.save();
-        if upstream.token.token().is_none_or(|known| !known.matches(token.secret.expose().as_ref())) {
+        upstream.token.set_expiry(token.lease.expiry(Some(threshold)));
+        let is_published = upstream.token.access.borrow().has_token(&token.secret);
+        if !is_published {
             self.publish(Access::Token(token.secret));
         }
+        upstream.token.decided();
         // An early lookup shows whether the token may look itself up. If so, a later 403 means that it was revoked.
         upstream.token.recheck();
 
         // Renew the token until it must be replaced, and then log in while it is still valid.
-        let (reauthenticates, threshold) = (self.method.reauthenticates, self.method.renewal_threshold);
+        let reauthenticates = self.method.reauthenticates;
         let replacement = async {
             let replaced = self.credentials.replaced();
-            let renewing = lease::renew(&client, upstream, &lease, threshold.unwrap_or(THRESHOLD));
+            let renewing = lease::renew(&client, upstream, &lease, threshold);
             tokio::pin!(renewing, replaced);
             loop {
                 tokio::select! {
@@ -258,7 +278,14 @@ impl<'l> Login<'l> {
                     () = &mut replaced, if reauthenticates => break,
                     Ok(()) = renewed.changed() => {
                         self.saved_login.lease = *renewed.borrow_and_update();
+                        upstream.token.set_expiry(self.saved_login.lease.expiry(Some(threshold)));
                         self.save();
+                    }
+                    () = upstream.token.questioned() => {
+                        if let Some(next) = Box::pin(self.after_refusal(&client, &mut role_check)).await {
+                            return Ok(next);
+                        }
+                        upstream.token.decided();
                     }
                 }
             }
@@ -318,7 +345,7 @@ impl<'l> Login<'l> {
                 Err(fault) if fault.cause == Cause::Forbidden => TokenLease::default(),
                 Err(fault) => return Err(fault),
             };
-            return Ok(Token { secret, lease });
+            return Ok(Token { secret, lease, is_resumed: false });
         }
 
         let request = match &self.proof {
@@ -335,7 +362,8 @@ impl<'l> Login<'l> {
             }
             fault
         })?;
-        Ok(Token { secret: token_of(&answer)?, lease: TokenLease::granted(answer.body(), SystemTime::now()) })
+        let lease = TokenLease::granted(answer.body(), SystemTime::now());
+        Ok(Token { secret: token_of(&answer)?, lease, is_resumed: false })
     }
 
     /// Returns a client without a token. If `is_for_login` and the option `reload` are set, the certificate

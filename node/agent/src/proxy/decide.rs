@@ -16,11 +16,11 @@ use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 
 use super::caches::Answers;
-use super::query::{ANSWER_BYTES_MAX, Query, collect_body};
+use super::query::Query;
 use super::{
     HEADER_CACHE, Identity, Payload, Proxy, error_code, failed, from_cache, refusal, secret_header, stale,
 };
-use crate::cache::{Access, CacheHit, Cause, Fault, Mark, look_up};
+use crate::cache::{ANSWER_BYTES_MAX, Access, CacheHit, Cause, Fault, Mark, collect_body, look_up};
 
 /// How long a read waits for the cluster if a stale answer exists. A leader election takes less.
 const FALLBACK_DELAY: Duration = Duration::from_secs(1);
@@ -91,10 +91,17 @@ impl Proxy {
             );
 
             let (response, cause) = self.forward(Some(&token), read, request).await;
-            if !(may_repeat && cause == Some(Cause::InvalidToken) && self.is_replaced(&token).await) {
+            let is_replaced = match cause {
+                Some(Cause::InvalidToken) if may_repeat => self.is_replaced(&token).await,
+                Some(Cause::Forbidden | Cause::Denied) if may_repeat => {
+                    self.upstream.token.is_replaced_after_refusal(&token).await
+                }
+                _ => false,
+            };
+            if !is_replaced {
                 return response;
             }
-            // One retry is safe, even of a write: a request with a refused token had no effect.
+            // One retry is safe, even of a write: a request that was refused had no effect.
             may_repeat = false;
         }
     }
@@ -129,9 +136,7 @@ impl Proxy {
                 return false;
             }
             self.upstream.token.failed(Cause::InvalidToken);
-            let is_other =
-                |access: &Access| access.token().is_none_or(|now| !now.matches(token.expose().as_ref()));
-            access.wait_for(is_other).await.is_ok()
+            access.wait_for(|access| !access.has_token(token)).await.is_ok()
         };
         tokio::time::timeout(LOGIN_WAIT_MAX, noticed).await.unwrap_or(false)
     }

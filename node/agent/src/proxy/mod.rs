@@ -152,7 +152,8 @@ fn from_cache(found: CacheHit, how: &'static str) -> Response<Payload> {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(HEADER_CACHE, HeaderValue::from_static(how));
-    headers.insert(AGE, found.age.as_secs().into());
+    // Clients subtract the age from `lease_duration` to learn how long the secret lasts.
+    headers.insert(AGE, found.age.max(found.lease_age).as_secs().into());
     response
 }
 

@@ -1,23 +1,18 @@
 //! A cacheable read through the proxy.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_MFA, HEADER_TOKEN, HEADER_WRAP_TTL};
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt as _, Limited};
+use hyper::StatusCode;
 use hyper::header::{ACCEPT, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
-use hyper::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 use super::{error_code, secret_header};
-use crate::cache::{self, Answer, Caller, Cause, Fault, Kind, Query as _, Refresh};
+use crate::cache::{self, Answer, Caller, Cause, Fault, Kind, Query as _, Refresh, collect_body};
 
-/// Larger answers are forwarded, but not cached.
-pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
-/// How long the rest of an answer may take once it has begun.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Where nodes answer `GetSecretValue` for a token.
 pub const AWS_VALUE: &str = "/secretsmanager/get";
 const HEADER_NAMESPACE: &str = "x-vault-namespace";
@@ -124,12 +119,6 @@ impl cache::Query for Query {
             Ok(self.answer(body, asked_at, refresh))
         })
     }
-}
-
-/// Reads the whole body. Returns `None` if it was cut off, is too large or takes too long.
-pub async fn collect_body(response: Response<conclave_client::Body>) -> Option<Bytes> {
-    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
-    Some(tokio::time::timeout(BODY_TIMEOUT, body).await.ok()?.ok()?.to_bytes())
 }
 
 /// Whether reads of this path may be cached. One-time codes, signed tokens and the state of nodes are not

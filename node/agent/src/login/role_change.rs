@@ -1,0 +1,90 @@
+//! Replaces a valid token whose role gives other policies by now.
+//!
+//! A new token means new leases, and so restarts of applications. The role is therefore checked only at the
+//! agent's start, and after a refusal.
+
+use conclave_api::token::TokenLookup;
+use conclave_client::{Client, Request};
+use conclave_toolkit::json::lenient;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::{Login, Token};
+use crate::cache::{CHECK_INTERVAL, Cause, Fault, look_up};
+
+/// Limits the requests that the refusals of one token cause.
+pub struct RoleCheck {
+    /// Whether the token is from before a restart. Such a token gets one login even if its lookup shows no
+    /// change, because not every server and login method can tell.
+    is_resumed: bool,
+    /// The earliest time of the next check, or `None` if further checks would be in vain.
+    next_at: Option<Instant>,
+}
+
+impl RoleCheck {
+    pub fn of(token: &Token) -> Self {
+        let next_at = if token.is_resumed { Instant::now() } else { Instant::now() + CHECK_INTERVAL };
+        Self { is_resumed: token.is_resumed, next_at: Some(next_at) }
+    }
+}
+
+impl Login<'_> {
+    /// Returns a token with other policies, if a login gives one. `client` has the token that was refused.
+    pub(super) async fn after_refusal(&mut self, client: &Client, check: &mut RoleCheck) -> Option<Token> {
+        if check.next_at? > Instant::now() {
+            return None;
+        }
+        check.next_at = Some(Instant::now() + CHECK_INTERVAL);
+
+        let present = match look_up(client).await {
+            Ok(answer) => Some(lenient::<TokenLookup>(answer.data())),
+            Err(fault) if fault.cause == Cause::Outage => return None,
+            Err(_) => None,
+        };
+        if !check.is_resumed && !present.as_ref().is_some_and(|present| present.outdated) {
+            // Repeated lookups that are refused would raise an alert.
+            if present.is_none() {
+                check.next_at = None;
+            }
+            return None;
+        }
+
+        match self.successor(present.as_ref()).await {
+            Ok(Some(token)) => return Some(token),
+            Err(fault) if fault.cause == Cause::Outage => {}
+            Ok(None) if check.is_resumed => check.is_resumed = false,
+            // Repeated logins could lock the role out, or use up its secret ID.
+            Ok(None) | Err(_) => check.next_at = None,
+        }
+        None
+    }
+
+    /// Logs in once, and returns the new token unless it has the same policies as the `present` one. The present
+    /// token is never revoked, so that its leases last until their successors are delivered.
+    pub(super) async fn successor(&mut self, present: Option<&TokenLookup>) -> Result<Option<Token>, Fault> {
+        // The method `token_file` would return the same token.
+        if self.credentials.token().is_some() {
+            return Ok(None);
+        }
+
+        let token = Box::pin(self.log_in()).await.inspect_err(|fault| {
+            warn!(
+                "The token's role may have changed, but a new login fails, so the token stays in use: {fault}"
+            );
+        })?;
+
+        let client = self.upstream.client.with_token(&token.secret)?;
+        if let Some(present) = present
+            && let Ok(answer) = look_up(&client).await
+            && lenient::<TokenLookup>(answer.data()).policies == present.policies
+        {
+            // If the revocation fails, the unused token expires with its TTL.
+            let _is_revoked =
+                Box::pin(client.send(Request::post("auth/token/revoke-self", json!({})))).await.is_ok();
+            return Ok(None);
+        }
+
+        info!("Logged in again, to get the present policies of the role");
+        Ok(Some(token))
+    }
+}
