@@ -10,7 +10,7 @@ use conclave_toolkit::failure::Failure;
 use gotmpl::Value;
 use tokio::sync::watch;
 
-use crate::cache::{Access, Cache, Persistence, Refresh, Settings, Upstream};
+use crate::cache::{Access, Cache, CacheHit, Persistence, Refresh, Settings, Upstream};
 use crate::fetch::{self, Fetched};
 use crate::template::{Query, SecretMap};
 use crate::usage::UsageReports;
@@ -21,8 +21,16 @@ pub const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// The cached body that a secret was decoded from.
 struct Origin {
     body: Bytes,
+    counts_down: bool,
     /// For rotated secrets: the paths for usage reports, and their versions.
     versions: Vec<(String, u64)>,
+}
+
+/// All fields of a secret, as strings.
+pub struct Fields {
+    pub values: BTreeMap<String, String>,
+    /// Whether [some of them](crate::cache::countdown::FIELDS) change by themselves.
+    pub counts_down: bool,
 }
 
 pub struct Secrets {
@@ -88,20 +96,21 @@ impl Secrets {
         let mut failure = None;
         for (query, answer) in queries.iter().zip(answers) {
             match answer {
-                Ok(hit) => self.remember(query, hit.body),
+                Ok(hit) => self.remember(query, hit),
                 Err(fault) => failure = failure.or(Some(fault)),
             }
         }
         failure.map_or(Ok(()), |fault| Err(fault.into()))
     }
 
-    fn remember(&mut self, query: &Query, body: Bytes) {
+    fn remember(&mut self, query: &Query, hit: CacheHit) {
+        let CacheHit { body, counts_down, .. } = hit;
         if self.origins.get(query).is_some_and(|origin| origin.body == body) {
             return;
         }
         let fetched = Fetched::decode(&body);
         Arc::make_mut(&mut self.known).insert(query.clone(), Some(fetched.template_data(query)));
-        self.origins.insert(query.clone(), Origin { body, versions: fetched.versions(query) });
+        self.origins.insert(query.clone(), Origin { body, counts_down, versions: fetched.versions(query) });
     }
 
     /// Replaces the known secrets with the cache's current answers. Secrets that may no longer be used are
@@ -110,7 +119,7 @@ impl Secrets {
         self.updates.mark_unchanged();
         for query in self.origins.keys().cloned().collect::<Vec<_>>() {
             match self.cache.current(&query) {
-                Ok(hit) => self.remember(&query, hit.body),
+                Ok(hit) => self.remember(&query, hit),
                 Err(_) => {
                     Arc::make_mut(&mut self.known).remove(&query);
                     self.origins.remove(&query);
@@ -126,7 +135,7 @@ impl Secrets {
     }
 
     /// Returns all fields of a secret as strings. The secret is read if it is not known yet.
-    pub async fn fields(&mut self, path: &str) -> Result<BTreeMap<String, String>, Failure> {
+    pub async fn fields(&mut self, path: &str) -> Result<Fields, Failure> {
         let query = Query::Read { path: path.to_owned() };
         if !self.known.contains_key(&query) {
             self.read(&BTreeSet::from([query.clone()])).await?;
@@ -143,7 +152,10 @@ impl Secrets {
         let Value::Map(fields) = inner.unwrap_or(outer) else {
             return Err(Failure::refused(format!("{path} has no fields")));
         };
-        Ok(fields.iter().map(|(name, value)| (name.to_string(), found.text(value))).collect())
+        Ok(Fields {
+            values: fields.iter().map(|(name, value)| (name.to_string(), found.text(value))).collect(),
+            counts_down: self.origins.get(&query).is_some_and(|origin| origin.counts_down),
+        })
     }
 
     /// Stops asking for secrets that are gone, such as those deleted from a listed folder. Call this only

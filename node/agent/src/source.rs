@@ -1,13 +1,12 @@
 //! Renders templates for deliveries, reading the secrets that they turn out to need.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
 use conclave_toolkit::failure::Failure;
 
 use crate::config::Content;
-use crate::secrets::Secrets;
+use crate::secrets::{Fields, Secrets};
 use crate::template::{self, RenderResult, Rendering};
 use crate::usage::UsageReports;
 
@@ -56,7 +55,7 @@ impl<'s> Source<'s> {
     }
 
     /// Returns all fields of a secret as strings.
-    pub async fn fields(&mut self, path: &str) -> Result<BTreeMap<String, String>, Failure> {
+    pub async fn fields(&mut self, path: &str) -> Result<Fields, Failure> {
         self.secrets.fields(path).await
     }
 

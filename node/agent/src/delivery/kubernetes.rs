@@ -4,8 +4,9 @@ use conclave_client::ErrorCode;
 use conclave_toolkit::failure::Failure;
 
 use super::{Delivery, DeliveryError};
+use crate::cache::countdown;
 use crate::config::KubernetesSecret;
-use crate::kubernetes::sync::{Data, SecretSync};
+use crate::kubernetes::sync::{SecretSync, Values};
 use crate::source::RenderError;
 
 pub async fn write_secrets(
@@ -43,18 +44,24 @@ async fn write(
     name: &str,
     secret: &KubernetesSecret,
 ) -> Result<(), DeliveryError> {
-    let mut data = Data::new();
+    let mut values = Values::default();
     if let Some(path) = &secret.path {
         let fields = delivery.source.fields(path).await;
         if fields.as_ref().is_err_and(|failure| failure.refusal() == Some(ErrorCode::NotFound)) {
             sync.source_is_gone(secret).await.map_err(DeliveryError::Write)?;
         }
         let fields = fields.map_err(|failure| DeliveryError::Render(RenderError::Unavailable(failure)))?;
-        data.extend(fields.into_iter().map(|(key, value)| (key, value.into_bytes())));
+        for (key, value) in fields.values {
+            values.insert(key, value.into_bytes());
+        }
+        if fields.counts_down {
+            values.countdowns.extend(countdown::FIELDS);
+        }
     }
 
     for (key, content) in &secret.data {
-        data.insert(key.clone(), delivery.render(&format!("{name}, {key}"), content).await?.content);
+        values.countdowns.retain(|countdown| countdown != key);
+        values.insert(key.clone(), delivery.render(&format!("{name}, {key}"), content).await?.content);
     }
-    sync.put(secret, &data).await.map_err(DeliveryError::Write)
+    sync.put(secret, &values).await.map_err(DeliveryError::Write)
 }

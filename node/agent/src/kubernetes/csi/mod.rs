@@ -151,7 +151,10 @@ impl CsiDriverProvider for Provider {
 
 impl Provider {
     async fn files(&self, mount: &Arc<Mount>, mode: i32) -> Result<MountResponse, Fault> {
-        let responses = self.volumes.of(mount)?.read(mount).await?;
+        let volume = self.volumes.of(mount)?;
+        let responses = volume.read(mount).await?;
+        volume.warn_of_modes(mount).await;
+
         let mut answer = MountResponse::default();
         for (object, query) in &mount.objects {
             let contents = object.content(&responses[query])?;
@@ -162,7 +165,7 @@ impl Provider {
             });
             answer.files.push(File {
                 path: object.object_name.clone(),
-                mode: object.file_permission.unwrap_or(mode),
+                mode: object.file_permission.map_or(mode, |own| own.bits),
                 contents: contents.into(),
             });
         }

@@ -25,7 +25,7 @@ pub struct Object {
     #[serde(default)]
     pub secret_args: Option<Map<String, Value>>,
     #[serde(default, deserialize_with = "mode")]
-    pub file_permission: Option<i32>,
+    pub file_permission: Option<Mode>,
     #[serde(default)]
     pub encoding: String,
     /// A field of other providers, which Vault's provider ignores. Other unknown fields are more likely
@@ -34,18 +34,28 @@ pub struct Object {
     _object_version: IgnoredAny,
 }
 
+#[derive(Clone, Copy)]
+pub struct Mode {
+    pub bits: i32,
+    /// Whether it was given as a decimal number that looks like a usual octal mode, such as `400`.
+    pub lacks_zero: bool,
+}
+
 /// Parses a file mode. `0400` is an octal number in YAML 1.1 and a string in YAML 1.2. A number above 0o777
 /// is read as in `chmod 644`.
-fn mode<'d, D: Deserializer<'d>>(deserializer: D) -> Result<Option<i32>, D::Error> {
+fn mode<'d, D: Deserializer<'d>>(deserializer: D) -> Result<Option<Mode>, D::Error> {
     let value = Value::deserialize(deserializer)?;
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let readings = [
         text.parse().ok().filter(|_| value.is_number()),
         i32::from_str_radix(text.trim_start_matches("0o"), 8).ok(),
     ];
-    let mode = readings.into_iter().flatten().find(|mode| (0..=0o777).contains(mode));
-    mode.map(Some)
-        .ok_or_else(|| D::Error::custom(format!("filePermission {text} must be a mode, such as 0400")))
+    let bits = readings.into_iter().flatten().find(|bits| (0..=0o777).contains(bits));
+    let bits =
+        bits.ok_or_else(|| D::Error::custom(format!("filePermission {text} must be a mode, such as 0400")))?;
+
+    let looks_octal = text.len() == 3 && text.chars().all(|digit| "04567".contains(digit));
+    Ok(Some(Mode { bits, lacks_zero: looks_octal && text == bits.to_string() }))
 }
 
 /// Parses the objects, and pairs each with its query. Files with the same query come from one answer.
@@ -178,7 +188,8 @@ mod tests {
             - {<<: *a, objectName: b, objectVersion: '', filePermission: 644}\n- {<<: *a, objectName: c, filePermission: 256}";
         let objects = parse(text).unwrap();
         let modes = Vec::from_iter(objects.iter().filter_map(|(object, _)| object.file_permission));
-        assert_eq!(modes, [0o400, 0o644, 0o400]);
+        assert_eq!(Vec::from_iter(modes.iter().map(|mode| mode.bits)), [0o400, 0o644, 0o400]);
+        assert!(modes.iter().all(|mode| !mode.lacks_zero));
         assert_eq!(objects[1].0.content(&json!({"data": {"1": "one"}})).unwrap(), b"one");
     }
 

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::objects::Mode;
 use super::parameters::{Mount, Parameters};
 use crate::cache::{
     Access, Answer, Cache, Cause, Fault, PROXY_CHECK_INTERVAL, Partition, Persistence, Query as _, Refresh,
@@ -169,6 +170,23 @@ impl Volume {
 
     pub fn has_leases(&self) -> bool {
         self.cache.expiring().iter().any(|(_, answer)| answer.lease.is_some())
+    }
+
+    /// Warns of a `filePermission` that gives another mode than it seems to. It is not corrected, because Vault's
+    /// provider reads it in the same way.
+    pub async fn warn_of_modes(&self, mount: &Mount) {
+        let mut problems = Vec::new();
+        for (object, _) in &mount.objects {
+            if let Some(Mode { bits, lacks_zero: true }) = object.file_permission {
+                let name = &object.object_name;
+                problems.push(format!(
+                    "filePermission {bits} is decimal, and gives {name:?} the mode 0{bits:o}: write 0{bits}"
+                ));
+            }
+        }
+        if !problems.is_empty() {
+            self.warn("DecimalPermission", &problems.join(". ")).await;
+        }
     }
 
     /// Warns of each problem that will leave the pod with an expired or revoked credential.

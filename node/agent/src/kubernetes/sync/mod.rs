@@ -2,6 +2,7 @@
 
 mod secret;
 mod state;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +13,9 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-pub use self::secret::Data;
-use self::secret::{SecretName, data_of};
+use self::secret::{Data, SecretName, data_of};
 use self::state::State;
+pub use self::values::Values;
 use super::api::{Api, Severity};
 use crate::cache::{Fault, Partition, Persistence, fingerprint};
 use crate::config::{Kubernetes, KubernetesSecret, ObjectName};
@@ -41,6 +42,8 @@ struct Status {
     /// Whether the Secret was seen to have the delivered values since the last check began.
     is_checked: bool,
     reported_at: Option<Instant>,
+    /// The keys that an Event has named as left out.
+    refused_keys: BTreeSet<String>,
 }
 
 pub struct SecretSync<'s> {
@@ -138,12 +141,12 @@ impl<'s> SecretSync<'s> {
     }
 
     /// Creates, updates or repairs a Secret.
-    pub async fn put(&mut self, secret: &KubernetesSecret, data: &Data) -> Result<(), Failure> {
+    pub async fn put(&mut self, secret: &KubernetesSecret, values: &Values) -> Result<(), Failure> {
         let name = self.name(secret);
         let status = self.statuses.entry(name.clone()).or_default();
-        let is_delivered = status.delivered.as_ref() == Some(data);
+        let is_delivered = status.delivered.as_ref().is_some_and(|delivered| values.matches(delivered));
         if !(std::mem::take(&mut status.is_checked) && is_delivered) {
-            let written = self.write(secret, data, is_delivered).await?;
+            let written = self.write(secret, values, is_delivered).await?;
             let uid = &written["metadata"]["uid"];
             if self.inventory.insert(name.clone(), uid.clone()).as_ref() != Some(uid) {
                 self.save_inventory();
@@ -151,9 +154,22 @@ impl<'s> SecretSync<'s> {
             self.restart_if_pending(secret, written).await?;
         }
 
-        let current = Status { delivered: Some(data.clone()), is_checked: true, reported_at: None };
-        if self.statuses.insert(name.clone(), current).is_some_and(|before| before.reported_at.is_some()) {
+        let current = Status {
+            delivered: Some(values.data.clone()),
+            is_checked: true,
+            reported_at: None,
+            refused_keys: values.refused_keys.clone(),
+        };
+        let before = self.statuses.insert(name.clone(), current).unwrap_or_default();
+        if before.reported_at.is_some() {
             self.api.event(name.reference(), Severity::Normal, "Synced", "The Secret is current again").await;
+        }
+        if !values.refused_keys.is_subset(&before.refused_keys) {
+            let message = format!(
+                "Kubernetes takes only keys of up to 253 letters, digits, -, _ and dots. Rename these, which are left out: {:?}",
+                Vec::from_iter(&values.refused_keys)
+            );
+            self.warn(&name, "KeysLeftOut", &message).await;
         }
         Ok(())
     }
@@ -163,17 +179,19 @@ impl<'s> SecretSync<'s> {
     async fn write(
         &self,
         secret: &KubernetesSecret,
-        data: &Data,
+        values: &Values,
         is_delivered: bool,
     ) -> Result<Value, Failure> {
         let name = self.name(secret);
         let present = name.read(&self.api).await?;
-        let mut desired = name.desired(present.as_ref(), &secret.kind, data);
+        let unchanged = present.as_ref().map(data_of).filter(|data| values.matches(data));
+        let mut desired =
+            name.desired(present.as_ref(), &secret.kind, unchanged.as_ref().unwrap_or(&values.data));
         if let Some(owner) = &secret.owner {
             desired["metadata"]["ownerReferences"] = json!([self.owner(&name.namespace, owner).await?]);
         }
 
-        let differs = present.as_ref().is_none_or(|present| data_of(present) != *data);
+        let differs = unchanged.is_none();
         if differs && !is_delivered && !secret.restart.is_empty() {
             desired["metadata"]["annotations"][RESTART_PENDING] = Timestamp::now().to_string().into();
         }
@@ -225,7 +243,13 @@ impl<'s> SecretSync<'s> {
         for workload in &secret.restart {
             match self.api.send_if_present(Method::PATCH, &workload.path(&name.namespace), Some(&patch)).await
             {
-                Ok(Some(_)) => info!("Restarted {workload} for the {name}"),
+                Ok(Some(patched)) => match restart_obstacle(&patched["spec"]) {
+                    None => info!("Restarted {workload} for the {name}"),
+                    Some(obstacle) => {
+                        let message = format!("Pods of {workload} keep the old values: {obstacle}");
+                        self.warn(&name, "RestartDeferred", &message).await;
+                    }
+                },
                 Ok(None) => self.warn(&name, "RestartFailed", &format!("{workload} does not exist")).await,
                 Err(failure) => outcome = Err(failure.with_hint(&format!("{workload} keeps the old values"))),
             }
@@ -297,7 +321,9 @@ impl<'s> SecretSync<'s> {
             self.save_inventory();
         }
 
-        self.state.iter().filter(|_| are_all_current).for_each(State::drop_unused);
+        if are_all_current && let Some(state) = &self.state {
+            state.drop_unused();
+        }
     }
 
     fn inventory_partition(&self) -> Option<Partition> {
@@ -309,5 +335,19 @@ impl<'s> SecretSync<'s> {
         let _is_in_memory = self
             .inventory_partition()
             .map(|partition| partition.keep(INVENTORY.as_bytes(), content.as_bytes()));
+    }
+}
+
+/// Returns why Kubernetes does not replace all pods of a workload whose template has changed, and the remedy.
+fn restart_obstacle(spec: &Value) -> Option<&'static str> {
+    let strategy = &spec["updateStrategy"];
+    if spec["paused"] == true {
+        Some("its rollout is paused. Resume it with kubectl rollout resume")
+    } else if strategy["type"] == "OnDelete" {
+        Some("its update strategy is OnDelete. Delete its pods")
+    } else if strategy["rollingUpdate"]["partition"].as_u64().is_some_and(|partition| partition > 0) {
+        Some("those below its partition are not replaced. Delete them, or lower the partition")
+    } else {
+        None
     }
 }

@@ -10,7 +10,7 @@ rules:
   - {apiGroups: [""], resources: [secrets, events], verbs: [create]}
   - {apiGroups: [""], resources: [secrets], verbs: [get, update, delete], resourceNames: ["$name", $name-sync]}
   - {apiGroups: [""], resources: [serviceaccounts/token], verbs: [create], resourceNames: ["$account"]}
-  - {apiGroups: [apps], resources: [deployments], verbs: [patch], resourceNames: ["$name"]}
+  - {apiGroups: [apps], resources: [deployments], verbs: [get, patch], resourceNames: ["$name"]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
