@@ -3,6 +3,7 @@
 mod credential;
 mod overrides;
 mod session;
+mod switch;
 mod values;
 
 use std::convert::Infallible;
@@ -31,7 +32,6 @@ const STOP_SIGNAL: i32 = 15;
 /// A delay after a change, so that changes that arrive together cause one restart.
 const CHANGES_SETTLE: Duration = Duration::from_millis(200);
 const TOKEN_VARIABLES: [&str; 3] = ["CONCLAVE_TOKEN", "VAULT_TOKEN", "BAO_TOKEN"];
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
@@ -113,12 +113,17 @@ pub async fn run_command(
         let started = Child::start(&mut command, &current);
         let mut child = started.map_err(|error| not_started(&args.command[0], &error))?;
         current = loop {
+            let paths = values.paths();
+            let updates = values.updates();
             tokio::select! {
                 code = child.wait() => std::process::exit(code),
                 changed = changed_variables(&mut values, &current, variables) => break changed,
-                (next, its_values) = next_session(&session, paths, overrides) => {
+                (next, its_values) = switch::next_session(&session, &paths, overrides) => {
                     values = its_values;
                     std::mem::replace(&mut session, next).forget();
+                }
+                renamed = switch::renamed(&session, &paths, overrides, updates) => {
+                    std::mem::replace(&mut values, renamed).forget();
                 }
             }
         };
@@ -126,33 +131,6 @@ pub async fn run_command(
         eprintln!("The values have changed: restarting the command");
         if let Some(code) = child.stop(STOP_SIGNAL).await {
             std::process::exit(code);
-        }
-    }
-}
-
-/// Waits for a new secret ID with which all secrets can be read. The new session gets a cache of its own,
-/// which the old ID cannot open.
-async fn next_session(
-    session: &RunSession,
-    paths: &[String],
-    overrides: Option<&Map<String, Value>>,
-) -> (RunSession, Values) {
-    loop {
-        let next = session.with_credential(session.new_credential().await);
-        let values = Values::open(&next, paths, overrides);
-        let ready = async {
-            if let Err(fault) = values.first().await {
-                eprintln!("The new secret ID is not in use yet: {fault}");
-            }
-            while values.first().await.is_err() {
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-            // Cache the service's environment for a start during an outage. Only a project's service has one.
-            let _is_cached = next.service_environment().await.is_ok();
-        };
-        tokio::select! {
-            () = ready => return (next, values),
-            _ = next.new_credential() => {}
         }
     }
 }
@@ -177,7 +155,7 @@ async fn changed_variables(
         values.changed().await;
         tokio::time::sleep(CHANGES_SETTLE).await;
         match values.current().map_err(Failure::from).and_then(|fields| variables(&fields)) {
-            Ok(changed) if changed != current => return changed,
+            Ok(changed) if values.differ(&changed, current) => return changed,
             Ok(_) => last_warning = None,
             Err(failure) => {
                 let message = failure.to_string();

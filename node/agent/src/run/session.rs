@@ -31,6 +31,9 @@ pub enum Identity {
     Service(Box<Credential>),
 }
 
+/// Derives the paths of a command's secrets from a service's environment.
+type PathsOfService = Arc<dyn Fn(&ServiceEnvironment) -> Option<Vec<String>> + Send + Sync>;
+
 pub struct RunSession {
     pub(super) upstream: Upstream,
     /// The cache folder and the caller's own token, which locate the values that earlier releases have
@@ -40,6 +43,7 @@ pub struct RunSession {
     persistence: Persistence,
     offline_max: Duration,
     purpose: Purpose,
+    paths_of_service: Option<PathsOfService>,
     _renewal: Option<Task>,
 }
 
@@ -82,7 +86,32 @@ impl RunSession {
             }
         };
 
-        Self { upstream, legacy_owner, credential, persistence, offline_max, purpose, _renewal: renewal }
+        Self {
+            upstream,
+            legacy_owner,
+            credential,
+            persistence,
+            offline_max,
+            purpose,
+            paths_of_service: None,
+            _renewal: renewal,
+        }
+    }
+
+    /// Makes a command that keeps running follow renames of the service's project and environment. `paths` gives
+    /// the paths of its secrets for the present names.
+    pub fn follow_renames(
+        &mut self,
+        paths: impl Fn(&ServiceEnvironment) -> Option<Vec<String>> + Send + Sync + 'static,
+    ) {
+        self.paths_of_service = Some(Arc::new(paths));
+    }
+
+    /// Asks for the present paths of the secrets. Returns `None` if the user has named them, or if they cannot
+    /// be found out.
+    pub(super) async fn present_paths(&self) -> Option<Vec<String>> {
+        let paths_of_service = self.paths_of_service.as_ref()?;
+        paths_of_service(&self.service_environment().await.ok()?)
     }
 
     /// Resolves when the service has another secret ID.
@@ -94,12 +123,10 @@ impl RunSession {
     }
 
     pub(super) fn with_credential(&self, credential: Credential) -> Self {
-        Self::open(
-            &self.upstream.client,
-            Identity::Service(credential.into()),
-            self.offline_max,
-            self.purpose,
-        )
+        let identity = Identity::Service(credential.into());
+        let mut next = Self::open(&self.upstream.client, identity, self.offline_max, self.purpose);
+        next.paths_of_service.clone_from(&self.paths_of_service);
+        next
     }
 
     /// Deletes the cached answers and the saved login that this session's credential could open.

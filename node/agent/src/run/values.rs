@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use aws_lc_rs::hmac;
 use conclave_api::kv::{SecretTemplates, VersionedSecret};
 use conclave_client::{Request, SealedFile, Secret};
-use conclave_toolkit::json::lenient;
+use conclave_toolkit::json::{lenient, variable_text};
 use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
 use serde::Deserialize;
@@ -15,7 +15,9 @@ use tokio::sync::watch;
 
 use super::overrides;
 use super::session::{RunSession, first};
-use crate::cache::{Answer, Cache, CacheHit, Caller, Fault, Query, Refresh, Templates, format_duration};
+use crate::cache::{
+    Answer, Cache, CacheHit, Caller, Fault, Query, Refresh, Templates, countdown, format_duration,
+};
 
 /// One of the secrets of a command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +86,8 @@ pub struct Values {
     queries: Vec<SecretQuery>,
     overrides: Map<String, Value>,
     updates: watch::Receiver<()>,
+    /// The names and values of the fields that change by themselves, as [`Values::current`] last found them.
+    countdowns: Vec<(&'static str, String)>,
 }
 
 impl Values {
@@ -107,7 +111,22 @@ impl Values {
         {
             queries.iter().for_each(|query| cache.adopt(query, answer.clone()));
         }
-        Self { updates: cache.updates(), cache, queries, overrides: overrides.cloned().unwrap_or_default() }
+        let overrides = overrides.cloned().unwrap_or_default();
+        Self { updates: cache.updates(), cache, queries, overrides, countdowns: Vec::new() }
+    }
+
+    pub fn paths(&self) -> Vec<String> {
+        self.queries.iter().map(SecretQuery::path).collect()
+    }
+
+    /// Returns a receiver that is notified each time that a secret has been read or refused.
+    pub fn updates(&self) -> watch::Receiver<()> {
+        self.cache.updates()
+    }
+
+    /// Deletes the cached values.
+    pub fn forget(self) {
+        self.cache.forget(|_| true);
     }
 
     /// Returns the fields of all secrets, and whether they are current. Prints a notice if they are stale.
@@ -151,7 +170,26 @@ impl Values {
     pub fn current(&mut self) -> Result<Map<String, Value>, Fault> {
         self.updates.mark_unchanged();
         let hits: Result<Vec<_>, _> = self.queries.iter().map(|query| self.cache.current(query)).collect();
-        Ok(self.merged(&hits?))
+        let hits = hits?;
+
+        self.countdowns.clear();
+        for hit in hits.iter().filter(|hit| hit.counts_down) {
+            let fields: Value = serde_json::from_slice(&hit.body).unwrap_or_default();
+            self.countdowns.extend(countdown::FIELDS.map(|name| (name, variable_text(&fields[name]))));
+        }
+        Ok(self.merged(&hits))
+    }
+
+    /// Whether the variables from the current fields differ from the `given` ones in more than a countdown.
+    pub fn differ(&self, variables: &[(String, String)], given: &[(String, String)]) -> bool {
+        // The value is compared too, because another secret may have a field with the name of a countdown.
+        let is_countdown = |name: &str, value: &String| {
+            self.countdowns.iter().any(|(field, own)| field.eq_ignore_ascii_case(name) && own == value)
+        };
+        variables.len() != given.len()
+            || variables.iter().zip(given).any(|((name, value), (given_name, given_value))| {
+                name != given_name || (value != given_value && !is_countdown(name, value))
+            })
     }
 
     /// Merges the fields of all secrets. If several secrets have the same field, the last secret wins.

@@ -47,7 +47,7 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
         Some(credential) => (session.client_with(None)?, Identity::Service(Box::new(credential))),
         None => (session.client()?, Identity::Token(session.token()?)),
     };
-    let reader = args.process.open(&client, identity)?;
+    let mut reader = args.process.open(&client, identity)?;
     if !args.path.is_empty() {
         return run_command(args.process, &args.path, None, reader).await;
     }
@@ -61,7 +61,12 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
         if let Some(advice) = wrong_environment(&own, asked) {
             return Err(Failure::usage(advice));
         }
-        if nearest.project.as_ref().is_none_or(|(_, project)| !project_file::serves(&own, &project.name)) {
+
+        let of_file = nearest.project.as_ref().map(|(_, project)| project);
+        let of_file = of_file.filter(|project| project_file::serves(&own, &project.name));
+        let other_environment = (*asked != own.environment).then(|| asked.clone());
+        reader.follow_renames(paths_of_service(of_file.cloned(), other_environment));
+        if of_file.is_none() {
             let paths = Project::of_service(&own).paths(asked).map_err(Failure::usage)?;
             eprintln!("Using {}", printable(&paths.join(", ")));
             return run_command(args.process, &paths, None, reader).await;
@@ -102,6 +107,21 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
         return Err(failure);
     }
     Err(explain(failure, &client, &Project { environment: environment.clone(), ..project.clone() }).await)
+}
+
+/// Returns a function that gives the paths of a service's secrets, by the present names of its project and
+/// environment. `other_environment` is set if the service reads another than its own, such as a preview.
+fn paths_of_service(
+    of_file: Option<Project>,
+    other_environment: Option<String>,
+) -> impl Fn(&ServiceEnvironment) -> Option<Vec<String>> + Send + Sync + 'static {
+    move |own: &ServiceEnvironment| {
+        let project = match &of_file {
+            Some(project) => Project { name: own.project.clone(), ..project.clone() },
+            None => Project::of_service(own),
+        };
+        project.paths(other_environment.as_ref().unwrap_or(&own.environment)).ok()
+    }
 }
 
 /// Returns advice if the service may not read the environment `asked`.
