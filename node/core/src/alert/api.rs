@@ -1,6 +1,7 @@
 //! `sys/alerts`: recent alerts, and their rules, silences and webhook.
 
 use conclave_api::system::Alerts;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_schema::list::Keys;
@@ -111,6 +112,7 @@ pub struct WebhookResponse {
 /// at which the secret is read.
 pub fn handle(
     ctx: &mut Context<'_>,
+    caller: &Maker,
     request: AlertRequest,
     named: &str,
     body: &Map<String, Value>,
@@ -165,7 +167,7 @@ pub fn handle(
             return saved(ctx, &settings);
         }
         AlertRequest::WebhookRead | AlertRequest::WebhookWrite | AlertRequest::WebhookDelete => {
-            return handle_webhook(ctx, request, outbox::ALERTS_WEBHOOK, body);
+            return handle_webhook(ctx, caller, request, outbox::ALERTS_WEBHOOK, body);
         }
     };
     Ok(reply.into())
@@ -174,6 +176,7 @@ pub fn handle(
 /// Writes or deletes one of the webhooks; any other request reads it.
 pub fn handle_webhook(
     ctx: &mut Context<'_>,
+    caller: &Maker,
     request: AlertRequest,
     name: &str,
     body: &Map<String, Value>,
@@ -183,7 +186,7 @@ pub fn handle_webhook(
         if name == outbox::ALERTS_WEBHOOK { &mut settings.webhook } else { &mut settings.request_webhook };
     let reply = match request {
         AlertRequest::WebhookWrite => {
-            let (configured, reply) = Webhook::configured(ctx, webhook.take(), body, &[])?;
+            let (configured, reply) = Webhook::configured(ctx, caller, webhook.take(), body, &[])?;
             *webhook = Some(configured);
             reply
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_api::system::WebhookKey;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::format::OUTBOX;
 use conclave_kernel::ignored_ca::IgnoredCa;
@@ -68,6 +69,9 @@ pub struct Webhook {
     /// The scheme, host and port of links to the console.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_url: Option<String>,
+    /// Who has chosen the URL. Release 0.5 drops the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maker: Option<Maker>,
 }
 
 impl Webhook {
@@ -75,6 +79,7 @@ impl Webhook {
     /// values. A generated key is in the reply, and is never shown again.
     pub(super) fn configured(
         ctx: &mut Context<'_>,
+        caller: &Maker,
         before: Option<Self>,
         body: &Map<String, Value>,
         further_fields: &[&str],
@@ -112,6 +117,11 @@ impl Webhook {
             Some(address) => Some(console_origin(address)?),
         };
 
+        let maker = match &before {
+            Some(before) if before.url == url => before.maker.clone(),
+            _ => Some(caller.clone()),
+        };
+
         let ignored_before = before.as_ref().and_then(|before| before.receiver().ignored_ca());
         let (secret_key, made) = match (request.secret_key, before) {
             (Some(key), _) if !key.is_empty() => {
@@ -127,7 +137,7 @@ impl Webhook {
             Reply::no_content()
         };
 
-        let webhook = Self { url, authorities, secret_key, console_url };
+        let webhook = Self { url, authorities, secret_key, console_url, maker };
         reply.warnings.extend(IgnoredCa::check(webhook.receiver().ignored_ca(), ignored_before)?);
         Ok((webhook, reply))
     }

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::View as _;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::testing::START_MS;
 use conclave_kernel::time::DAY_MS;
@@ -47,7 +48,7 @@ impl Leader {
     fn ask(&mut self, request: AlertRequest, named: &str, body: Value) -> Result<Value, String> {
         let body = body.as_object().unwrap();
         let api_path = |path: &str| path.replacen("secret/", "secret/data/", 1);
-        let plan = handle(&mut self.harness.context(), request, named, body, &api_path);
+        let plan = handle(&mut self.harness.context(), &Maker::default(), request, named, body, &api_path);
         let plan = plan.map_err(|error| error.to_string())?;
         assert!(self.harness.view.apply(&plan.txn).is_ok());
         let data = plan.reply.data.unwrap_or_default();

@@ -21,7 +21,13 @@ mod testing;
 pub use actor::Actor;
 pub use draft::Draft;
 
-/// The types of grants and requests that offboarding and the response to a leak find in addition to
+/// The types of grants, requests and receivers that offboarding and the response to a leak find in addition to
 /// credentials.
-pub const GRANT_TYPES: &[conclave_kernel::credential::CredentialType] =
-    &[grant::MEMBER, grant::GROUP, grant::SERVICE, grant::SHARE, request::revoke::REQUEST];
+pub const GRANT_TYPES: &[conclave_kernel::credential::CredentialType] = &[
+    grant::MEMBER,
+    grant::GROUP,
+    grant::SERVICE,
+    grant::SHARE,
+    request::revoke::REQUEST,
+    conclave_core::alert::outbox::credential::RECEIVER,
+];

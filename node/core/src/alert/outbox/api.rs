@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use conclave_api::system::ReceiverStatus;
 use conclave_kernel::context::new_uuid;
+use conclave_kernel::credential::Maker;
 use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_proto::log::Txn;
 use conclave_schema::Request;
 use conclave_schema::list::KeysWithInfo;
 use serde::{Deserialize as _, Serialize};
@@ -67,7 +69,12 @@ fn variant_name(variant: &impl Serialize) -> String {
 }
 
 /// Creates or changes a named receiver. Fields that the body omits keep their values.
-pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    caller: &Maker,
+    name: &str,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
     if [ALERTS_WEBHOOK, REQUESTS_WEBHOOK].contains(&name) {
         return Err(Error::invalid(format!(
             "{name} is configured at sys/{}: choose another name",
@@ -88,6 +95,7 @@ pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Re
 
     let (webhook, reply) = Webhook::configured(
         ctx,
+        caller,
         before.as_ref().map(|before| before.webhook.clone()),
         body,
         &["format", "topics"],
@@ -124,15 +132,26 @@ pub fn write(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Re
 }
 
 pub fn delete(ctx: &mut Context<'_>, name: &str) -> Result<Plan, Error> {
+    Ok(Plan { txn: plan_removal(ctx, [name])?, reply: Reply::no_content() })
+}
+
+/// Removes receivers, with the messages that wait for them.
+pub(super) fn plan_removal<'n>(
+    ctx: &mut Context<'_>,
+    names: impl IntoIterator<Item = &'n str>,
+) -> Result<Txn, Error> {
     let mut settings = Settings::load(ctx.view, ctx.barrier)?;
-    match name {
-        ALERTS_WEBHOOK => settings.webhook = None,
-        REQUESTS_WEBHOOK => settings.request_webhook = None,
-        _ => drop(settings.named_receivers.remove(name)),
+    let mut txn = Txn::default();
+    for name in names {
+        match name {
+            ALERTS_WEBHOOK => settings.webhook = None,
+            REQUESTS_WEBHOOK => settings.request_webhook = None,
+            _ => drop(settings.named_receivers.remove(name)),
+        }
+        Queue(name).clear(ctx, &mut txn)?;
     }
-    let mut txn = settings.plan_save(ctx)?;
-    Queue(name).clear(ctx, &mut txn)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    txn.append(settings.plan_save(ctx)?);
+    Ok(txn)
 }
 
 /// The request that sends a test message.

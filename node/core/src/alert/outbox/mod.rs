@@ -11,6 +11,7 @@
 //! fails holds up no other.
 
 pub mod api;
+pub mod credential;
 pub mod findings;
 mod format;
 mod rejection;

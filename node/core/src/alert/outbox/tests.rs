@@ -1,3 +1,5 @@
+use conclave_kernel::credential::Maker;
+
 use super::findings::Scope;
 use super::*;
 use crate::testing::engines::Harness;
@@ -11,7 +13,7 @@ fn commit(harness: &mut Harness, plan: impl FnOnce(&mut Context<'_>) -> Result<O
 }
 
 fn add(harness: &mut Harness, name: &str, body: &Value) {
-    commit(harness, |ctx| Ok(Some(api::write(ctx, name, body.as_object().unwrap())?.txn)));
+    commit(harness, |ctx| Ok(Some(api::write(ctx, &Maker::default(), name, body.as_object().unwrap())?.txn)));
 }
 
 fn with_receiver() -> Harness {
@@ -153,7 +155,12 @@ fn a_notice_names_first_what_is_due_first() {
 fn a_retired_connector_is_warned_of() {
     let mut harness = with_receiver();
     for (url, warnings) in [("https://a.webhook.office.com/x", 1), ("https://a.logic.azure.com/x", 0)] {
-        let plan = api::write(&mut harness.context(), "teams", json!({ "url": url }).as_object().unwrap());
+        let plan = api::write(
+            &mut harness.context(),
+            &Maker::default(),
+            "teams",
+            json!({ "url": url }).as_object().unwrap(),
+        );
         assert_eq!(plan.unwrap().reply.warnings.len(), warnings, "{url}");
     }
 }

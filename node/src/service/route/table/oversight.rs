@@ -213,7 +213,7 @@ fn alert(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: A) -> Result<Plan
         let known = ENGINES.api_path(request.mounts, Read, typed);
         known.map_or_else(|| typed.to_owned(), |(_, path)| path)
     };
-    alert::api::handle(ctx, kind, request.captured, request.fields, &api_path)
+    alert::api::handle(ctx, &request.caller.maker(), kind, request.captured, request.fields, &api_path)
 }
 
 fn rate_limit(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: Q) -> Result<Plan, Error> {

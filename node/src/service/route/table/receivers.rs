@@ -34,7 +34,9 @@ pub(super) const ROUTES: &[Route] = &[
         .returns::<ReceiverStatus>()
         .sudo(),
     route(Sys, &[Write], PATH, "Have alerts, requests and findings sent to a chat or a webhook.")
-        .plan(Since(OUTBOX), |ctx, request| api::write(ctx, request.captured, request.fields))
+        .plan(Since(OUTBOX), |ctx, request| {
+            api::write(ctx, &request.caller.maker(), request.captured, request.fields)
+        })
         .unchecked_fields(&[WebhookRequest::FIELDS, api::ReceiverRequest::FIELDS])
         .returns::<WebhookKey>()
         .sudo(),

@@ -97,5 +97,5 @@ fn decide(ctx: &mut Context<'_>, request: &Permitted<'_>, verdict: Verdict<'_>) 
 }
 
 fn webhook(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: AlertRequest) -> Result<Plan, Error> {
-    handle_webhook(ctx, kind, REQUESTS_WEBHOOK, request.fields)
+    handle_webhook(ctx, &request.caller.maker(), kind, REQUESTS_WEBHOOK, request.fields)
 }
