@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use conclave_access::method::LoginMethods;
 use conclave_access::policy::Acl;
 use conclave_access::review::Review;
-use conclave_access::review::preview::Lookahead;
+use conclave_access::review::preview::{Lookahead, Preview};
 use conclave_kernel::backend::Replay;
 use conclave_kernel::backend::{RecordIndex, RecordTypes};
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -48,6 +48,10 @@ const BATCH_RECORDS_MAX: usize = if cfg!(test) { 7 } else { 50_000 };
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of the writes that a dry run keeps in memory.
 const DRY_RUN_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// Returns the writes that give the policies of the present state the paths that their secrets have in the
+/// restored state. The server supplies this function, because only projects know their names.
+pub type RestoredNamesFn = fn(&mut Context<'_>, &dyn View) -> Result<Txn, Error>;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Mode {
@@ -149,6 +153,7 @@ pub struct Merger {
     /// of its record.
     loosened: BTreeMap<String, Vec<u8>>,
     probes_of: Option<ProbesFn>,
+    restored_names: Option<RestoredNamesFn>,
     pending: Pending,
     /// Whether a dry run has dropped its pending writes because they grew too large.
     is_approximate: bool,
@@ -174,6 +179,7 @@ impl Merger {
             pinned: BTreeSet::new(),
             loosened: BTreeMap::new(),
             probes_of: None,
+            restored_names: None,
             pending: Pending::default(),
             is_approximate: false,
             report: Report::default(),
@@ -188,6 +194,12 @@ impl Merger {
     #[must_use]
     pub fn with_probes(self, probes_of: ProbesFn) -> Self {
         Self { probes_of: Some(probes_of), ..self }
+    }
+
+    /// Keeps the renames that the restore undoes out of the report of who gains access.
+    #[must_use]
+    pub fn with_restored_names(self, restored_names: RestoredNamesFn) -> Self {
+        Self { restored_names: Some(restored_names), ..self }
     }
 
     /// Queues the present records that have changed since they were merged, or all records if `changed` is
@@ -301,7 +313,13 @@ impl Merger {
 
         let root = Acl::root();
         let gate = self.gate(present, &root);
-        let report = gate.report(ctx, present.view, &restored).and_then(|mut report| {
+        let renames = match self.restored_names {
+            Some(plan) => plan(&mut on_view(ctx, present.view), &restored),
+            None => Ok(Txn::default()),
+        };
+        let report = renames.and_then(|renames| {
+            let mut report =
+                gate.report(ctx, &Preview::new(present.view, &renames.writes, None), &restored)?;
             if let Some(probes_of) = self.probes_of.filter(|_| !self.loosened.is_empty()) {
                 report.extend(gate.report_secrets(
                     &mut on_view(ctx, &restored),
@@ -320,7 +338,7 @@ impl Merger {
         });
 
         warnings.into_iter().for_each(|warning| self.report.warn(warning));
-        // Gains can be many, as after a rename. What needs a repair comes last, where a terminal still shows it.
+        // Gains can be many. What needs a repair comes last, where a terminal still shows it.
         self.report.warnings.sort_by_key(|warning| !warning.starts_with("Access is gained by"));
         Ok(())
     }

@@ -35,17 +35,29 @@ pub struct Draft<'a> {
     author: Requester<'a>,
     /// Whether deletion protection is ignored. Set for revocations, which nothing may hold up.
     pub(crate) ignores_protection: bool,
+    /// Whether new rules of generated policies may override a `deny`. Only an administrator may cause that.
+    pub(crate) may_lift_denials: bool,
     /// Warnings that are added to the response.
     pub warnings: Vec<String>,
 }
 
 impl<'a> Draft<'a> {
     pub fn new(types: RecordTypes, author: Requester<'a>) -> Self {
-        Self { txn: Txn::default(), types, author, ignores_protection: false, warnings: Vec::new() }
+        Self {
+            txn: Txn::default(),
+            types,
+            author,
+            ignores_protection: false,
+            may_lift_denials: true,
+            warnings: Vec::new(),
+        }
     }
 
     pub fn of(actor: &Actor<'a>) -> Self {
-        Self::new(actor.types, actor.caller.requester(""))
+        Self {
+            may_lift_denials: actor.is_administrator(),
+            ..Self::new(actor.types, actor.caller.requester(""))
+        }
     }
 
     /// Reads the state as it will be after the steps so far.

@@ -9,7 +9,7 @@ use conclave_access::policy::Right;
 use conclave_api::teams::{PreviewName, PreviewRequest};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Context, Error, Operation, Plan, Reply};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, format};
 use conclave_kv::folder::Folder;
 use conclave_kv::inheritance;
 use conclave_proto::log::Txn;
@@ -152,7 +152,8 @@ fn create(
     let person = actor.entity().filter(|_| project.role_of(actor.policies()).is_some());
     let created_by = person
         .map_or_else(|| actor.caller.requester("").name(), |entity| member::display_name(entity).to_owned());
-    let preview = Preview { parent: parent.fixed_name().to_owned(), expires_ms, created_by };
+    let is_confined = ctx.view.format() >= format::IDENTITIES;
+    let preview = Preview { parent: parent.fixed_name().to_owned(), expires_ms, created_by, is_confined };
     Ok(Environment { preview: Some(preview), ..project.new_environment(name) })
 }
 

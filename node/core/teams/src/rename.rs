@@ -62,7 +62,7 @@ pub fn rename(
     // The names are equal if the rename is already committed. Then only leftover contents are moved.
     if old != new {
         settings::check_unclaimed(ctx, mount, &new)?;
-        project::put(ctx, &mut draft, &project)?;
+        project::put_renamed(ctx, &mut draft, &project)?;
         draft.step(ctx, &project.path(), |ctx, mounts, txn| {
             moved::plan_safeguards(ctx, txn, mounts, &before, &project)
         })?;
@@ -134,7 +134,7 @@ fn move_contents(
 ) -> Result<(), Error> {
     for mut other in draft.read(ctx, |ctx| Project::all(ctx))? {
         if moved::follow_shares(mounts, &mut other) {
-            project::put(ctx, draft, &other)?;
+            project::put_renamed(ctx, draft, &other)?;
         }
     }
 
@@ -229,6 +229,11 @@ pub fn release_name(
         actor.require_administrator("release a former name of a project")?;
         vec![former.clone()]
     };
+
+    // Clients that still use the name would get whatever is put there next, without any approval.
+    if asked.environment && project.approves_changes(actor.mounts, &project.environment(former)?.name) {
+        actor.require_administrator("release a former name of an environment whose changes need approval")?;
+    }
 
     let open = request::open_ids(ctx, &project)?;
     let aliases =

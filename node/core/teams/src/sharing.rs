@@ -63,7 +63,7 @@ fn plan(
     txn.append(actor.mounts.token_mount().guarded_txn(ctx));
 
     let environment = project.environment(environment)?.name.as_str();
-    let mut change = ShareChange::new(actor, &project, environment, &asked.path, asked.remove)?;
+    let mut change = ShareChange::new(ctx, actor, &project, environment, &asked.path, asked.remove)?;
     // Programs written for release 0.4 know neither `force` nor the shares of keys.
     let (_, key) = change.shared.split();
     let force = asked.grounds.force.unwrap_or(key.is_none());

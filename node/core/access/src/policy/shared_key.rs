@@ -1,6 +1,9 @@
 //! The right to resolve one key of a secret through references: `read` on `sys/shared-keys/API_PATH#KEY`.
 //!
 //! No route has such a path. Only a rule that names it exactly counts, so that `sys/*` opens no secret.
+//!
+//! The services of a preview have `read` on `sys/inherited-keys/API_PATH` for the folder of its parent. That
+//! resolves any key, but only through current versions that somebody with more rights has written.
 
 use conclave_kernel::Operation;
 
@@ -9,6 +12,19 @@ use super::right::Right;
 use super::verdict::Verdict;
 
 const PREFIX: &str = "sys/shared-keys/";
+const INHERITANCE_PREFIX: &str = "sys/inherited-keys/";
+/// No reference can name this key, so only the right to inherit resolves it.
+pub const ANY_INHERITED: &str = "";
+
+/// Returns the path of the rule that lets a preview inherit from the secrets at `api_path`.
+pub fn inheritance_rule_path(api_path: &str) -> String {
+    format!("{INHERITANCE_PREFIX}{api_path}")
+}
+
+/// Returns the API path of the secrets in the result of [`inheritance_rule_path`].
+pub fn inherited_path(rule_path: &str) -> Option<&str> {
+    rule_path.strip_prefix(INHERITANCE_PREFIX)
+}
 
 /// Returns the path of the rule that shares `key` of the secret at `api_path`.
 pub fn rule_path(api_path: &str, key: &str) -> String {
@@ -21,13 +37,25 @@ pub fn split(rule_path: &str) -> Option<(&str, &str)> {
 }
 
 impl Acl {
-    /// Returns the rule that shares the key, unless any rule denies the secret.
+    /// Returns the rule that shares the key or lets the caller inherit it, unless any rule denies the secret.
     pub fn key_share(&self, api_path: &str, key: &str) -> Option<&Grant> {
+        let grant = self.named_key(api_path, key).or_else(|| self.inheritance(api_path))?;
+        (!self.denies(api_path, Operation::Read)).then_some(grant)
+    }
+
+    fn named_key(&self, api_path: &str, key: &str) -> Option<&Grant> {
         let right = Right::new(Operation::Read, rule_path(api_path, key));
         let grant = self.find(&right.path, Operation::Read)?;
         let is_named =
             grant.pattern.is_exact() && grant.sources.iter().any(|source| source.path == right.path);
-        (is_named && self.holds(&right) && !self.denies(api_path, Operation::Read)).then_some(grant)
+        (is_named && self.holds(&right)).then_some(grant)
+    }
+
+    fn inheritance(&self, api_path: &str) -> Option<&Grant> {
+        let right = Right::new(Operation::Read, inheritance_rule_path(api_path));
+        let grant = self.find(&right.path, Operation::Read)?;
+        let is_named = grant.sources.iter().any(|source| source.path.starts_with(INHERITANCE_PREFIX));
+        (is_named && self.holds(&right)).then_some(grant)
     }
 
     /// The API path and the key of each rule that may be a [`Acl::key_share`].

@@ -69,16 +69,25 @@ impl<'a> PathSet<'a> {
 /// Returns a pattern of paths that `own` denies, and that a more specific rule of `added` would open. Denials
 /// of the policy `default` do not count, because they are aimed at nobody in particular.
 pub fn lifted_denial(own: &Acl, added: &Acl) -> Option<String> {
+    further_lifted_denial(own, &Acl::default(), added)
+}
+
+/// Like [`lifted_denial`], but ignores the denials that a rule of `accepted` overrides already.
+pub fn further_lifted_denial(own: &Acl, accepted: &Acl, added: &Acl) -> Option<String> {
     let denies = |grant: &&Grant| {
         grant.sources.iter().any(|source| source.capabilities.denies() && &*source.policy != name::DEFAULT)
     };
-    own.grants().iter().filter(denies).find_map(|denial| {
-        added.grants().iter().filter(|grant| !grant.capabilities.denies()).find_map(|grant| {
+    let opened_by = |rules: &Acl, denial: &Grant| {
+        rules.grants().iter().filter(|grant| !grant.capabilities.denies()).find_map(|grant| {
             let paths = PathSet::of(&denial.pattern).intersection(&PathSet::of(&grant.pattern))?;
             let deciding = own.find(&paths.example(), Operation::Read).filter(denies)?;
             grant.outranks(deciding).then(|| paths.text())
         })
-    })
+    };
+    own.grants()
+        .iter()
+        .filter(denies)
+        .find_map(|denial| opened_by(added, denial).filter(|_| opened_by(accepted, denial).is_none()))
 }
 
 fn common<'a>(one: Part<'a>, other: Part<'a>) -> Option<Part<'a>> {

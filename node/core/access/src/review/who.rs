@@ -72,6 +72,7 @@ pub(super) fn may_matter(policy: &Policy, paths: &[String]) -> bool {
     policy.rules.iter().any(|rule| {
         let text = rule.path.text();
         let text = shared_key::split(text).map_or(text, |(secret, _)| secret);
+        let text = shared_key::inherited_path(text).unwrap_or(text);
         let head =
             text[..text.find(['+', '*', '{']).unwrap_or(text.len())].trim_end_matches('/').to_lowercase();
         paths.iter().any(|path| path.starts_with(&head))
@@ -123,7 +124,8 @@ fn row(
             has_conditions |= !verdict.is_allowed();
         } else if matches!(*verb, "read" | "read-replica") {
             let named = acl.named_keys().filter(|(path, _)| *path == right.path);
-            for share in named.filter_map(|(path, key)| verdict.key_share(path, key)) {
+            let inherited = (right.path.as_str(), shared_key::ANY_INHERITED);
+            for share in named.chain([inherited]).filter_map(|(path, key)| verdict.key_share(path, key)) {
                 push_new(&mut may, "read-key");
                 sources.extend(&share.sources);
             }

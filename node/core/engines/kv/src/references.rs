@@ -419,6 +419,7 @@ pub(crate) fn check_copy(
             let Target { mount, path, is_readable, .. } = match expansion::locate(ctx, &rights, reference) {
                 // The target's mount does not exist, but may be restored next.
                 Err(Error::Invalid(_)) => continue,
+                Ok(Target { is_inherited: true, .. }) => return Err(expansion::unreadable(reference.path)),
                 located => located?,
             };
             if is_readable

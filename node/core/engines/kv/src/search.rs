@@ -25,6 +25,7 @@ use crate::last_read::{self, HOUR_MS};
 use crate::references::{self, Rights};
 use crate::rights::Place;
 use crate::store::{Location, Secret};
+use crate::v2::value_authors::{self, WRITTEN, WRITTEN_ELSEWHERE};
 use crate::v2::{Meta, value};
 use crate::wiped::WipedValue;
 use crate::{rights, trashed};
@@ -276,53 +277,62 @@ impl<'a> Scope<'a> {
             let path = secret.shown();
             let mut reason =
                 secret.former_paths().iter().chain([&path]).find_map(|path| others.get(path).copied());
-            for number in secret.stored_versions() {
-                if secret
-                    .meta
-                    .as_ref()
-                    .and_then(|meta| meta.author(number))
-                    .is_some_and(|author| entity_ids.contains(&author.entity_id))
-                {
-                    reason.get_or_insert("has written it");
-                    written.extend(self.field_hashes(ctx, &secret, number)?);
+            let is_readable = self.may_read(&secret, &["data"]);
+            for number in versions_by(&secret, entity_ids) {
+                reason.get_or_insert(WRITTEN);
+                if is_readable {
+                    written.extend(field_hashes(ctx, &secret.read(ctx, number)?)?);
                 }
+            }
+            if reason.is_none() && is_readable {
+                reason = value_authors::reason_to_know(ctx, &secret, entity_ids)?;
             }
             known.extend(reason.map(|reason| (path, reason)));
             Ok(())
         })?;
+        written.extend(self.hashes_in_trash(ctx, entity_ids)?);
 
-        // A promoted or copied value has another author, so also look for the written values in all current
-        // versions.
+        // A value that a client has copied has another author, so also look for the written values in all
+        // current versions.
         self.each(ctx, |secret| {
             let Some(number) = secret.readable_version(ctx.now_ms).filter(|_| !written.is_empty()) else {
                 return Ok(());
             };
-            if self.field_hashes(ctx, &secret, number)?.iter().any(|hash| written.contains(hash)) {
-                known.entry(secret.shown()).or_insert("has written one of its values elsewhere");
+            if self.may_read(&secret, &["data"])
+                && field_hashes(ctx, &secret.read(ctx, number)?)?.iter().any(|hash| written.contains(hash))
+            {
+                known.entry(secret.shown()).or_insert(WRITTEN_ELSEWHERE);
             }
             Ok(())
         })?;
         Ok(known)
     }
 
-    /// Returns a keyed hash for each field of a version. Returns no hashes unless the caller may read the
-    /// secret, because a match confirms a guess. A short value's hash includes the field's name, so it
-    /// matches only under the same name.
-    fn field_hashes(
+    /// Returns the [`field_hashes`] of the versions that these entities wrote in secrets that are in the trash.
+    fn hashes_in_trash(
         &self,
         ctx: &Context<'_>,
-        secret: &Secret<'_>,
-        number: u64,
+        entity_ids: &BTreeSet<String>,
     ) -> Result<Vec<String>, Error> {
-        if !self.may_read(secret, &["data"]) {
-            return Ok(Vec::new());
+        let mut hashes = Vec::new();
+        for Location { mount, path } in self.locations() {
+            trashed::each(ctx, (mount, path.as_ref()), None, |path, entries| {
+                for entry in &entries {
+                    let secret = Secret::of_trash(ctx, mount, &path, &entry.value)?;
+                    let numbers = versions_by(&secret, entity_ids);
+                    if numbers.is_empty() || !self.may_read(&secret, &["data"]) {
+                        continue;
+                    }
+                    for (number, json) in entry.value.load(ctx, mount)?.versions {
+                        if numbers.contains(&number) {
+                            hashes.extend(field_hashes(ctx, &json)?);
+                        }
+                    }
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
         }
-        let fields = WipedValue::parse(&secret.value(ctx, &secret.details()?, number)?.json)?;
-        let hash = |(name, value): (&String, &Value)| {
-            let text = JsonText::of(value).into_bytes();
-            ctx.barrier.token_hash(&text) + if text.len() < 2 * PART_BYTES_MIN { name } else { "" }
-        };
-        Ok(fields.0.as_object().into_iter().flatten().map(hash).collect())
+        Ok(hashes)
     }
 
     /// Maps each former path of a moved secret to the present paths of the secrets that had it.
@@ -447,6 +457,26 @@ impl<'a> Scope<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the numbers of the stored versions that one of these entities has written.
+fn versions_by(secret: &Secret<'_>, entity_ids: &BTreeSet<String>) -> Vec<u64> {
+    let Some(meta) = &secret.meta else { return Vec::new() };
+    let is_theirs =
+        |number: &u64| meta.author(*number).is_some_and(|author| entity_ids.contains(&author.entity_id));
+    meta.stored_versions().filter(is_theirs).collect()
+}
+
+/// Returns a keyed hash for each field of a version. The caller must be allowed to read the secret, because a
+/// match confirms a guess. A short value's hash includes the field's name, so it matches only under the same
+/// name.
+fn field_hashes(ctx: &Context<'_>, json: &[u8]) -> Result<Vec<String>, Error> {
+    let fields = WipedValue::parse(json)?;
+    let hash = |(name, value): (&String, &Value)| {
+        let text = JsonText::of(value).into_bytes();
+        ctx.barrier.token_hash(&text) + if text.len() < 2 * PART_BYTES_MIN { name } else { "" }
+    };
+    Ok(fields.0.as_object().into_iter().flatten().map(hash).collect())
 }
 
 /// Whether `holds` accepts any string or number in `value`. The recursion is bounded by the depth that a

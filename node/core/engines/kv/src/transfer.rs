@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 use crate::references::Rights;
 use crate::rights::Place;
 use crate::store::{Location, Secret};
-use crate::v2::{self, Author, Meta, Slot, data, expansion};
+use crate::v2::{self, Author, Meta, Slot, data, expansion, value_authors};
 use crate::{last_read, rights};
 
 /// A batch ends after this many secrets, or with the secret that brings it to `BATCH_BYTES`.
@@ -206,7 +206,10 @@ impl<'a> Transfer<'a> {
             let path = match self.check(ctx, secret, &mut Vec::new())? {
                 Some(Step::Whole(path)) => path,
                 Some(Step::NextVersion(path, value)) => {
-                    let slot = Slot::load(ctx, self.target.mount, &path)?;
+                    let mut slot = Slot::load(ctx, self.target.mount, &path)?;
+                    let table = MountTable::load(ctx.view, ctx.barrier)?;
+                    slot.copied_authors =
+                        value_authors::of_keys(ctx, &table, secret, &value.fields(false)?.0)?;
                     txn.append(data::next_version(ctx, slot, &value, None, &author)?.0.txn);
                     secret.require(ctx, &mut txn)?;
                     (written, bytes) = (written + 1, bytes + value.json.len());

@@ -62,10 +62,12 @@ pub fn lower(
             project.services =
                 services.filter(|service| ServiceLogin::of(&project, service) != *login).collect();
         }
-        Grant::Share { environment, shared } => {
+        Grant::Share { environment, id } => {
             for one in project.environments.iter_mut().filter(|one| one.fixed_name() == environment) {
-                one.shared =
-                    one.shared.iter().filter(|own| one.as_granted(own) != *shared).cloned().collect();
+                // Earlier releases could give two shares the same ID.
+                while let Some(share) = one.shared.by_id(id) {
+                    one.shared.remove(&share.shared);
+                }
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::project::held::{self, Grant, Grants, ServiceLogin};
 use crate::project::ledger::{self, Entry};
 use crate::project::policies::{self, has_rule};
 use crate::project::team::Team;
-use crate::project::{self, Project, Role, emergency_rank, lockout, moved};
+use crate::project::{self, Project, Role, ShareId, emergency_rank, lockout, moved};
 
 pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     // The restore of a whole backup has no transaction of its own, and is no new decision about grants: its
@@ -328,17 +328,21 @@ fn narrow_policies(
 }
 
 /// Returns the project as if no environment were production, and each had all shares that the project has
-/// ever had.
+/// ever had, under all their paths.
 fn widest_form(mounts: &MountTable, project: &Project, entries: &[Entry]) -> Project {
+    let held = project.environments.iter().flat_map(|one| one.shared.all());
+    let mut paths = BTreeSet::new();
+    for share in held.chain(entries.iter().filter_map(Entry::last_share)) {
+        paths.extend(share.paths().flat_map(|shared| shared.moved(mounts).into_iter().chain([shared])));
+    }
+
     let mut widest = project.clone();
     for one in &mut widest.environments {
         one.production = false;
-        one.shared.extend(entries.iter().filter_map(|entry| match &entry.grant {
-            Grant::Share { shared, .. } => Some(shared.clone()),
-            _ => None,
-        }));
+        for shared in &paths {
+            one.shared.insert(ShareId::from(shared.clone()).into());
+        }
     }
-    moved::follow_shares(mounts, &mut widest);
     widest
 }
 

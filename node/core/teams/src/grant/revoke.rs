@@ -69,8 +69,8 @@ pub fn lockout_warnings(ctx: &Context<'_>, selection: &Selection) -> Result<Vec<
         for one in &project.environments {
             let mut lost = BTreeSet::new();
             for shared in &one.shared {
-                let grant =
-                    Grant::Share { environment: one.fixed_name().to_owned(), shared: one.as_granted(shared) };
+                let Some(share) = one.shared.at(shared) else { continue };
+                let grant = Grant::of_share(one, &share);
                 let last =
                     ledger::load(ctx, project.fixed_name(), &grant)?.and_then(|mut entry| entry.raises.pop());
                 if last.is_some_and(|raise| selection.is_maker(&raise.maker)) {

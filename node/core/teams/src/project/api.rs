@@ -168,9 +168,7 @@ pub fn write(
         rights.try_for_each(|right| actor.acl().require(&right))?;
         draft.warnings.extend(moved::release_used_names(ctx, actor.mounts, &mut project)?);
     }
-    draft.step(ctx, &project.path(), |ctx, mounts, txn| {
-        generated::plan_write(ctx, mounts, txn, &project, repairs)
-    })?;
+    generated::put_or_repair(ctx, &mut draft, &project, repairs)?;
     if let Some(names) = request.approve_changes.get()? {
         settings::require_environments(&project, &names)?;
         set_approvals(ctx, actor, &mut draft, &project, &names)?;

@@ -12,7 +12,7 @@ use serde_json::{Map, json};
 
 use super::policies::{self, has_rule};
 use super::record::{Project, Role};
-use super::{index, moved};
+use super::{index, moved, precedence};
 use crate::actor::Actor;
 use crate::draft::{Draft, append_planned};
 
@@ -27,7 +27,29 @@ pub fn begin<'a>(
     Ok((draft, project))
 }
 
+/// Writes a project. If its new rules override a `deny`, that takes an administrator.
 pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
+    put_or_repair(ctx, draft, project, false)
+}
+
+/// Like [`put`]. With `repairs`, it also overwrites the policies and groups that somebody else has changed.
+pub fn put_or_repair(
+    ctx: &mut Context<'_>,
+    draft: &mut Draft<'_>,
+    project: &Project,
+    repairs: bool,
+) -> Result<(), Error> {
+    let may_lift_denials = draft.may_lift_denials;
+    let warning = draft.step(ctx, &project.path(), |ctx, mounts, txn| {
+        plan_write(ctx, mounts, txn, project, repairs)?;
+        precedence::check_new_rules(ctx, mounts, txn, project, may_lift_denials)
+    })?;
+    draft.warnings.extend(warning);
+    Ok(())
+}
+
+/// Like [`put`], for a change of names. The caller must compare the rights at the old and the new paths.
+pub fn put_renamed(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
     draft.step(ctx, &project.path(), |ctx, mounts, txn| plan_write(ctx, mounts, txn, project, false))
 }
 

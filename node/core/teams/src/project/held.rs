@@ -10,7 +10,7 @@ use conclave_kernel::{Context, Error, MountTable};
 use serde::{Deserialize, Serialize};
 
 use crate::project::team::Team;
-use crate::project::{Project, Role, Service, ServiceMethod, Shared, member};
+use crate::project::{Environment, Project, Role, Service, ServiceMethod, Share, ShareId, member};
 
 /// Maximum number of members that are read from a role's group, which may have been filled outside the
 /// project.
@@ -19,10 +19,18 @@ const MEMBERS_MAX: usize = 100_000;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Grant {
-    Member { entity_id: String },
-    Group { group_id: String },
+    Member {
+        entity_id: String,
+    },
+    Group {
+        group_id: String,
+    },
     Service(ServiceLogin),
-    Share { environment: String, shared: Shared },
+    Share {
+        environment: String,
+        #[serde(rename = "shared")]
+        id: ShareId,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,10 +66,8 @@ pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
     for service in &project.services {
         grants.insert(Grant::Service(ServiceLogin::of(&project, service)), Role::Viewer);
     }
-    for one in project.environments {
-        for shared in one.shared.iter().map(|shared| one.as_granted(shared)) {
-            grants.insert(Grant::Share { environment: one.fixed_name().to_owned(), shared }, Role::Viewer);
-        }
+    for one in &project.environments {
+        grants.extend(one.shared.all().map(|share| (Grant::of_share(one, &share), Role::Viewer)));
     }
     Ok(grants)
 }
@@ -71,6 +77,13 @@ pub fn service(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option
     let Grant::Service(login) = grant else { return Ok(None) };
     let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else { return Ok(None) };
     Ok(project.services.iter().find(|service| ServiceLogin::of(&project, service) == *login).cloned())
+}
+
+/// Returns the share that a grant stands for, if the project lists it.
+pub fn share(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<Share>, Error> {
+    let Grant::Share { environment, id } = grant else { return Ok(None) };
+    let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else { return Ok(None) };
+    Ok(project.fixed_environment(environment).and_then(|one| one.shared.by_id(id)))
 }
 
 impl ServiceLogin {
@@ -98,6 +111,10 @@ impl ServiceLogin {
 }
 
 impl Grant {
+    pub fn of_share(environment: &Environment, share: &Share) -> Self {
+        Self::Share { environment: environment.fixed_name().to_owned(), id: share.id.clone() }
+    }
+
     /// Describes the grant for messages to people.
     pub fn describe(&self, ctx: &Context<'_>, project: &str, role: Role) -> Result<String, Error> {
         if let Some(team) = Team::of_scope(ctx, project)? {
@@ -132,10 +149,10 @@ impl Grant {
                     folder(parts.next().unwrap_or_default())
                 )
             }
-            Self::Share { environment, shared } => {
-                let present = find(environment)
-                    .and_then(|one| one.shared.iter().find(|own| one.as_granted(own) == *shared));
-                format!("{} shared with {}", present.unwrap_or(shared).shown(), folder(environment))
+            Self::Share { environment, id } => {
+                let present = find(environment).and_then(|one| one.shared.by_id(id));
+                let share = present.unwrap_or_else(|| id.clone().into());
+                format!("{} shared with {}", share.shared.shown(), folder(environment))
             }
         })
     }

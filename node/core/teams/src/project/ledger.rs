@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::held::{self, Grant};
 use super::team::Team;
-use crate::project::{Role, Service};
+use crate::project::{Role, Service, Share};
 
 #[derive(Serialize, Deserialize)]
 pub struct Entry {
@@ -28,6 +28,9 @@ pub struct Entry {
     pub raises: Vec<Raise>,
     /// The settings of a removed service, in case somebody restores its login role.
     pub service: Option<Service>,
+    /// The share as it was at the last decision about it. Release 0.5 drops the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    share: Option<Share>,
     changed_ms: u64,
 }
 
@@ -40,6 +43,12 @@ pub struct Raise {
 }
 
 impl Entry {
+    /// Returns the share as the ledger last saw it, or `None` if the grant is no share.
+    pub fn last_share(&self) -> Option<Share> {
+        let Grant::Share { id, .. } = &self.grant else { return None };
+        Some(self.share.clone().unwrap_or_else(|| id.clone().into()))
+    }
+
     /// Returns the role without the latest raises whose makers were revoked since. Such a revocation cannot
     /// have found a grant that was in the trash or in a backup.
     pub fn valid_role(&self, ctx: &Context<'_>) -> Result<Option<Role>, Error> {
@@ -65,6 +74,22 @@ pub fn load(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<En
         }
     }
     Ok(None)
+}
+
+/// Returns all entries of the project with this fixed name.
+pub fn of_project(ctx: &Context<'_>, project: &str) -> Result<Vec<Entry>, Error> {
+    let mut entries = Vec::new();
+    stored::each_below(
+        ctx.view,
+        ctx.barrier,
+        &ctx.barrier.key(Kind::Grant, [project]),
+        0,
+        |_, entry: Entry| {
+            entries.push(entry);
+            Ok(())
+        },
+    )?;
+    Ok(entries)
 }
 
 /// Returns the maker who raised a grant to `role`. Earlier releases did not record makers.
@@ -135,6 +160,10 @@ fn note(
             raises.retain(|raise| raise.from < from.min(role));
             raises.extend((from < role).then(|| Raise { from, maker: maker(), at_ms: ctx.now_ms }));
             let service = held::service(ctx, &project, grant)?;
+            let share = match from {
+                Some(_) => held::share(ctx, &project, grant)?,
+                None => held::share(&on_view(ctx, &preview), &project, grant)?,
+            };
             for grant in with_merged(ctx, grant)? {
                 let key = key(ctx, &project, &grant);
                 notes.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
@@ -144,6 +173,7 @@ fn note(
                     role,
                     raises: raises.clone(),
                     service: service.clone(),
+                    share: share.clone(),
                     changed_ms,
                 };
                 stored::put(ctx, &mut notes, &key, &project, &entry, 0)?;

@@ -3,6 +3,7 @@
 pub mod advice;
 pub mod api;
 pub mod audience;
+pub mod confinement;
 pub mod drift;
 pub mod empty;
 mod generated;
@@ -12,7 +13,7 @@ pub(crate) mod index;
 pub(crate) mod ledger;
 pub(crate) mod lockout;
 pub mod member;
-pub(crate) mod moved;
+pub mod moved;
 mod object;
 pub mod overwrite;
 pub(crate) mod policies;
@@ -22,15 +23,17 @@ mod record;
 mod service_record;
 pub(crate) mod settings;
 pub mod share;
+mod share_record;
 pub mod sponsor;
 pub mod team;
 #[cfg(test)]
 mod tests;
 pub mod unshared;
 
-pub(crate) use self::generated::{begin, put, put_narrower};
+pub(crate) use self::generated::{begin, put, put_narrower, put_renamed};
 pub(crate) use self::object::RECORD_TYPES;
 pub(crate) use self::policies::check_literal;
 pub use self::record::{Aliases, Environment, Preview, Project, Role, Shared, checked_name};
 pub use self::service_record::{Service, ServiceMethod};
 pub(crate) use self::settings::emergency_rank;
+pub use self::share_record::{Share, ShareId, Shares, Source};

@@ -3,12 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use conclave_access::policy::store;
+use conclave_access::policy::terms::Terms;
+use conclave_core::undo::on_view;
 use conclave_kernel::mount::is_at_or_below;
-use conclave_kernel::{Context, Error, MountTable};
+use conclave_kernel::{Context, Error, MountTable, View};
 use conclave_proto::log::Txn;
 
-use super::record::{Environment, Project, Shared};
+use super::record::Project;
 use super::settings::is_in_use;
+use super::{Share, policies};
 
 /// Maximum number of former folders in one mount. They are stored in the mount table.
 const FORMER_FOLDERS_MAX: usize = 1_024;
@@ -115,28 +119,59 @@ pub fn plan_safeguards(
 pub fn follow_shares(mounts: &MountTable, project: &mut Project) -> bool {
     let mut has_moved = false;
     for one in &mut project.environments {
-        for shared in one.shared.clone() {
-            let (secret, key) = shared.path.split_at(shared.path.find('#').unwrap_or(shared.path.len()));
-            let Some(path) = mounts.find(&shared.mount).and_then(|mount| mount.moved_to(secret)) else {
-                continue;
-            };
-
-            let moved = Shared { mount: shared.mount.clone(), path: path + key };
-            one.shared.remove(&shared);
-            let granted = one.granted_paths.remove(&shared.shown()).unwrap_or(shared.path);
-            one.granted_paths.insert(moved.shown(), granted);
-            one.shared.insert(moved);
-            has_moved = true;
+        for Share { shared, .. } in Vec::from_iter(one.shared.all()) {
+            if let Some(moved) = shared.moved(mounts) {
+                one.shared.rename(&shared, moved);
+                has_moved = true;
+            }
         }
     }
     has_moved
 }
 
-impl Environment {
-    /// Returns a share under the path by which the ledger knows it, so that a rename neither withdraws the
-    /// share nor grants it anew.
-    pub(crate) fn as_granted(&self, shared: &Shared) -> Shared {
-        let path = self.granted_paths.get(&shared.shown()).unwrap_or(&shared.path);
-        Shared { mount: shared.mount.clone(), path: path.clone() }
+/// Returns the writes that give the generated policies of the present state the paths that projects and
+/// shared keys have in `restored`. Rights are compared with the result, because a secret that only gets its
+/// earlier name back is no gain for its readers.
+pub fn plan_restored_names(ctx: &mut Context<'_>, restored: &dyn View) -> Result<Txn, Error> {
+    let mut txn = Txn::default();
+    for present in Project::all(ctx)? {
+        let earlier = Project::find_fixed(&on_view(ctx, restored), present.fixed_name())?;
+        let Some(earlier) = earlier.filter(|earlier| earlier.value.id == present.id) else { continue };
+        let renamed = with_names_of(present.clone(), &earlier.value);
+        if renamed == present {
+            continue;
+        }
+
+        // A policy that was edited is compared as it is.
+        let generated = policies::of(&present);
+        for (name, text) in policies::of(&renamed) {
+            if store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)?.as_ref() == generated.get(&name) {
+                txn.append(store::plan_write(ctx, &name, &text, &Terms::default())?.1);
+            }
+        }
     }
+    Ok(txn)
+}
+
+/// Returns `project` with the names that it, its environments and its shares have in `other`.
+fn with_names_of(mut project: Project, other: &Project) -> Project {
+    project.name.clone_from(&other.name);
+    project.aliases.clone_from(&other.aliases);
+    for one in &mut project.environments {
+        let Some(named) = other.fixed_environment(one.fixed_name()) else { continue };
+        for service in project.services.iter_mut().filter(|service| service.environment == one.name) {
+            service.environment.clone_from(&named.name);
+        }
+        one.name.clone_from(&named.name);
+        one.aliases.clone_from(&named.aliases);
+        for share in std::mem::take(&mut one.shared).all() {
+            one.shared.insert(named.shared.by_id(&share.id).unwrap_or(share));
+        }
+    }
+
+    // An environment that `other` lacks may have taken a released name, and must not hide the first owner.
+    project.environments.retain(|one| {
+        other.fixed_environment(one.fixed_name()).is_some() || other.environment(&one.name).is_err()
+    });
+    project
 }

@@ -6,7 +6,7 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack};
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, MountTable};
 
 use super::record::Project;
 use super::{generated, index, moved, settings};
@@ -35,7 +35,9 @@ const PROJECT: ObjectType = ObjectType {
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut project: Project = earlier.parse()?;
-    if let Some(present) = earlier.present::<Project>(ctx)? {
+    let present = earlier.present::<Project>(ctx)?;
+    let mut warnings = follow_shares(ctx, earlier.mounts, &mut project, present.as_ref())?;
+    if let Some(present) = present {
         project = with_present_names(project, present)?;
     }
 
@@ -45,14 +47,43 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             project.aliases.former_names.retain(|former| *former != name);
         }
     }
-    let warnings = moved::release_used_names(ctx, earlier.mounts, &mut project)?;
-    moved::follow_shares(earlier.mounts, &mut project);
+    warnings.extend(moved::release_used_names(ctx, earlier.mounts, &mut project)?);
 
     // The caller also needs the rights to write the policies and groups. A maintainer may write the project,
     // but must not get back what an administrator has removed from it.
     let mut plan = PutBack { also_writes: generated::paths(&project), warnings, ..PutBack::default() };
     generated::plan_write(ctx, earlier.mounts, &mut plan.txn, &project, true)?;
     Ok(plan)
+}
+
+/// Gives the shares of an earlier form of a project the present paths of their secrets and keys. Returns a
+/// warning for each share that is left out, because its present path is not known.
+fn follow_shares(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    earlier: &mut Project,
+    present: Option<&Project>,
+) -> Result<Vec<String>, Error> {
+    let mut warnings = Vec::new();
+    for one in &mut earlier.environments {
+        let now = present.and_then(|present| present.fixed_environment(one.fixed_name()));
+        let held = now.map(|now| now.shared.clone()).unwrap_or_default();
+        for share in std::mem::take(&mut one.shared).all() {
+            let stored_path = share.shared.shown();
+            if let Some(same) = held.by_id(&share.id) {
+                one.shared.insert(same);
+            } else if let Some(share) = share.with_present_path(ctx, mounts)? {
+                one.shared.insert(held.at(&share.shared).unwrap_or(share));
+            } else {
+                warnings.push(format!(
+                    "The share of {stored_path} with {} does not come back, since a name in that path was released. \
+                     If it is needed, share the present path with 'conclave project share'",
+                    one.name
+                ));
+            }
+        }
+    }
+    Ok(warnings)
 }
 
 /// Returns the earlier settings, with the identity, names, previews and services that the project has now.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use conclave_access::policy::shared_key;
 use conclave_kernel::Error;
 
 use super::record::{Environment, Project, Role};
@@ -87,10 +88,25 @@ fn of_role(project: &Project, role: Role) -> String {
 
 fn of_reader(project: &Project, environment: &Environment) -> String {
     let mut rules = Rules::new(project);
-    for one in with_previews(project, environment).chain(project.parent(environment)) {
+    for one in with_previews(project, environment) {
         rules.allow_names(one);
         rules.allow_values(one);
         rules.allow_secrets(one, "consumers", "update");
+    }
+
+    if let Some(parent) = project.parent(environment) {
+        if environment.preview.as_ref().is_some_and(|preview| preview.is_confined) {
+            rules.allow_folder(
+                &shared_key::inheritance_rule_path(&format!("{}data/", project.mount)),
+                parent,
+                "read",
+            );
+            rules.allow_shares(parent);
+        } else {
+            rules.allow_names(parent);
+            rules.allow_values(parent);
+        }
+        rules.allow_secrets(parent, "consumers", "update");
     }
     rules.text()
 }
@@ -160,6 +176,10 @@ impl<'a> Rules<'a> {
 
     fn allow_values(&mut self, environment: &Environment) {
         self.allow_secrets(environment, "data", "read");
+        self.allow_shares(environment);
+    }
+
+    fn allow_shares(&mut self, environment: &Environment) {
         for shared in &environment.shared {
             self.allow(shared.pattern(), "read");
         }

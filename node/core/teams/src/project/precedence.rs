@@ -1,14 +1,20 @@
 //! A project's rules are specific, so they override a person's broader rules, such as a `deny` or an
 //! administrator's rights. Only an administrator may cause that.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use conclave_access::identity::ResolvedEntity;
-use conclave_access::policy::{Acl, Subject, store};
+use conclave_access::policy::{Acl, Named, Policy, Subject, store};
+use conclave_access::review::preview::Preview;
+use conclave_access::review::principal::{Principal, PrincipalKind};
 use conclave_access::review::{Review, lock_out, overlap};
-use conclave_kernel::{Context, Error};
+use conclave_core::undo::on_view;
+use conclave_kernel::{Context, Error, MountTable};
 use conclave_logins::METHODS;
+use conclave_proto::log::Txn;
 
+use super::policies;
 use super::record::Project;
 use crate::actor::Actor;
 
@@ -64,4 +70,159 @@ pub fn check_access(
     Err(Error::refused(format!(
         "permission denied: a policy denies you {paths}, and no request can lift that. Ask an administrator"
     )))
+}
+
+/// A generated policy that gets new rules.
+struct Widened {
+    name: String,
+    /// The rules whose effect on denials is not judged again.
+    accepted: Acl,
+    added: Acl,
+}
+
+impl Widened {
+    fn lifted_denial(&self, own: &Acl) -> Option<String> {
+        overlap::further_lifted_denial(own, &self.accepted, &self.added)
+    }
+}
+
+/// Checks whether the rules that `txn` adds to a project's policies override a `deny` of somebody who has such
+/// a policy. If so, returns a warning with `may_lift_denials`, and refuses without it.
+pub(super) fn check_new_rules(
+    ctx: &mut Context<'_>,
+    mounts: &MountTable,
+    txn: &Txn,
+    project: &Project,
+    may_lift_denials: bool,
+) -> Result<Option<String>, Error> {
+    let Some(before) = Project::find_fixed(ctx, project.fixed_name())? else { return Ok(None) };
+    let shares_secret = shares_whole_secret(&before.value, project);
+    let widened = widened_policies(ctx, &before.value, project, shares_secret)?;
+    let denying = denying_policies(ctx, &widened)?;
+    if denying.is_empty() {
+        return Ok(None);
+    }
+
+    // A search of all tokens is too slow for previews, which jobs create at each push.
+    let kinds: &[_] = if shares_secret { &PrincipalKind::ALL } else { &PrincipalKind::NAMED };
+    let after = Preview::new(ctx.view, &txn.writes, None);
+    let Some(paths) = find_lifted_denial(&on_view(ctx, &after), mounts, kinds, &widened, &denying)? else {
+        return Ok(None);
+    };
+
+    let problem = format!("a member or service of {} is denied {paths}", project.name);
+    if may_lift_denials {
+        return Ok(Some(format!(
+            "By another policy, {problem}. The new rules are more specific, and lift that"
+        )));
+    }
+    Err(Error::refused(format!(
+        "permission denied: only an administrator can do this, since {problem}, and this would lift that"
+    )))
+}
+
+/// Whether `after` has a share of a whole secret or folder that `before` lacks.
+fn shares_whole_secret(before: &Project, after: &Project) -> bool {
+    after.environments.iter().any(|one| {
+        let earlier = before.fixed_environment(one.fixed_name());
+        let mut whole = one.shared.iter().filter(|shared| shared.split().1.is_none());
+        whole.any(|shared| earlier.is_none_or(|earlier| !earlier.shared.contains(shared)))
+    })
+}
+
+/// Returns the existing policies that get new rules. A denial that a policy overrides already, such as one of
+/// `secret/*`, does not hold up more rules for the project's own folder. A shared secret is judged in any case.
+fn widened_policies(
+    ctx: &Context<'_>,
+    before: &Project,
+    after: &Project,
+    shares_secret: bool,
+) -> Result<Vec<Widened>, Error> {
+    let earlier = policies::of(before);
+    let mut widened = Vec::new();
+    for (name, text) in policies::of(after) {
+        let Some(old) = earlier.get(&name).filter(|old| **old != text) else { continue };
+        let known = BTreeSet::from_iter(old.lines());
+        let added = Vec::from_iter(text.lines().filter(|rule| !known.contains(rule))).join("\n");
+        if added.is_empty() {
+            continue;
+        }
+
+        let accepted =
+            if shares_secret { Acl::default() } else { compile(ctx, &[&name], &Subject::default())? };
+        let policy = Policy::parse(&added)
+            .map_err(|error| Error::invalid(format!("failed to parse policy: {error}")))?;
+        let named = Named { name: name.as_str().into(), policy: Arc::new(policy), expires_ms: None };
+        let added = Acl::compile(&[named], &Subject::default(), ctx.now_ms)?;
+        widened.push(Widened { name, accepted, added });
+    }
+    Ok(widened)
+}
+
+/// Returns the names of the policies with a denial that the new rules could override. Usually there is none,
+/// and then nobody's rights need to be looked at.
+fn denying_policies(ctx: &Context<'_>, widened: &[Widened]) -> Result<BTreeSet<String>, Error> {
+    let mut denying = BTreeSet::new();
+    if widened.is_empty() {
+        return Ok(denying);
+    }
+
+    for name in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
+        if name.starts_with("project.") {
+            continue;
+        }
+        let own = compile(ctx, &[&name], &Subject::default())?;
+        let has_template = own.void().iter().any(|source| source.capabilities.denies());
+        if has_template || widened.iter().any(|one| one.lifted_denial(&own).is_some()) {
+            denying.insert(name);
+        }
+    }
+    Ok(denying)
+}
+
+/// Returns paths that some principal is denied, and that the new rules of one of its policies would open.
+fn find_lifted_denial(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    kinds: &[PrincipalKind],
+    widened: &[Widened],
+    denying: &BTreeSet<String>,
+) -> Result<Option<String>, Error> {
+    let judge = |principal: &Principal| {
+        let mut held = principal.policies();
+        let timed = principal.identity.iter().flat_map(|identity| &identity.timed);
+        held.extend(timed.filter(|access| ctx.now_ms < access.ends_ms).map(|access| access.policy.as_str()));
+        let widening = Vec::from_iter(widened.iter().filter(|one| held.contains(one.name.as_str())));
+        if principal.is_disabled() || widening.is_empty() || held.iter().all(|name| !denying.contains(*name))
+        {
+            return Ok(None);
+        }
+
+        let others = Vec::from_iter(held.into_iter().filter(|name| !name.starts_with("project.")));
+        let subject = principal.identity.as_ref().map(|identity| &identity.subject);
+        let own = compile(ctx, &others, subject.unwrap_or(&Subject::default()))?;
+        Ok::<_, Error>(widening.iter().find_map(|one| one.lifted_denial(&own)))
+    };
+    let matters = |name: &&str| denying.contains(*name) || widened.iter().any(|one| one.name == *name);
+
+    let review = Review { acl: &Acl::root(), mounts, methods: METHODS };
+    let mut found = None;
+    review.each_principal(ctx, kinds, &mut |principal: Principal| {
+        if found.is_some() {
+            return Ok(());
+        }
+        found = judge(&principal)?;
+
+        // One of the two policies may come from a role that the entity logs in with.
+        if principal.kind == PrincipalKind::Entity
+            && principal.policies().iter().any(matters)
+            && let Some(identity) = &principal.identity
+        {
+            for login in review.logins_of(ctx, identity, &mut Vec::new())? {
+                found = found.take().or(judge(&login)?);
+            }
+        }
+        Ok(())
+    })?;
+    Ok(found)
 }

@@ -3,8 +3,6 @@
 //! Generated names join their parts with dots, which no part can contain, so the names of two projects never
 //! collide. A rename does not change generated names, because tokens, workflows and manifests contain them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
@@ -12,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::index;
 use super::service_record::Service;
+use super::share_record::Shares;
 
 /// Longest name of a project, environment or service, in bytes.
 const NAME_BYTES_MAX: usize = 48;
@@ -71,10 +70,8 @@ pub struct Environment {
     pub aliases: Aliases,
     pub production: bool,
     /// Secrets elsewhere that all readers of this environment may read too.
-    pub shared: BTreeSet<Shared>,
-    /// For each share whose secret has moved with a rename, the path by which the ledger knows the share.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub granted_paths: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub shared: Shares,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<Preview>,
 }
@@ -97,6 +94,10 @@ pub struct Preview {
     pub parent: String,
     pub expires_ms: u64,
     pub created_by: String,
+    /// Whether the preview's own services read only what it inherits, and not all of its parent. Since format
+    /// 10.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confined: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -124,7 +125,7 @@ impl Environment {
         self.aliases.fixed_name.as_deref().unwrap_or(&self.name)
     }
 
-    fn has_name(&self, name: &str) -> bool {
+    pub(super) fn has_name(&self, name: &str) -> bool {
         self.name == name || self.aliases.former_names.iter().any(|former| former == name)
     }
 }

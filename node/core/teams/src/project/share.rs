@@ -15,7 +15,7 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Environment, Project, Role, Shared};
-use super::{generated, lockout, policies, unshared};
+use super::{Share, Source, generated, lockout, policies, unshared};
 use crate::actor::Actor;
 use crate::draft::append_planned;
 
@@ -47,7 +47,7 @@ fn split_key(typed: &str) -> (&str, Option<&str>) {
 }
 
 /// Rewrites a share, as people type it, with the present names of renamed projects and environments.
-pub(crate) fn present(table: &MountTable, typed: &str) -> String {
+fn present(table: &MountTable, typed: &str) -> String {
     let (path, _) = split_key(typed);
     table.moved_to(path).map_or_else(|| typed.to_owned(), |moved| moved + &typed[path.len()..])
 }
@@ -61,10 +61,17 @@ pub struct ShareChange {
     #[serde(default)]
     pub is_forced: bool,
     is_by_administrator: bool,
+    /// Lets a pending request follow its secret. Release 0.5 drops the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source: Option<Source>,
+    /// The share of a renamed key, which gets the path `shared` instead of a new share being granted.
+    #[serde(skip)]
+    renames: Option<Shared>,
 }
 
 impl ShareChange {
     pub(crate) fn new(
+        ctx: &Context<'_>,
         actor: &Actor<'_>,
         project: &Project,
         environment: &str,
@@ -86,11 +93,22 @@ impl ShareChange {
             shared_at(&Location::find(actor.mounts, path)?, path.ends_with('/'), key)?
         };
         Ok(Self {
+            source: Source::of(ctx, &shared)?,
+            renames: None,
             shared,
             removes,
             is_forced: false,
             is_by_administrator: actor.require_administrator("share").is_ok(),
         })
+    }
+
+    /// Updates a stored change to the present path of its secret.
+    pub(crate) fn follow_moves(&mut self, ctx: &Context<'_>) -> Result<(), Error> {
+        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+        if let Some(present) = self.shared.follow(ctx, &mounts, self.source.as_ref())? {
+            self.shared = present;
+        }
+        Ok(())
     }
 
     /// Plans the change. `author_policies` are the present policies of the person who asked for it. They
@@ -103,6 +121,7 @@ impl ShareChange {
         author_policies: impl Iterator<Item = &'p str>,
     ) -> Result<Plan, Error> {
         let (mut draft, mut project) = generated::begin(ctx, actor, project)?;
+        draft.may_lift_denials |= self.is_by_administrator;
         let mut changed = project.environment(environment)?.clone();
         let typed = self.shared.shown();
         if self.removes {
@@ -142,7 +161,12 @@ impl ShareChange {
             }
             draft.warnings.extend(unguarded_warning(actor.mounts, &project, environment, &self.shared));
 
-            changed.shared.insert(self.shared.clone());
+            if let Some(old) = &self.renames {
+                changed.shared.rename(old, self.shared.clone());
+            } else {
+                let share = Share::grant(ctx, actor.mounts, (&project, &changed), &self.shared)?;
+                changed.shared.insert(share);
+            }
             if key.is_some()
                 && let Some(whole) = changed.shared.iter().find(|one| one.covers(&secret))
             {
@@ -226,7 +250,7 @@ impl ShareChange {
 }
 
 /// Updates the shares of a renamed key, wherever the caller could do so by hand without approval. Returns
-/// each receiving `PROJECT/ENV`, and whether its share was updated.
+/// each receiving `PROJECT/ENV`, and whether its share was updated. A share keeps its ID and its maker.
 pub(super) fn follow_rename(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -237,24 +261,15 @@ pub(super) fn follow_rename(
     let mut receivers = Vec::new();
     for project in Project::all(ctx)? {
         for Environment { name, shared, .. } in &project.environments {
-            if shared.iter().all(|one| one.shown() != old) {
-                continue;
-            }
+            let Some(renamed) = shared.iter().find(|one| one.shown() == old) else { continue };
 
             let right = Right::new(Operation::Write, format!("{}/shared/{name}", project.path()));
             let replace = |ctx: &mut Context<'_>| {
-                let mut both = Txn::default();
-                for (typed, removes) in [(&old, true), (&new, false)] {
-                    // Forcing is safe here, because the rename as a whole is checked for lockouts.
-                    let change = ShareChange {
-                        is_forced: true,
-                        ..ShareChange::new(actor, &project, name, typed, removes)?
-                    };
-                    append_planned(ctx, &mut both, |ctx| {
-                        Ok(change.plan(ctx, actor, (&project.name, name), actor.policies())?.txn)
-                    })?;
-                }
-                Ok(both)
+                let change = ShareChange {
+                    renames: Some(renamed.clone()),
+                    ..ShareChange::new(ctx, actor, &project, name, &new, false)?
+                };
+                Ok(change.plan(ctx, actor, (&project.name, name), actor.policies())?.txn)
             };
 
             let is_allowed = actor.acl().holds(&right) && !project.approves_changes(actor.mounts, name);

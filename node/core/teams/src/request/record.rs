@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::actor::Actor;
 use crate::project::Project;
-use crate::project::share::{self, ShareChange};
+use crate::project::share::ShareChange;
 
 /// How long a request waits for a decision.
 const PENDING_MS: u64 = 7 * DAY_MS;
@@ -125,10 +125,9 @@ impl Request {
             self.environment.clone_from(&environment.name);
         }
         if self.is_pending(ctx.now_ms)
-            && let Subject::Share(ShareChange { shared, .. }) = &mut self.subject
+            && let Subject::Share(change) = &mut self.subject
         {
-            let mut present = share::present(&MountTable::load(ctx.view, ctx.barrier)?, &shared.shown());
-            shared.path = present.split_off(shared.mount.len());
+            change.follow_moves(ctx)?;
         }
         Ok(self)
     }

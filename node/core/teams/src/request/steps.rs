@@ -262,7 +262,9 @@ pub fn decide(
                     let mut change = change.clone();
                     change.is_forced |= force;
                     let policies = requester.policies.iter().map(String::as_str);
-                    txn.append(change.plan(ctx, actor, (&project.name, &request.environment), policies)?.txn);
+                    let plan = change.plan(ctx, actor, (&project.name, &request.environment), policies)?;
+                    txn.append(plan.txn);
+                    warnings.extend(plan.reply.warnings);
                     crate::grant::track(ctx, &mut txn, || request.maker.clone())?;
                     request.written_state = State::Applied;
                 }

@@ -30,7 +30,7 @@ pub use self::admission::finding;
 use self::instructions::Instructions;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
-use crate::project::{self, Project, Service, ServiceMethod, checked_name};
+use crate::project::{self, Project, Service, ServiceMethod, checked_name, confinement};
 
 /// Maximum number of services in one project.
 const SERVICES_MAX: usize = 256;
@@ -114,6 +114,7 @@ impl ServiceRequest<'_> {
             (_, role) => draft.login_method(ctx, Write, &path, &role)?,
         };
 
+        draft.warnings.extend(confinement::before_new_service(ctx, &mut project, self.environment)?);
         project.services.push(service);
         project.services.sort_by(|one, other| one.name.cmp(&other.name));
         project::put(ctx, &mut draft, &project)?;

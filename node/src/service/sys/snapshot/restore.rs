@@ -336,7 +336,11 @@ impl Job {
         let caller = Some(self.caller.clone());
         let now_ms = self.cluster.optimistic_now(|_, now_ms| now_ms);
         let new = |ctx: &mut Context<'_>| Merger::new(ctx, RECORD_TYPES, METHODS, self.mode, caller);
-        Ok(self.cluster.plan_on(restored, now_ms, &unsealed.barrier, new)?.with_probes(plan::probes_of))
+        Ok(self
+            .cluster
+            .plan_on(restored, now_ms, &unsealed.barrier, new)?
+            .with_probes(plan::probes_of)
+            .with_restored_names(conclave_teams::project::moved::plan_restored_names))
     }
 
     /// Runs the merge without committing it, for a dry run. Blocks the thread.

@@ -25,7 +25,7 @@ use crate::store::{Location, Secret};
 use crate::transfer::is_client_encrypted;
 use crate::v2::expansion::{self, Origin};
 use crate::v2::value::Value;
-use crate::v2::{envelope, rotation, whole};
+use crate::v2::{envelope, rotation, value_authors, whole};
 use crate::wiped::WipedValue;
 
 const SECRETS_MAX: usize = 100;
@@ -315,6 +315,7 @@ impl Drafter<'_> {
         let new = read_plain(ctx, found, version)?;
         let origin = Origin { mount: source.mount, path: &path, is_current: true };
         let mut offered = self.with_inherited(ctx, origin, &new)?;
+        edit.authors = value_authors::of_keys(ctx, self.table, found, &offered.0)?;
         let present = WipedValue::parse(&old.json)?;
         if new.has_references {
             edit.promoted_references = self.map_references(ctx, source, &mut offered.0)?;
@@ -329,6 +330,7 @@ impl Drafter<'_> {
             keys.as_ref().is_none_or(|keys| keys.contains(*key))
                 && !(self.is_missing_only && present.contains_key(key))
         });
+        edit.authors.retain(|key, _| chosen.contains_key(key.as_str()));
 
         let replaces_all =
             chosen.len() == offered.len() && present.keys().all(|key| chosen.contains_key(key));

@@ -29,6 +29,7 @@ pub use self::rename::{Followed, RenamedKey};
 use crate::references::{self, Rights};
 use crate::rights::{self, Place};
 use crate::v2::expansion;
+use crate::v2::value_authors::KeyAuthors;
 use crate::v2::{self, Author, Meta, Slot, data, rotation, versions};
 use crate::wiped::WipedValue;
 use crate::{path_to_change, reference_syntax, unguarded, whole};
@@ -100,6 +101,9 @@ struct Edit {
     names_base: bool,
     /// The secret that a promotion takes its values from.
     source: Option<TargetRead>,
+    /// The authors of the promoted values. They are stored, because the source may be gone at the approval.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    authors: KeyAuthors,
     /// The version to roll back to, or to destroy.
     version: Option<u64>,
     /// Whether this is a rollback of only the edit's keys. Since format 9.
@@ -457,6 +461,7 @@ impl Proposal {
                     let mut slot = Slot::load(ctx, mount, &path)?;
                     slot.keeps_all_versions = self.is_emergency;
                     slot.is_project_change = true;
+                    slot.copied_authors.clone_from(&edit.authors);
                     slot.meta.as_ref().map_or(Ok(()), Meta::check_not_deleted)?;
                     edit.base = Base::of(slot.meta.as_ref(), ctx.now_ms);
                     let value = edit.result(ctx, rights.table, &slot, &self.mount)?;
@@ -485,7 +490,8 @@ impl Proposal {
         let preview = Preview::new(ctx.view, &txn.writes, None);
         for (edit, path, mut value) in written {
             let after = Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
-            let targets = expansion::check_write(&after, Some(rights), (mount, &path), &mut value)?;
+            let used = expansion::check_references(&after, Some(rights), (mount, &path), &mut value)?;
+            let targets = used.check_inherited(ctx, Some(rights), (mount, &path))?;
             edit.targets = targets.0.iter().map(|target| target.path.clone()).collect();
             edit.target_keys = targets.0.into_iter().map(|target| (target.path, target.keys)).collect();
             unguarded::refuse_new(ctx, rights, &[mount.path(), &edit.path].concat(), &edit.targets)?;

@@ -15,7 +15,7 @@ use super::details::VersionDetails;
 use super::expansion::{self, Origin, Targets};
 use super::meta::{Meta, VersionJson};
 use super::value::Value;
-use super::{Author, Slot, envelope};
+use super::{Author, Slot, envelope, value_authors};
 use crate::{records, reference_syntax};
 
 /// Estimated size of a read's response without the secret, in bytes. Custom metadata can make it larger.
@@ -264,6 +264,7 @@ pub(crate) fn next_version(
         meta.note_references(&value.json)?;
     }
     let dropped = meta.prune(slot.versions_to_keep(context, &meta, value.json.len())?);
+    value_authors::note(context, &slot, &mut meta, (&value.json, author), &dropped)?;
     meta.set_author(number, author);
 
     let mut txn = slot.txn(context)?;

@@ -5,8 +5,10 @@
 //! key that they use. The reads of all APIs, and all writes, go through this module.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use conclave_access::policy::shared_key::ANY_INHERITED;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::read_rights::{self, ReadRights, TargetRead};
 use conclave_kernel::json_text::JsonText;
@@ -79,7 +81,7 @@ pub(crate) fn read(
     }
 
     let rights = rights.ok_or(Error::Denied)?;
-    let (json, targets) = expand(ctx, rights, origin, WipedValue::parse(&value.json)?)?;
+    let (json, Used { targets, .. }) = expand(ctx, rights, origin, WipedValue::parse(&value.json)?)?;
     for (mount, path) in targets.0.iter().filter_map(|target| rights.mounts().resolve(&target.path)) {
         rights.note_read(ctx, mount, path);
     }
@@ -95,9 +97,68 @@ pub(crate) fn read(
 pub(crate) fn check_write(
     ctx: &Context<'_>,
     rights: Option<&dyn ReadRights>,
-    (mount, path): (&Mount, &SecretPath),
+    place: (&Mount, &SecretPath),
     value: &mut Value,
 ) -> Result<Targets, Error> {
+    check_references(ctx, rights, place, value)?.check_inherited(ctx, rights, place)
+}
+
+/// The path and the name of each key that only the right to inherit has resolved.
+type InheritedKeys = BTreeSet<(String, String)>;
+
+/// The result of expanding a version.
+#[derive(Default)]
+pub(crate) struct Used {
+    targets: Targets,
+    inherited: InheritedKeys,
+}
+
+impl Used {
+    /// The second half of [`check_write`], on the state before the write. A writer who may only inherit must
+    /// not reach a key that the current version hides, overrides or does not refer to.
+    pub(crate) fn check_inherited(
+        self,
+        ctx: &Context<'_>,
+        rights: Option<&dyn ReadRights>,
+        (mount, path): (&Mount, &SecretPath),
+    ) -> Result<Targets, Error> {
+        if self.inherited.is_empty() {
+            return Ok(self.targets);
+        }
+
+        let mut known = InheritedKeys::new();
+        let slot = Slot::load(ctx, mount, path)?;
+        if let Some(meta) = &slot.meta
+            && let Some(number) =
+                meta.readable_version(ctx.now_ms).filter(|number| meta.has_references(*number))
+        {
+            let fields = WipedValue::parse(&data::read_version(ctx, &slot, number)?.payload)?;
+            let origin = Origin { mount, path, is_current: true };
+            let mut expansion = Expansion::new(ctx, rights.ok_or(Error::Denied)?, origin, fields);
+            // A version with a broken reference counts as far as it can be expanded, so that it can be repaired.
+            match expansion.write_origin() {
+                Ok(_) | Err(Error::Invalid(_) | Error::Refused(_)) => known = expansion.inherited,
+                Err(error) => return Err(error),
+            }
+        }
+
+        match self.inherited.difference(&known).next() {
+            None => Ok(self.targets),
+            Some((target, _)) => Err(Error::refused(format!(
+                "permission denied: this would use keys of {target} that the secret does not inherit now. Ask \
+                 somebody who may read {target} to make the change"
+            ))),
+        }
+    }
+}
+
+/// The first half of [`check_write`], for a change of several secrets. `ctx` may have the state after it.
+pub(crate) fn check_references(
+    ctx: &Context<'_>,
+    rights: Option<&dyn ReadRights>,
+    (mount, path): (&Mount, &SecretPath),
+    value: &mut Value,
+) -> Result<Used, Error> {
     if !value.has_references {
         return Ok(Default::default());
     }
@@ -186,6 +247,8 @@ pub(crate) struct Target<'m> {
     api_path: String,
     /// Whether the caller may read the whole secret. If not, the caller has only a share of the key.
     pub(crate) is_readable: bool,
+    /// Whether that share is a preview's right to inherit, which only current versions may use.
+    pub(crate) is_inherited: bool,
 }
 
 /// Finds the mount and path that a reference names, and refuses if the caller may not resolve the reference.
@@ -209,9 +272,10 @@ pub(crate) fn locate<'r>(
     if !is_readable && !rights.may_resolve(ctx, &api_path, reference.field)? {
         return Err(unreadable(typed));
     }
+    let is_inherited = !is_readable && rights.may_resolve(ctx, &api_path, ANY_INHERITED)?;
 
     match found.map(|(mount, rest)| (mount, SecretPath::parse(rest))) {
-        Some((mount, Ok(path))) => Ok(Target { mount, path, api_path, is_readable }),
+        Some((mount, Ok(path))) => Ok(Target { mount, path, api_path, is_readable, is_inherited }),
         _ => Err(Error::invalid(format!(
             "the reference to {typed} names no secret of a key-value mount: begin its path with the mount, or restore that"
         ))),
@@ -225,13 +289,10 @@ fn expand(
     rights: &dyn ReadRights,
     origin: Origin<'_>,
     fields: WipedValue,
-) -> Result<(JsonText, Targets), Error> {
+) -> Result<(JsonText, Used), Error> {
     let mut expansion = Expansion::new(ctx, rights, origin, fields);
-    let own = Rc::clone(&expansion.sources[ORIGIN]);
-    let merged = own.parent().map(|_| expansion.merge(ORIGIN, 0)).transpose()?;
-    let mut json = JsonText::with_capacity(512);
-    expansion.write_json(&merged.as_ref().unwrap_or(&own.fields).0, &mut json)?;
-    Ok((json, Targets(expansion.targets)))
+    let json = expansion.write_origin()?;
+    Ok((json, Used { targets: Targets(expansion.targets), inherited: expansion.inherited }))
 }
 
 /// A secret that an expansion has loaded: the origin or a target.
@@ -240,6 +301,7 @@ struct Source {
     has_references: bool,
     /// Whether the caller may read the whole secret. If not, each key that is used needs a share.
     is_readable: bool,
+    is_inherited: bool,
 }
 
 impl Source {
@@ -262,6 +324,7 @@ struct Expansion<'a, 'c> {
     /// The origin, followed by one source for each item of `targets`.
     sources: Vec<Rc<Source>>,
     targets: Vec<TargetRead>,
+    inherited: InheritedKeys,
     references_left: usize,
     bytes_left: usize,
 }
@@ -269,16 +332,31 @@ struct Expansion<'a, 'c> {
 impl<'a, 'c> Expansion<'a, 'c> {
     fn new(ctx: &'a Context<'c>, rights: &'a dyn ReadRights, origin: Origin<'a>, fields: WipedValue) -> Self {
         let mut sources = Vec::with_capacity(TARGETS_EXPECTED + 1);
-        sources.push(Rc::new(Source { fields, has_references: true, is_readable: true }));
+        sources.push(Rc::new(Source {
+            fields,
+            has_references: true,
+            is_readable: true,
+            is_inherited: false,
+        }));
         Self {
             ctx,
             rights,
             origin,
             sources,
             targets: Vec::with_capacity(TARGETS_EXPECTED),
+            inherited: InheritedKeys::new(),
             references_left: REFERENCES_MAX,
             bytes_left: RECORD_BYTES_MAX,
         }
+    }
+
+    /// Returns the JSON text of the origin, with inherited keys added and all references replaced.
+    fn write_origin(&mut self) -> Result<JsonText, Error> {
+        let own = Rc::clone(&self.sources[ORIGIN]);
+        let merged = own.parent().map(|_| self.merge(ORIGIN, 0)).transpose()?;
+        let mut json = JsonText::with_capacity(512);
+        self.write_json(&merged.as_ref().unwrap_or(&own.fields).0, &mut json)?;
+        Ok(json)
     }
 
     /// Returns the fields of a source on top of those that it inherits, written as in a version with
@@ -303,6 +381,9 @@ impl<'a, 'c> Expansion<'a, 'c> {
             if key != ALL_KEYS && !value.is_null() {
                 merged.insert(key.clone(), value.clone());
             }
+        }
+        for key in merged.keys().filter(|key| source.fields.0.get(key).is_none()) {
+            self.note_if_inherited(parent, key);
         }
         Ok(WipedValue(merged.into()))
     }
@@ -458,7 +539,14 @@ impl<'a, 'c> Expansion<'a, 'c> {
             return Err(unreadable(&target.path));
         }
         target.keys.insert(key.to_owned());
+        self.note_if_inherited(index, key);
         Ok(())
+    }
+
+    fn note_if_inherited(&mut self, index: usize, key: &str) {
+        if self.sources[index].is_inherited {
+            self.inherited.insert((self.targets[index - 1].path.clone(), key.to_owned()));
+        }
     }
 
     fn load_parent(&mut self, reference: Reference<'_>, depth: usize) -> Result<usize, Error> {
@@ -478,7 +566,12 @@ impl<'a, 'c> Expansion<'a, 'c> {
             return Ok(known + 1);
         }
 
-        let Target { mount, path, api_path: data_path, is_readable } = locate(ctx, self.rights, reference)?;
+        let Target { mount, path, api_path: data_path, is_readable, is_inherited } =
+            locate(ctx, self.rights, reference)?;
+        // An earlier version may inherit a key that the current version hides.
+        if is_inherited && !origin.is_current {
+            return Err(unreadable(reference.path));
+        }
         if origin.is_current && path == *origin.path && mount.uuid() == origin.mount.uuid() {
             return Ok(ORIGIN);
         }
@@ -505,7 +598,12 @@ impl<'a, 'c> Expansion<'a, 'c> {
         };
 
         ctx.view.spend(json.len() / BYTES_PER_STEP)?;
-        self.sources.push(Rc::new(Source { fields: WipedValue::parse(&json)?, has_references, is_readable }));
+        self.sources.push(Rc::new(Source {
+            fields: WipedValue::parse(&json)?,
+            has_references,
+            is_readable,
+            is_inherited,
+        }));
         self.targets.push(TargetRead {
             path: typed.into_owned(),
             data_path,
@@ -524,7 +622,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
     }
 }
 
-fn unreadable(typed: &str) -> Error {
+pub(crate) fn unreadable(typed: &str) -> Error {
     Error::refused(format!(
         "permission denied: the reference to {typed} needs the right to read that secret, which the token's \
          policies do not allow"

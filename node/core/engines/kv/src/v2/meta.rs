@@ -116,6 +116,9 @@ pub(crate) struct Meta {
     pub(crate) primary: Option<Box<Link>>,
     #[prost(message, repeated, tag = "31")]
     pub(crate) replicas: Vec<Link>,
+    /// The encoded authors of single values: see [`super::value_authors`]. Since format 10.
+    #[prost(bytes = "vec", tag = "40")]
+    pub(super) value_authors: Vec<u8>,
 }
 
 /// The metadata of one version.

@@ -34,6 +34,7 @@ pub(crate) mod rotation;
 pub(crate) mod rule_warnings;
 mod subkeys;
 pub(crate) mod value;
+pub(crate) mod value_authors;
 pub(crate) mod versions;
 pub(crate) mod whole;
 
@@ -70,6 +71,8 @@ pub(crate) struct Slot<'a> {
     pub(crate) keeps_all_versions: bool,
     /// Whether the next version is written by a project's route.
     pub(crate) is_project_change: bool,
+    /// The authors of the values that the next version takes from another secret.
+    pub(crate) copied_authors: value_authors::KeyAuthors,
     /// Whether any version has references, according to the stored metadata.
     has_references: bool,
     /// Set if the mount was upgraded from KV v1 and the secret is still stored in the old format. The
@@ -115,6 +118,7 @@ impl<'a> Slot<'a> {
             meta,
             keeps_all_versions: false,
             is_project_change: false,
+            copied_authors: value_authors::KeyAuthors::new(),
             has_references,
             unversioned,
         })

@@ -1,0 +1,226 @@
+//! The authors of single values, where the authors of versions do not tell them: a value may have been
+//! promoted or copied from another secret, or its first version may have been pruned. Offboarding needs them
+//! to say which secrets a person knows.
+//!
+//! A value is remembered by a fingerprint, so it keeps its author through renames and rollbacks, and loses the
+//! author when it is replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use conclave_kernel::json_text::JsonText;
+use conclave_kernel::{Context, Error, Mount, MountTable, format};
+use conclave_proto::path::SecretPath;
+use prost::Message;
+use serde_json::Value as Json;
+
+use super::expansion::{BYTES_PER_STEP, DEPTH_MAX, present_path};
+use super::{Author, Meta, Slot};
+use crate::records::Address;
+use crate::store::Secret;
+use crate::wiped::WipedValue;
+use crate::{reference_syntax, references};
+
+/// Maximum number of entries, and of fingerprints in all entries, because the metadata must stay small.
+const ENTRIES_MAX: usize = 64;
+const FINGERPRINTS_MAX: usize = 2_048;
+/// Maximum number of versions of a source that are searched for the authors of its values.
+const VERSIONS_MAX: usize = 64;
+/// A value with a shorter JSON text, such as `true`, only matches under the same key.
+const DISTINCT_BYTES_MIN: usize = 8;
+/// A fingerprint outlasts a destroyed version, so it is too short to identify a value among all possible ones.
+const FINGERPRINT_MASK: u32 = 0xff_ffff;
+
+/// The reasons why a person knows a secret, as offboarding reports them.
+pub(crate) const WRITTEN: &str = "has written it";
+pub(crate) const WRITTEN_ELSEWHERE: &str = "has written one of its values elsewhere";
+
+/// The IDs of the entities that have written each key's value.
+pub(crate) type KeyAuthors = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Clone, PartialEq, Message)]
+struct ValueAuthors {
+    #[prost(message, repeated, tag = "1")]
+    entries: Vec<Entry>,
+}
+
+/// The values that one entity has written.
+#[derive(Clone, PartialEq, Message)]
+struct Entry {
+    #[prost(string, tag = "1")]
+    entity_id: String,
+    /// Whether the entity wrote the values in another secret.
+    #[prost(bool, tag = "2")]
+    is_copied: bool,
+    #[prost(uint32, repeated, tag = "3")]
+    fingerprints: Vec<u32>,
+}
+
+impl ValueAuthors {
+    fn of(meta: &Meta) -> Self {
+        Self::decode(meta.value_authors.as_slice()).unwrap_or_default()
+    }
+
+    fn add(&mut self, entity_id: &str, is_copied: bool, fingerprint: u32) {
+        let known =
+            self.entries.iter_mut().find(|one| one.entity_id == entity_id && one.is_copied == is_copied);
+        match known {
+            Some(entry) if entry.fingerprints.contains(&fingerprint) => {}
+            Some(entry) => entry.fingerprints.push(fingerprint),
+            None => {
+                let entity_id = entity_id.to_owned();
+                self.entries.push(Entry { entity_id, is_copied, fingerprints: vec![fingerprint] });
+            }
+        }
+    }
+
+    fn is_too_large(&self) -> bool {
+        let count: usize = self.entries.iter().map(|entry| entry.fingerprints.len()).sum();
+        self.entries.len() > ENTRIES_MAX || count > FINGERPRINTS_MAX
+    }
+
+    /// Forgets what exceeds the limits: first the values that are not `current`, and then the latest authors.
+    fn shrink(&mut self, current: &BTreeSet<u32>) {
+        if self.is_too_large() {
+            for entry in &mut self.entries {
+                entry.fingerprints.retain(|fingerprint| current.contains(fingerprint));
+                entry.fingerprints.truncate(FINGERPRINTS_MAX);
+            }
+            self.entries.retain(|entry| !entry.fingerprints.is_empty());
+        }
+        while self.is_too_large() {
+            self.entries.pop();
+        }
+    }
+}
+
+/// Returns the fingerprint of each key's value. Dollar signs are ignored, because a secret with references
+/// stores the same text with more of them.
+fn fingerprints(ctx: &Context<'_>, fields: &Json) -> BTreeMap<String, u32> {
+    let mut all = BTreeMap::new();
+    for (key, value) in fields.as_object().into_iter().flatten() {
+        let mut text = JsonText::of(value).into_bytes();
+        text.retain(|byte| *byte != b'$');
+        if text.len() < DISTINCT_BYTES_MIN {
+            text.extend(key.as_bytes());
+        }
+        let mac = ctx.barrier.token_mac(&text);
+        all.insert(key.clone(), u32::from_le_bytes([mac[0], mac[1], mac[2], mac[3]]) & FINGERPRINT_MASK);
+    }
+    all
+}
+
+/// Loads the fields of a version through a cursor. No value leaves this module, so the load must not count as
+/// a read by a caller with temporary access.
+fn peek(ctx: &Context<'_>, mount: &Mount, path: &SecretPath, number: u64) -> Result<WipedValue, Error> {
+    let key = Address::of_version(ctx.barrier, mount.uuid(), path, number).key;
+    let found = ctx.view.cursor_below(&key).seek(&key)?;
+    let Some((_, record)) = found.filter(|(found, _)| *found == key) else {
+        return Ok(WipedValue(Json::Null));
+    };
+    ctx.view.spend(1 + record.sealed.len() / BYTES_PER_STEP)?;
+
+    // A damaged version must not hold up the write that replaces it.
+    let Ok(opened) = ctx.barrier.open(&key, &record.sealed) else { return Ok(WipedValue(Json::Null)) };
+    Ok(WipedValue::parse(&opened.payload).unwrap_or(WipedValue(Json::Null)))
+}
+
+/// Returns the authors of `fields`, which are values of `source` or of the secrets that it inherits from.
+pub(crate) fn of_keys(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    source: &Secret<'_>,
+    fields: &Json,
+) -> Result<KeyAuthors, Error> {
+    let wanted = fingerprints(ctx, fields);
+    let mut authors = KeyAuthors::new();
+    let mut credit = |entity_id: &String, written: &[u32]| {
+        for (key, _) in wanted.iter().filter(|(_, fingerprint)| written.contains(fingerprint)) {
+            authors.entry(key.clone()).or_default().insert(entity_id.clone());
+        }
+    };
+
+    let mut next = references::find(ctx, table, &source.shown())?;
+    for _ in 0..=DEPTH_MAX {
+        let Some(Secret { mount, path, meta: Some(meta) }) = next.take() else { break };
+        for entry in ValueAuthors::of(&meta).entries {
+            credit(&entry.entity_id, &entry.fingerprints);
+        }
+
+        let runs = meta.authors();
+        for number in meta.numbers().rev().take(VERSIONS_MAX) {
+            if let Some(author) = runs.of(number).filter(|author| !author.entity_id.is_empty()) {
+                let written = fingerprints(ctx, &peek(ctx, mount, &path, number)?.0);
+                credit(&author.entity_id, &Vec::from_iter(written.into_values()));
+            }
+        }
+
+        if meta.has_references(meta.current())
+            && let Some(parent) = reference_syntax::parent(&peek(ctx, mount, &path, meta.current())?.0)
+        {
+            next = references::find(ctx, table, &present_path(table, parent))?;
+        }
+    }
+    Ok(authors)
+}
+
+/// Records the authors of values in a new version with the text `json`: the authors that the slot names for
+/// copied values, and those whose last version is among the `pruned`. `meta` must still have their runs.
+pub(super) fn note(
+    ctx: &Context<'_>,
+    slot: &Slot<'_>,
+    meta: &mut Meta,
+    (json, author): (&[u8], &Author),
+    pruned: &[u64],
+) -> Result<(), Error> {
+    if (pruned.is_empty() && slot.copied_authors.is_empty()) || ctx.view.format() < format::IDENTITIES {
+        return Ok(());
+    }
+
+    // Most writes end here, because the next version has the same author as the pruned one.
+    let runs = meta.authors();
+    let entity_of = |number: u64| runs.of(number).map_or("", |run| run.entity_id.as_str());
+    let is_forgotten = |number: &&u64| {
+        !["", author.entity_id.as_str(), entity_of(**number + 1)].contains(&entity_of(**number))
+    };
+    let forgotten = Vec::from_iter(pruned.iter().filter(is_forgotten).take(VERSIONS_MAX));
+    if forgotten.is_empty() && slot.copied_authors.is_empty() {
+        return Ok(());
+    }
+
+    let by_key = fingerprints(ctx, &WipedValue::parse(json)?.0);
+    let current = BTreeSet::from_iter(by_key.values().copied());
+    let mut authors = ValueAuthors::of(meta);
+    for (key, fingerprint) in &by_key {
+        for entity_id in slot.copied_authors.get(key).into_iter().flatten() {
+            authors.add(entity_id, true, *fingerprint);
+        }
+    }
+    for &number in forgotten {
+        let written = fingerprints(ctx, &peek(ctx, slot.mount, slot.path, number)?.0);
+        for fingerprint in written.into_values().filter(|fingerprint| current.contains(fingerprint)) {
+            authors.add(entity_of(number), false, fingerprint);
+        }
+    }
+
+    authors.shrink(&current);
+    meta.value_authors = authors.encode_to_vec();
+    Ok(())
+}
+
+/// Returns why one of these entities knows a current value of the secret, if that was recorded here.
+pub(crate) fn reason_to_know(
+    ctx: &Context<'_>,
+    secret: &Secret<'_>,
+    entity_ids: &BTreeSet<String>,
+) -> Result<Option<&'static str>, Error> {
+    let Some(meta) = &secret.meta else { return Ok(None) };
+    let mut entries = ValueAuthors::of(meta).entries;
+    entries.retain(|entry| entity_ids.contains(&entry.entity_id));
+    if entries.is_empty() {
+        return Ok(None);
+    }
+
+    let current = fingerprints(ctx, &peek(ctx, secret.mount, &secret.path, meta.current())?.0);
+    let known = entries.iter().find(|entry| current.values().any(|value| entry.fingerprints.contains(value)));
+    Ok(known.map(|entry| if entry.is_copied { WRITTEN_ELSEWHERE } else { WRITTEN }))
+}
