@@ -17,6 +17,7 @@ use crate::command::diagnostics::doctor::Doctor;
 use crate::command::diagnostics::monitor::Monitor;
 use crate::command::identity::Identity;
 use crate::command::key::Key;
+use crate::command::key::env::Env;
 use crate::command::key::read::Get;
 use crate::command::key::scope::ScopeFlags;
 use crate::command::key::write::{Set, Unset};
@@ -92,6 +93,8 @@ pub enum Command {
     Unset(Unset),
     /// List the keys of an environment, without their values
     Keys(ScopeFlags),
+    /// Print all keys of an environment for a shell, Docker, Compose, dotenv, GitHub Actions or as JSON
+    Env(Env),
     /// Show a key's history, roll it back or rename it
     #[command(subcommand)]
     Key(Key),
@@ -111,7 +114,10 @@ pub enum Command {
     /// Import a .env, JSON or YAML file, or the secrets of a cloud, Vault or OpenBao
     Import(Import),
     /// Export secrets and policies to a Vault or OpenBao, or secrets to files
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "For the keys of one environment, as a .env file or for a shell: conclave env -for=dotenv"
+    )]
     Export(Export),
     /// List, enable and configure secrets engines
     #[command(subcommand)]

@@ -7,12 +7,13 @@
 //! ```
 //!
 //! This is a crate of its own because it is optimised in every build. It opens no file and no connection, and
-//! no result contains a secret value.
+//! no find contains a secret value. [`mask`] hides the same values in a command's output.
 
 mod decoding;
 mod formats;
 mod index;
 mod key_names;
+pub mod mask;
 mod matcher;
 mod needles;
 mod ordinary;

@@ -17,6 +17,10 @@ const COMMON: &str = "a admin api change changeit changeme db default dev develo
 const WORD_BYTES_MIN: usize = 14;
 /// A text with letters and digits that is at least this long is unlikely to be a name.
 const PHRASE_BYTES_MIN: usize = 20;
+/// To mask a shorter value would garble other text, and so give the value away.
+const MASKED_BYTES_MIN: usize = 6;
+/// A value of at least this length is masked, whatever it looks like.
+const ALWAYS_MASKED_BYTES_MIN: usize = 16;
 
 /// Whether `text` is so ordinary that finding it in a file would mean nothing. `text` is one line, and `name`
 /// is the name of its field.
@@ -40,7 +44,7 @@ pub fn is_ordinary(name: &str, text: &str) -> bool {
     // In a field that is meant to be secret, only a short word, number or name is ordinary.
     let has = |class: fn(&u8) -> bool| text.as_bytes().iter().any(class);
     let name = name.to_ascii_lowercase();
-    if SECRETS.iter().any(|part| name.contains(part)) {
+    if is_meant_secret(&name) {
         let is_word = text.bytes().all(|byte| byte.is_ascii_alphabetic());
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || b".:-".contains(&byte));
         let is_name =
@@ -52,6 +56,29 @@ pub fn is_ordinary(name: &str, text: &str) -> bool {
     let is_mixed = has(u8::is_ascii_alphabetic) && has(u8::is_ascii_digit) && !text.contains(' ');
     let is_phrase = text.len() >= PHRASE_BYTES_MIN && !text.contains(['.', '/', ':', ',']);
     !(is_mixed && (is_phrase || text.contains(['!', '#', '$', '%', '^', '&', '*'])))
+}
+
+/// Whether a mask leaves `text` visible. Fewer texts pass than in [`is_ordinary`], because a needless mask costs
+/// less than a needless find, which stops a commit.
+pub fn is_short_and_ordinary(name: &str, text: &str) -> bool {
+    if text.len() < MASKED_BYTES_MIN {
+        return true;
+    }
+    if text.len() >= ALWAYS_MASKED_BYTES_MIN {
+        return false;
+    }
+    if is_placeholder(text) || is_setting(name) {
+        return true;
+    }
+
+    let is_words = text.bytes().all(|byte| byte.is_ascii_alphabetic() || b"-_./ ".contains(&byte));
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || b".:-".contains(&byte));
+    !is_meant_secret(name) && (is_words || is_number)
+}
+
+fn is_meant_secret(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    SECRETS.iter().any(|part| name.contains(part))
 }
 
 /// Whether `bytes` is long enough to be a needle, and has at least four different bytes.

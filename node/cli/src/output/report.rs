@@ -45,7 +45,7 @@ impl Report {
     /// Text that is the same in every format.
     pub fn text(text: impl Into<String>) -> Self {
         let text = text.into();
-        Self { json: text.trim_end().to_owned(), is_text: true, ..Self::new(text, &Value::Null) }
+        Self { json: text.trim_end_matches('\n').to_owned(), is_text: true, ..Self::new(text, &Value::Null) }
     }
 
     /// No output.

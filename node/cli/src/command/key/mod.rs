@@ -1,6 +1,7 @@
-//! `conclave get`, `set`, `unset`, `keys` and `key`: the single keys of a project's environment.
+//! `conclave get`, `set`, `unset`, `keys`, `key` and `env`: the single keys of a project's environment.
 
 pub mod change;
+pub mod env;
 pub mod read;
 pub mod scope;
 pub mod write;

@@ -1,0 +1,190 @@
+//! Prints variables so that one kind of reader gets each of them back unchanged, or refuses.
+
+use std::collections::BTreeMap;
+
+use conclave_proto::{key_name, variable};
+
+use crate::dialects;
+use crate::env_file::is_shell_name;
+use crate::failure::Failure;
+
+/// Docker's client refuses a file with a line of this many bytes or more.
+const DOCKER_LINE_BYTES_LIMIT: usize = 64 * 1024;
+/// The variables that bash or dash refuses to set, or sets by itself.
+const SHELL_NAMES: &str = "_ BASHOPTS BASHPID BASH_ALIASES BASH_ARGC BASH_ARGV BASH_CMDS BASH_COMMAND BASH_LINENO \
+    BASH_SOURCE BASH_SUBSHELL BASH_VERSINFO DIRSTACK EPOCHREALTIME EPOCHSECONDS EUID FUNCNAME GROUPS HISTCMD LINENO \
+    OPTIND PIPESTATUS PPID RANDOM SECONDS SHELLOPTS SHLVL SRANDOM UID";
+/// The variables that GitHub's runner sets for each step, without their prefix `GITHUB_`.
+const GITHUB_NAMES: &str = "ACTION ACTIONS ACTION_PATH ACTION_REF ACTION_REPOSITORY ACTOR ACTOR_ID API_URL BASE_REF ENV \
+    EVENT_NAME EVENT_PATH GRAPHQL_URL HEAD_REF JOB OUTPUT PATH REF REF_NAME REF_PROTECTED REF_TYPE REPOSITORY \
+    REPOSITORY_ID REPOSITORY_OWNER REPOSITORY_OWNER_ID RETENTION_DAYS RUN_ATTEMPT RUN_ID RUN_NUMBER SERVER_URL SHA STATE \
+    STEP_SUMMARY TRIGGERING_ACTOR WORKFLOW WORKFLOW_REF WORKFLOW_SHA WORKSPACE";
+/// The same for the prefix `RUNNER_`.
+const RUNNER_NAMES: &str = "ARCH ENVIRONMENT NAME OS TEMP TOOL_CACHE WORKSPACE";
+
+const UNFIT_NAME: &str = "its name has a character that this reader does not allow";
+const RESERVED_NAME: &str = "this reader reserves the name";
+const NO_AGREED_SPELLING: &str = "dotenv libraries disagree on each way to write its value";
+
+/// The lines for one variable, or the reason why there are none. A reason quotes no value.
+type Lines = Result<String, &'static str>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reader {
+    Shell,
+    Docker,
+    Compose,
+    Dotenv,
+    Github,
+    Json,
+}
+
+impl Reader {
+    /// Prints all variables. If the reader cannot receive some of them intact, the error names these.
+    pub fn print(self, variables: &BTreeMap<String, String>) -> Result<String, Failure> {
+        let lines_of: fn(&str, &str) -> Lines = match self {
+            Self::Shell => for_shell,
+            Self::Docker => for_docker,
+            Self::Compose => for_compose,
+            Self::Dotenv => for_dotenv,
+            Self::Github => for_github,
+            Self::Json => {
+                return Ok(serde_json::to_string_pretty(variables).expect("texts become JSON") + "\n");
+            }
+        };
+
+        let mut text = String::new();
+        let mut refused = Vec::new();
+        for (name, value) in variables {
+            let lines = variable::check(name, value, variable::BYTES_MAX)
+                .map_err(|unfit| unfit.to_string())
+                .and_then(|()| lines_of(name, value).map_err(str::to_owned));
+            match lines {
+                Ok(lines) => text += &lines,
+                Err(reason) => refused.push(format!("  {}: {reason}", key_name::shown(name))),
+            }
+        }
+
+        if refused.is_empty() {
+            return Ok(text);
+        }
+        Err(Failure::refused(format!(
+            "Nothing was printed, because these keys would not arrive intact:\n{}\n{}",
+            refused.join("\n"),
+            self.remedy()
+        )))
+    }
+
+    fn remedy(self) -> &'static str {
+        if self == Self::Docker {
+            return "Change these keys, or give Docker only the names: conclave run -- bash -c 'docker run --env-file <(conclave keys) IMAGE'";
+        }
+        "Change these keys, or start the program with: conclave run -- COMMAND"
+    }
+}
+
+fn is_in(list: &str, name: &str) -> bool {
+    list.split(' ').any(|listed| listed == name)
+}
+
+/// Whether Compose and all dotenv libraries accept the name.
+fn is_loader_name(name: &str) -> bool {
+    name.chars().all(|sign| sign.is_ascii_alphanumeric() || matches!(sign, '_' | '.' | '-'))
+}
+
+fn for_shell(name: &str, value: &str) -> Lines {
+    if !is_shell_name(name) {
+        return Err(UNFIT_NAME);
+    }
+    if is_in(SHELL_NAMES, name) {
+        return Err(RESERVED_NAME);
+    }
+    Ok(format!("export {name}='{}'\n", value.replace('\'', r"'\''")))
+}
+
+/// Docker takes each line literally: it knows neither quotes nor escapes.
+fn for_docker(name: &str, value: &str) -> Lines {
+    if name.starts_with('#') || name.contains(|sign| sign == ' ' || key_name::is_invisible(sign)) {
+        return Err(UNFIT_NAME);
+    }
+    if value.contains('\n') || value.ends_with('\r') {
+        return Err("its value has a line break");
+    }
+
+    let line = format!("{name}={value}");
+    if line.len() >= DOCKER_LINE_BYTES_LIMIT {
+        return Err("it is larger than 64 KiB");
+    }
+    Ok(line + "\n")
+}
+
+fn for_compose(name: &str, value: &str) -> Lines {
+    if !is_loader_name(name) {
+        return Err(UNFIT_NAME);
+    }
+
+    let mut escaped = String::new();
+    for sign in value.chars() {
+        match sign {
+            '\\' | '"' => escaped.extend(['\\', sign]),
+            '$' => escaped.push_str("$$"),
+            '\n' => escaped.push_str("\\n"),
+            '\r' => escaped.push_str("\\r"),
+            _ => escaped.push(sign),
+        }
+    }
+    Ok(format!("{name}=\"{escaped}\"\n"))
+}
+
+/// Uses the first spelling that all dotenv libraries read alike. They share no escape for a quote or a `$`.
+fn for_dotenv(name: &str, value: &str) -> Lines {
+    if !is_loader_name(name) {
+        return Err(UNFIT_NAME);
+    }
+
+    let mut spellings = Vec::new();
+    if !value.contains('\'') {
+        spellings.push(format!("'{value}'"));
+    }
+    if !value.contains(['"', '\\']) {
+        spellings.push(format!("\"{}\"", value.replace('\r', "\\r").replace('\n', "\\n")));
+    }
+    // JavaScript's patterns also end a line at Unicode's separators of lines and paragraphs.
+    if !value.starts_with(['\'', '"']) && !value.contains(['\n', '\u{2028}', '\u{2029}']) {
+        spellings.push(value.to_owned());
+    }
+
+    let written =
+        spellings.iter().find(|written| dialects::is_portable(written)).ok_or(NO_AGREED_SPELLING)?;
+    Ok(format!("{name}={written}\n"))
+}
+
+fn for_github(name: &str, value: &str) -> Lines {
+    if name.contains(|sign| sign == '<' || key_name::is_invisible(sign)) {
+        return Err(UNFIT_NAME);
+    }
+    let is_of = |prefix: &str, list: &str| name.strip_prefix(prefix).is_some_and(|rest| is_in(list, rest));
+    if name.eq_ignore_ascii_case("NODE_OPTIONS")
+        || is_of("GITHUB_", GITHUB_NAMES)
+        || is_of("RUNNER_", RUNNER_NAMES)
+    {
+        return Err(RESERVED_NAME);
+    }
+    // A runner on Windows would take it for a part of the line break that follows.
+    if value.ends_with('\r') {
+        return Err("its value ends with a carriage return");
+    }
+    if !value.contains('\n') {
+        return Ok(format!("{name}={value}\n"));
+    }
+
+    // A value that contained the delimiter could set other variables.
+    let mut delimiter = "END".to_owned();
+    for number in 1_u32.. {
+        if !value.contains(&delimiter) {
+            break;
+        }
+        delimiter = format!("END_{number}");
+    }
+    Ok(format!("{name}<<{delimiter}\n{value}\n{delimiter}\n"))
+}
