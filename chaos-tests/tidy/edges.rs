@@ -57,7 +57,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         "conclave-agent",
         &[
             API,
-            "conclave-toolkit",
+            "conclave-scan conclave-toolkit",
             "conclave-client",
             "conclave-proto",
             "conclave-hcl conclave-cloud conclave-runtime",

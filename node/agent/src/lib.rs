@@ -36,4 +36,4 @@ mod undelivered;
 mod usage;
 
 pub use self::command::{Agent, run_agent};
-pub use self::run::{Credential, Identity, OWN_ENVIRONMENT, Run, RunSession, run_command};
+pub use self::run::{Credential, Identity, OWN_ENVIRONMENT, ProjectLookup, Run, RunSession, run_command};

@@ -38,6 +38,11 @@ pub(crate) struct Definition {
 }
 
 impl EnvFile {
+    /// Returns why other loaders read the value of `name` differently, if they do.
+    pub fn dispute(&self, name: &str) -> Option<&'static str> {
+        self.definitions.get(name)?.dispute
+    }
+
     /// Returns the names whose value has a `${OTHER}` that other programs expand.
     fn unexpanded(&self) -> impl Iterator<Item = &String> {
         let names =

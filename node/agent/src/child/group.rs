@@ -3,7 +3,7 @@
 //! They get a process group of their own, unless there is a terminal: only the foreground group can read it and gets
 //! Ctrl-C and Ctrl-Z. In that case they stay in this process's group, and are found through their parents.
 
-use std::io;
+use std::io::{self, IsTerminal as _};
 use std::os::unix::process::CommandExt as _;
 use std::time::Duration;
 
@@ -45,6 +45,12 @@ impl Group {
     /// Whether the processes receive what is typed at this process's terminal, such as Ctrl-C.
     pub fn shares_terminal(&self) -> bool {
         !self.is_own_group
+    }
+
+    /// Whether the child runs at a terminal, and a Ctrl-C that is typed there reaches it.
+    pub fn is_in_foreground(&self) -> bool {
+        io::stdin().is_terminal()
+            && Process::read(self.leader).is_some_and(|child| child.group == child.foreground_group)
     }
 
     /// Signals the child and all its descendants. Errors are ignored, because they mean that a process has
@@ -115,6 +121,8 @@ struct Process {
     id: Pid,
     parent: i32,
     group: i32,
+    /// The group that gets the signals of the process's terminal.
+    foreground_group: i32,
     /// The start time, which distinguishes the process from a later one with the same ID.
     started: String,
     is_running: bool,
@@ -141,11 +149,14 @@ impl Process {
         let line = std::fs::read(format!("/proc/{}/stat", id.as_raw_pid())).ok()?;
         let line = String::from_utf8_lossy(&line);
         let fields: Vec<&str> = line.rsplit_once(')')?.1.split_whitespace().take(20).collect();
-        let [state, parent, group, .., threads, _, started] = fields[..] else { return None };
+        let [state, parent, group, _, _, foreground_group, .., threads, _, started] = fields[..] else {
+            return None;
+        };
         Some(Self {
             id,
             parent: parent.parse().ok()?,
             group: group.parse().ok()?,
+            foreground_group: foreground_group.parse().ok()?,
             started: started.to_owned(),
             // A process frees its ports only once its last thread has ended.
             is_running: !matches!(state, "Z" | "X") || !matches!(threads, "0" | "1"),
@@ -153,8 +164,9 @@ impl Process {
     }
 
     fn from_ps(selection: &[&str]) -> Vec<Self> {
-        let columns =
-            ["pid=", "ppid=", "pgid=", "state=", "lstart="].into_iter().flat_map(|name| ["-o", name]);
+        let columns = ["pid=", "ppid=", "pgid=", "tpgid=", "state=", "lstart="]
+            .into_iter()
+            .flat_map(|name| ["-o", name]);
         let mut ps = std::process::Command::new("/bin/ps");
         // `ps` gets its own process group, so that Ctrl-C cannot cut the list short. It prints UTC, because a
         // change of a laptop's time zone would otherwise change the start times.
@@ -167,6 +179,7 @@ impl Process {
                 id: Pid::from_raw(fields.next()?.parse().ok()?)?,
                 parent: fields.next()?.parse().ok()?,
                 group: fields.next()?.parse().ok()?,
+                foreground_group: fields.next()?.parse().ok()?,
                 is_running: !fields.next()?.starts_with('Z'),
                 started: fields.collect(),
             })

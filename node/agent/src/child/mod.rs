@@ -1,19 +1,23 @@
 //! A child process to which this process forwards its signals.
 
 pub mod group;
+mod masked_output;
 
+use std::convert::Infallible;
 use std::io;
-use std::os::unix::process::ExitStatusExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use conclave_scan::mask::Patterns;
 use conclave_toolkit::failure::Failure;
 use futures::FutureExt as _;
 use rustix::process::{Resource, Signal, getrlimit};
 use tokio::signal::unix::{Signal as Received, SignalKind, signal};
 
 use self::group::Group;
+use self::masked_output::MaskedOutput;
 
 /// The grace period before SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,15 +73,22 @@ pub struct Child {
     is_ending: bool,
     /// Whether the child and all its descendants were signalled to stop.
     are_all_signalled: bool,
+    output: Option<MaskedOutput>,
 }
 
 impl Child {
-    pub fn start(command: &mut Command, variables: &[(String, String)]) -> io::Result<Self> {
+    /// Starts `command`. With `mask`, its output passes through this process.
+    pub fn start(
+        command: &mut Command,
+        variables: &[(String, String)],
+        mask: Option<Patterns>,
+    ) -> io::Result<Self> {
         let mut fresh = tokio::process::Command::new(command.get_program());
         for (name, _) in command.get_envs().filter(|(_, value)| value.is_none()) {
             fresh.env_remove(name);
         }
         fresh.args(command.get_args()).envs(variables.iter().map(|(name, value)| (name, value)));
+        let output = mask.map(|patterns| MaskedOutput::attach(&mut fresh, patterns)).transpose()?;
 
         // The handlers are installed before the child starts, so that no signal is missed.
         let pairs = [
@@ -93,7 +104,7 @@ impl Child {
 
         let (process, group) = Group::start(&mut fresh)?;
         WAS_STARTED.store(true, Ordering::Relaxed);
-        Ok(Self { process, group, signals, is_ending: false, are_all_signalled: false })
+        Ok(Self { process, group, signals, is_ending: false, are_all_signalled: false, output })
     }
 
     /// Stops forwarding SIGHUP, which the agent handles itself.
@@ -118,7 +129,43 @@ impl Child {
             }
             self.wait_for_all().await;
         }
-        status.map_or(1, code)
+        self.finish_output().await;
+
+        // A command that writes by itself would have noticed a full disk.
+        let is_output_lost = self.output.as_ref().is_some_and(|output| output.is_incomplete);
+        status.map_or(1, code).max(i32::from(is_output_lost))
+    }
+
+    /// Waits for the child, and ends this process in the same way: with its exit code, or by its signal. A
+    /// shell stops a script at Ctrl-C only if the command has died of that signal.
+    pub async fn exit_alike(mut self) -> Infallible {
+        let code = self.wait().await;
+        if let Ok(Some(status)) = self.process.try_wait()
+            && let Some(signal) = status.signal()
+        {
+            // Only `exec` removes this process's signal handlers without `unsafe`.
+            let script = format!("ulimit -c 0; kill -{signal} $$; exit {code}");
+            let _has_no_shell = Command::new("/bin/sh").args(["-c", &script]).exec();
+        }
+        std::process::exit(code)
+    }
+
+    /// Passes on the rest of the masked output. SIGTERM and SIGINT end the wait for a reader that has stalled.
+    async fn finish_output(&mut self) {
+        let Some(output) = &mut self.output else { return };
+        loop {
+            tokio::select! {
+                biased;
+                () = output.finish() => return,
+                received = next(&mut self.signals) => {
+                    if [Signal::TERM, Signal::INT].contains(&received) {
+                        self.is_ending = true;
+                        output.is_incomplete = true;
+                        return;
+                    }
+                }
+            }
+        }
     }
 
     /// Stops the child and its descendants with the signal `number`. Returns an exit code if the child must
@@ -133,6 +180,7 @@ impl Child {
         // Fails only if the process has exited, which is the normal case.
         let _ended = self.process.start_kill();
         let status = self.process.wait().await;
+        self.finish_output().await;
 
         // A signal that has arrived meanwhile may ask this process to shut down.
         while let Some(received) = next(&mut self.signals).now_or_never() {
@@ -144,6 +192,12 @@ impl Child {
     fn pass_on(&mut self, signal: Signal) {
         let ends = [Signal::TERM, Signal::INT].contains(&signal);
         self.is_ending |= ends;
+
+        // A mask must not double the terminal's signals: many programs skip their clean-up at a second Ctrl-C.
+        let may_be_typed = [Signal::INT, Signal::QUIT].contains(&signal);
+        if self.output.is_some() && may_be_typed && self.group.is_in_foreground() {
+            return;
+        }
 
         // A terminal has already sent Ctrl-C to all the processes. Signals other than SIGTERM and SIGINT go
         // to the child alone, because they may be fatal to its workers.

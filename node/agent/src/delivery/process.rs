@@ -23,7 +23,7 @@ pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, 
     };
 
     loop {
-        let mut child = Child::start(&mut command, &variables)
+        let mut child = Child::start(&mut command, &variables, None)
             .map_err(|error| Failure::local(format!("cannot run {}: {error}", process.command[0])))?;
         child.withhold_hangup();
         variables = tokio::select! {

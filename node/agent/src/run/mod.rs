@@ -1,7 +1,9 @@
 //! `conclave run`: runs a command with fields of secrets as environment variables, also while the cluster is unreachable.
 
 mod credential;
+mod notices;
 mod overrides;
+mod project_lookup;
 mod session;
 mod switch;
 mod values;
@@ -22,6 +24,7 @@ use conclave_toolkit::json::{lenient, variable_text};
 use serde_json::{Map, Value};
 
 pub use self::credential::Credential;
+pub use self::project_lookup::ProjectLookup;
 pub use self::session::{Identity, OWN_ENVIRONMENT, RunSession};
 use self::values::Values;
 use crate::cache::{Purpose, look_up};
@@ -39,6 +42,9 @@ pub struct Run {
     /// File that names the variables, such as .env.example: the values in it are defaults
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
+    /// Replace secret values in the command's output with ***, also in Base64. This prevents accidents, not theft
+    #[arg(long)]
+    mask: bool,
     /// Maximum age of the cached values that are used while no node responds; 0 disables the cache
     #[arg(long, value_name = "DURATION", default_value = "24h")]
     offline_max: String,
@@ -85,6 +91,8 @@ pub async fn run_command(
     let own = overrides.cloned().unwrap_or_default();
     let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), &own);
     let mut current = variables(&fields)?;
+    notices::name_replaced(&current);
+    name_defaults(&fields, template.as_ref(), &own);
 
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
@@ -102,16 +110,25 @@ pub async fn run_command(
         );
     }
 
+    let start = |variables: &[(String, String)], command: &mut Command| {
+        let mask = args.mask.then(|| notices::mask(&secrets(variables, template.as_ref())));
+        Child::start(command, variables, mask).map_err(|error| not_started(&args.command[0], &error))
+    };
     if !args.watch {
         values.warn_of_expiry();
+        if args.mask {
+            // Nothing is renewed or read again, just as without a mask.
+            drop((values, session));
+            return Ok(start(&current, &mut command)?.exit_alike().await);
+        }
+
         // `exec` replaces this process, so signals and the exit code need no forwarding.
         let error = command.envs(current).exec();
         return Err(not_started(&args.command[0], &error));
     }
 
     loop {
-        let started = Child::start(&mut command, &current);
-        let mut child = started.map_err(|error| not_started(&args.command[0], &error))?;
+        let mut child = start(&current, &mut command)?;
         current = loop {
             let paths = values.paths();
             let updates = values.updates();
@@ -129,6 +146,9 @@ pub async fn run_command(
         };
 
         eprintln!("The values have changed: restarting the command");
+        if let Ok(fields) = values.current() {
+            name_defaults(&fields, template.as_ref(), &own);
+        }
         if let Some(code) = child.stop(STOP_SIGNAL).await {
             std::process::exit(code);
         }
@@ -216,6 +236,33 @@ fn variables(
     }
     child::check(&variables)?;
     Ok(variables)
+}
+
+/// Names the variables that get a default of `template` which is not empty.
+fn name_defaults(fields: &Map<String, Value>, template: Option<&EnvFile>, overrides: &Map<String, Value>) {
+    let Some(template) = template else { return };
+    let is_given = |name: &str| {
+        find(fields, name).is_some() || overrides.contains_key(name) || std::env::var_os(name).is_some()
+    };
+    let used =
+        template.values.iter().filter(|(name, default)| default.as_str() != Some("") && !is_given(name));
+    notices::name_defaults(template, &used.map(|(name, _)| name.as_str()).collect::<Vec<_>>());
+}
+
+/// Returns what a mask hides: the caller's tokens, and the variables that differ from the defaults of `template`.
+fn secrets(variables: &[(String, String)], template: Option<&EnvFile>) -> Vec<(String, String)> {
+    let mut secrets = variables.to_vec();
+    if let Some(template) = template {
+        secrets.retain(|(name, value)| {
+            template.values.get(name).and_then(Value::as_str) != Some(value.as_str())
+        });
+    }
+    for name in TOKEN_VARIABLES {
+        if let Ok(token) = std::env::var(name) {
+            secrets.push((name.to_owned(), token));
+        }
+    }
+    secrets
 }
 
 /// Returns the field with this name, or else the only field whose name differs just in case and dashes, such

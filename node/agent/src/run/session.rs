@@ -140,7 +140,12 @@ impl RunSession {
         self.cache_for(self.purpose, self.offline_max, scope)
     }
 
-    fn cache_for<Q: Query>(&self, purpose: Purpose, offline_max: Duration, scope: String) -> Cache<Q> {
+    pub(super) fn cache_for<Q: Query>(
+        &self,
+        purpose: Purpose,
+        offline_max: Duration,
+        scope: String,
+    ) -> Cache<Q> {
         let settings = Settings {
             purpose,
             offline_max: Arc::new(move |_| offline_max),

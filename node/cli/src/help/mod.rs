@@ -31,6 +31,8 @@ set DB_PASSWORD
 set -env=prod -propose -reason=timeouts TIMEOUT=9s
 unset LOG_LEVEL
 keys -env=prod
+env -for=dotenv
+env -for=json -project=orders -env=staging
 key history -show-values PORT
 key rollback PORT
 key rename DB_PASS DB_PASSWORD
@@ -138,6 +140,8 @@ delete auth/approle/role/shop
 agent -config=agent.hcl
 run -- npm start
 run -env=staging -- npm test
+run -project=orders -secret=worker -- ./worker
+run -mask -- npm test
 run -path=secret/shop/db -- ./shop
 setup orders
 setup -secret=app -secret=worker -login-method=oidc orders
@@ -153,7 +157,10 @@ unwrap WRAPPING_TOKEN";
 const SYNONYMS: &[(&str, &str)] = &[
     ("backup", "operator snapshot save"),
     ("exec", "run"),
-    ("export --format", "kv get -format=env"),
+    ("export --env", "env -for=dotenv"),
+    ("export --for", "env -for=dotenv"),
+    ("export --format", "env -for=dotenv"),
+    ("export --project", "env -for=dotenv"),
     ("health", "status"),
     ("kv list --recursive", "kv scan"),
     ("kv rename", "kv mv"),

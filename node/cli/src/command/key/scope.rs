@@ -98,7 +98,7 @@ impl ScopeFlags {
 
 /// Asks for the environment of the service that is logged in. Returns `None` if the caller is not a service
 /// of a project, or if the server is of an earlier release, which refuses the request.
-async fn service(client: &Client) -> Result<Option<ServiceEnvironment>, Failure> {
+pub async fn service(client: &Client) -> Result<Option<ServiceEnvironment>, Failure> {
     match client.send(Request::get(OWN_ENVIRONMENT)).await {
         Ok(answer) => Ok(Some(ServiceEnvironment::from_json(answer.data())?)),
         Err(error) if error.is_denied() || error.is_missing() => Ok(None),

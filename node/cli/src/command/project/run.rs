@@ -5,17 +5,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use conclave_agent::{Credential, Identity, OWN_ENVIRONMENT, run_command};
+use conclave_agent::{Credential, Identity, OWN_ENVIRONMENT, ProjectLookup, run_command};
 use conclave_api::teams::{ApprovalList, ProjectSummary, ServiceEnvironment};
 use conclave_client::{Client, ErrorCode, ErrorKind, Request};
 use conclave_schema::Response;
 use conclave_toolkit::env_file;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::project_file::{self, Project};
+use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 
-use super::api::API;
-use super::setup::has_name;
+use super::api::{self, API};
+use super::setup::{self, has_name};
+use crate::command::key::scope::service;
 use crate::session::Session;
 use crate::terminal::{printable, quoted};
 use crate::{git, git_hook};
@@ -33,9 +35,15 @@ pub struct Run {
     /// CONCLAVE_ROLE_ID and CONCLAVE_SECRET_ID log in as]
     #[arg(long, value_name = "PATH")]
     path: Vec<String>,
+    /// The project [default: that of the project file, or of the service that is logged in]
+    #[arg(long, value_name = "NAME", value_parser = api::name, conflicts_with = "path")]
+    project: Option<String>,
     /// Environment of the project, such as staging [env: CONCLAVE_ENV] [default: that of the project file]
     #[arg(long, value_name = "NAME", conflicts_with = "path")]
     env: Option<String>,
+    /// Only this secret of the environment [default: those of the project file, or app]
+    #[arg(long, value_name = "NAME", conflicts_with = "path")]
+    secret: Option<String>,
     #[command(flatten)]
     process: conclave_agent::Run,
 }
@@ -52,32 +60,54 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
         return run_command(args.process, &args.path, None, reader).await;
     }
 
+    // The project file counts only if it matches `-project`.
     let nearest = session.project_files()?;
+    let name = args.project.as_deref();
+    let file = nearest.project.as_ref().filter(|(_, project)| name.is_none_or(|name| name == project.name));
+    let paths_of = |project: &Project, environment: &str| {
+        with_secret(project.clone(), args.secret.as_deref()).paths(environment).map_err(Failure::usage)
+    };
+
     let mut environment = args.env.or_else(project_file::environment_variable);
     // A service knows its own environment, and needs no project file.
-    if is_service && (environment.is_none() || nearest.project.is_none()) {
+    if is_service && (environment.is_none() || file.is_none()) {
         let own = reader.service_environment().await?;
+        if let Some(name) = name
+            && !project_file::serves(&own, name)
+        {
+            return Err(Failure::usage(format!(
+                "This service belongs to {}, not {name}: omit -project, or name a secret with -path",
+                own.project
+            )));
+        }
         let asked = environment.get_or_insert_with(|| own.environment.clone());
         if let Some(advice) = wrong_environment(&own, asked) {
             return Err(Failure::usage(advice));
         }
 
-        let of_file = nearest.project.as_ref().map(|(_, project)| project);
+        let of_file = file.map(|(_, project)| project);
         let of_file = of_file.filter(|project| project_file::serves(&own, &project.name));
         let other_environment = (*asked != own.environment).then(|| asked.clone());
-        reader.follow_renames(paths_of_service(of_file.cloned(), other_environment));
+        reader.follow_renames(paths_of_service(of_file.cloned(), other_environment, args.secret.clone()));
         if of_file.is_none() {
-            let paths = Project::of_service(&own).paths(asked).map_err(Failure::usage)?;
+            let paths = paths_of(&Project::of_service(&own), asked)?;
             eprintln!("Using {}", printable(&paths.join(", ")));
             return run_command(args.process, &paths, None, reader).await;
         }
     }
 
-    let (file, project) = nearest.project.as_ref().ok_or_else(|| {
-        Failure::usage("name a secret with -path, or write a project file: conclave setup PROJECT")
-    })?;
+    let Some((file, project)) = file else {
+        let name = name.ok_or_else(|| {
+            Failure::usage("name a secret with -path or a project with -project, or write a project file: conclave setup PROJECT")
+        })?;
+        let project = reader.project(NamedProject { name: name.to_owned(), environment }).await?;
+        let paths = paths_of(&project, &project.environment)?;
+        eprintln!("Using {}", printable(&paths.join(", ")));
+        let Err(failure) = run_command(args.process, &paths, None, reader).await;
+        return Err(explain(failure, &client, &project).await);
+    };
     let environment = environment.as_ref().unwrap_or(&project.environment);
-    let paths = project.paths(environment).map_err(Failure::usage)?;
+    let paths = paths_of(project, environment)?;
     let overrides = overrides(file, environment)?;
 
     // A pull can change which secrets the file selects, so they are always named.
@@ -109,18 +139,55 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     Err(explain(failure, &client, &Project { environment: environment.clone(), ..project.clone() }).await)
 }
 
+/// Returns `project` with only the secret of `-secret`, if that is given.
+fn with_secret(project: Project, secret: Option<&str>) -> Project {
+    match secret {
+        Some(secret) => Project { secrets: vec![secret.to_owned()], ..project },
+        None => project,
+    }
+}
+
 /// Returns a function that gives the paths of a service's secrets, by the present names of its project and
 /// environment. `other_environment` is set if the service reads another than its own, such as a preview.
 fn paths_of_service(
     of_file: Option<Project>,
     other_environment: Option<String>,
+    secret: Option<String>,
 ) -> impl Fn(&ServiceEnvironment) -> Option<Vec<String>> + Send + Sync + 'static {
     move |own: &ServiceEnvironment| {
         let project = match &of_file {
             Some(project) => Project { name: own.project.clone(), ..project.clone() },
             None => Project::of_service(own),
         };
-        project.paths(other_environment.as_ref().unwrap_or(&own.environment)).ok()
+        with_secret(project, secret.as_deref())
+            .paths(other_environment.as_ref().unwrap_or(&own.environment))
+            .ok()
+    }
+}
+
+/// A project that `-project` names, and that has no project file here.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct NamedProject {
+    name: String,
+    environment: Option<String>,
+}
+
+impl ProjectLookup for NamedProject {
+    fn name(&self) -> String {
+        format!("{}/{}", self.name, self.environment.as_deref().unwrap_or_default())
+    }
+
+    fn fetch<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Result<Project, Failure>> {
+        Box::pin(async move {
+            // As for `get`, the token of a service stands for that service's environment.
+            if let Some(own) = service(client).await?
+                && project_file::serves(&own, &self.name)
+            {
+                let environment = self.environment.as_ref().unwrap_or(&own.environment).clone();
+                return Ok(Project { environment, ..Project::of_service(&own) });
+            }
+            setup::defaults(client, &self.name, self.environment.as_deref()).await
+        })
     }
 }
 

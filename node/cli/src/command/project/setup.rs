@@ -164,18 +164,21 @@ async fn complete(
 /// Chooses the secrets of `environment`: the default one, unless the environment has only others, as an
 /// adopted folder may.
 async fn secrets(client: &Client, project: &str, environment: &str) -> Result<Vec<String>, Failure> {
-    let list = async |path: String| match client.send(Request::list(path)).await {
-        Err(error) if error.is_missing() => Ok(Vec::new()),
-        listed => listed.map(|answer| answer.keys().into_iter().map(str::to_owned).collect::<Vec<_>>()),
-    };
-    let mut names = list(format!("{project}/{environment}/")).await?;
+    let mut names = list(client, format!("{project}/{environment}/")).await?;
     names.retain(|name| !name.ends_with('/'));
-    if list(format!("{project}/")).await?.iter().any(|name| name == environment) {
+    if list(client, format!("{project}/")).await?.iter().any(|name| name == environment) {
         names.insert(0, SECRET_ITSELF.to_owned());
     }
 
     let is_usual = names.is_empty() || names.iter().any(|name| name == SECRET_DEFAULT);
     Ok(if is_usual { vec![SECRET_DEFAULT.to_owned()] } else { names })
+}
+
+async fn list(client: &Client, path: String) -> Result<Vec<String>, Failure> {
+    match client.send(Request::list(path)).await {
+        Err(error) if error.is_missing() => Ok(Vec::new()),
+        listed => Ok(listed?.keys().into_iter().map(str::to_owned).collect()),
+    }
 }
 
 /// Describes the connection that has just worked, for the project file. If an existing file was not used for

@@ -1,0 +1,47 @@
+//! Says where the variables of `conclave run` are not what a user may expect. No notice has a value.
+
+use conclave_proto::key_name;
+use conclave_scan::mask::{Patterns, hidden_parts};
+use conclave_toolkit::env_file::EnvFile;
+
+/// Names the variables of the caller that get another value.
+pub fn name_replaced(variables: &[(String, String)]) {
+    let is_replaced = |name: &str, value: &str| std::env::var_os(name).is_some_and(|own| own != *value);
+    let replaced = variables.iter().filter(|(name, value)| is_replaced(name, value));
+    let names = key_name::list(replaced.map(|(name, _)| name));
+    if !names.is_empty() {
+        eprintln!(
+            "Warning: your environment has other values for {names}, which are replaced. To use your own: conclave run -- env NAME=VALUE COMMAND"
+        );
+    }
+}
+
+/// Names the variables that have the default of `template`, because no secret has them.
+pub fn name_defaults(template: &EnvFile, defaults: &[&str]) {
+    if !defaults.is_empty() {
+        eprintln!("No secret has {}: using the defaults of -env-file", key_name::list(defaults));
+    }
+    for name in defaults {
+        if let Some(reason) = template.dispute(name) {
+            eprintln!("Warning: loaders of .env files disagree on the default of {name}: {reason}");
+        }
+    }
+}
+
+/// Returns the patterns that mask `secrets`, and names those that stay visible.
+pub fn mask(secrets: &[(String, String)]) -> Patterns {
+    let mut parts = Vec::new();
+    let mut visible = Vec::new();
+    for (name, value) in secrets {
+        let own = hidden_parts(name, value);
+        if own.is_empty() && !value.is_empty() {
+            visible.push(name);
+        }
+        parts.extend(own);
+    }
+
+    if !visible.is_empty() {
+        eprintln!("Not masked, because short and ordinary: {}", key_name::list(visible));
+    }
+    Patterns::new(&parts)
+}
