@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use conclave_kernel::Reply;
 use conclave_kernel::plan::ReplyLease;
-use conclave_proto::wire::{FIELD_ACCESS_TTL, warned_access_ttl_ms};
+use conclave_proto::wire::{FIELD_ACCESS_TTL, FIELD_RENAMED_PATHS, warned_access_ttl_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -71,8 +71,9 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
         "lease_duration",
         "renewable",
         FIELD_ACCESS_TTL,
+        FIELD_RENAMED_PATHS,
     ];
-    let [id, data, auth, wrap_info, warnings, lease_id, duration_s, renewable, access_ttl] =
+    let [id, data, auth, wrap_info, warnings, lease_id, duration_s, renewable, access_ttl, renamed_paths] =
         conclave_core::audit::members(body, names);
     let text = |part: Option<&[u8]>| {
         part.filter(|part| part.trim_ascii() != b"null").map(|part| Zeroizing::new(part.to_vec()))
@@ -90,6 +91,7 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
         wrap_info: text(wrap_info),
         access_ttl_ms: member::<Option<u64>>(access_ttl)
             .or_else(|| warned_access_ttl_ms(warnings.iter().map(String::as_str))),
+        renamed_paths: member(renamed_paths),
         warnings,
         lease: ReplyLease {
             id: member(lease_id),
@@ -146,6 +148,11 @@ fn enveloped(request_id: &str, reply: &Reply) -> Bytes {
     body.extend_from_slice(reply.auth.as_deref().map_or(&b"null"[..], Vec::as_slice));
     if let Some(ttl_ms) = reply.access_ttl_ms {
         body.extend_from_slice(format!(",\"{FIELD_ACCESS_TTL}\":{ttl_ms}").as_bytes());
+    }
+    if !reply.renamed_paths.is_empty() {
+        body.extend_from_slice(
+            format!(",\"{FIELD_RENAMED_PATHS}\":{}", json!(reply.renamed_paths)).as_bytes(),
+        );
     }
 
     body.extend_from_slice(b"}\n");

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use conclave_core::quota::{Quotas, Rule, record_key};
-use conclave_kernel::Error;
+use conclave_core::quota::{Quotas, record_key};
+use conclave_kernel::{Error, ResolvedPath};
 
 use self::counter::Counter;
 use crate::cluster::Cluster;
@@ -65,25 +65,31 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Loads changed rules if a lookup is due, and returns whether there is any rule.
+    pub fn has_rules(&self, cluster: &Cluster, now: Instant) -> bool {
+        self.look_up(cluster, now);
+        !self.rules.load().counters.is_empty()
+    }
+
     /// Counts a request that `client` made to `path` at `now`. `role_of` gives the role that the request
-    /// would log in with.
+    /// would log in with. If several rules count it, returns the smallest allowance.
     ///
     /// # Errors
     /// [`RateLimited`]: the request must be refused.
     pub fn admit(
         &self,
-        cluster: &Cluster,
-        path: &str,
+        path: &ResolvedPath<'_>,
         role_of: impl Fn() -> Option<String>,
         client: IpAddr,
         now: Instant,
     ) -> Result<Option<Allowance>, RateLimited> {
-        self.look_up(cluster, now);
         let rules = self.rules.load();
-        match rules.quotas.rule_for(path, role_of) {
-            Some((index, rule)) => rules.count(index, rule, client, now),
-            None => Ok(None),
+        let mut smallest = None::<Allowance>;
+        for index in rules.quotas.rules_for(path, role_of) {
+            let allowance = rules.count(index, client, now)?;
+            smallest = smallest.into_iter().chain(allowance).min_by_key(|allowance| allowance.remaining);
         }
+        Ok(smallest)
     }
 
     /// Counts a login whose role was not known when it was admitted, if there is a rule for that role.
@@ -98,11 +104,12 @@ impl Limits {
         now: Instant,
     ) -> Result<(), RateLimited> {
         let rules = self.rules.load();
-        let found = rules.quotas.rule_for(path, || Some(role.to_owned()));
-        match found.filter(|(_, rule)| !rule.role.is_empty()) {
-            Some((index, rule)) => rules.count(index, rule, client, now).map(drop),
-            None => Ok(()),
+        for index in rules.quotas.rules_for(&ResolvedPath::without_secret(path), || Some(role.to_owned())) {
+            if !rules.quotas.rules()[index].role.is_empty() {
+                rules.count(index, client, now)?;
+            }
         }
+        Ok(())
     }
 
     /// Whether the rule that limits a login at `path` may depend on the login's role.
@@ -138,14 +145,9 @@ impl Limits {
 
 impl Rules {
     /// Counts a request against the rule at `index`.
-    fn count(
-        &self,
-        index: usize,
-        rule: &Rule,
-        client: IpAddr,
-        now: Instant,
-    ) -> Result<Option<Allowance>, RateLimited> {
+    fn count(&self, index: usize, client: IpAddr, now: Instant) -> Result<Option<Allowance>, RateLimited> {
         let Some(counter) = self.counters.get(index) else { return Ok(None) };
+        let rule = counter.rule();
         let disclosed = |allowance| Some(allowance).filter(|_| self.quotas.with_headers);
         match counter.count(network_of(client), now) {
             Ok(allowance) => Ok(disclosed(allowance)),

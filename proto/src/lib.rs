@@ -11,6 +11,7 @@
 //! - [`glob`]: patterns with `*`;
 //! - [`key_name`]: the names of a secret's keys, in messages;
 //! - [`path`]: the validation of names and paths;
+//! - [`path_names`]: the present and former paths of a renamed secret;
 //! - [`pem`]: keys and certificates as text;
 //! - [`reference`](mod@reference): the syntax of references between secrets;
 //! - [`secret`]: values that must never be printed;
@@ -29,6 +30,7 @@ pub mod error_code;
 pub mod glob;
 pub mod key_name;
 pub mod path;
+pub mod path_names;
 pub mod pem;
 pub mod policy_name;
 pub mod reference;

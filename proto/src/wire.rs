@@ -47,6 +47,9 @@ pub const WARNING_LOCK_OUT: &str = "This change takes away the last administrato
 pub const FIELD_ACCESS_TTL: &str = "access_ttl_ms";
 /// The same number as `FIELD_ACCESS_TTL`, as a header, which all APIs send.
 pub const HEADER_ACCESS_TTL: &str = "x-conclave-access-ttl-ms";
+/// A field next to `data` in a read of a secret that has former paths, or whose references lead to such a
+/// secret. It lists the [names](crate::path_names::PathNames) of each, for the rules of caches.
+pub const FIELD_RENAMED_PATHS: &str = "renamed_paths";
 /// Begins the warning of a response that was read with time-limited access. A duration follows. Servers and
 /// agents of release 0.4 have only this warning, and not the field.
 pub const WARNING_ACCESS_ENDS: &str = "This read is recorded in your access request. The access ends in ";

@@ -78,8 +78,8 @@ pub async fn run(
     let limits = rules.clone();
     let settings = Settings {
         purpose: Purpose::Delivery,
-        offline_max: Arc::new(move |path| {
-            limits.as_ref().map_or(OFFLINE_MAX, |rules| rules.offline_max(path))
+        offline_max: Arc::new(move |names| {
+            limits.as_ref().map_or(OFFLINE_MAX, |rules| rules.offline_max(names))
         }),
         refresh: config.refresh,
         scope: String::new(),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use conclave_core::audit::{Chain, Head, LogHead, members};
 use conclave_faults::{Bug, planted};
+use conclave_kernel::ResolvedPath;
 use metrics::gauge;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -180,9 +181,9 @@ impl Device {
         self.filter.is_some()
     }
 
-    /// Whether the device's filter selects the request that these records are about. An alert's record is not
-    /// about a request, and is always selected.
-    pub fn wants(&self, records: &Records) -> bool {
+    /// Whether the device's filter selects the request that these records are about, as it was sent or at
+    /// one of `paths`. An alert's record is not about a request, and is always selected.
+    pub fn wants(&self, records: &Records, paths: &[ResolvedPath<'_>]) -> bool {
         let Some(filter) = &self.filter else { return true };
         let Some(request) = records.iter().next().and_then(|record| members(record, ["request"])[0]) else {
             return true;
@@ -190,7 +191,8 @@ impl Device {
 
         let text =
             |json: Option<&[u8]>| json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
-        filter.selects(&members(request, Filter::PROPERTIES).map(text))
+        let properties = members(request, Filter::PROPERTIES).map(text);
+        filter.selects(&properties) || paths.iter().any(|path| filter.selects_at(&properties, path))
     }
 
     /// Whether the device accepts records: its last write did not fail, and its current write does not hang.

@@ -40,7 +40,7 @@ use arc_swap::ArcSwapOption;
 use conclave_core::audit::{
     AuditedHeaders, AuditedRequest, DeviceTable, Enabled, LogHead, Salt, operation_name,
 };
-use conclave_kernel::{Barrier, Operation};
+use conclave_kernel::{Barrier, Operation, ResolvedPath};
 use conclave_runtime::clock::wall_clock_ns;
 use device::Device;
 pub use device::LimitedLog;
@@ -380,13 +380,27 @@ impl Devices {
 
     /// Offers records to every device whose filter selects them. `records` is called with each device's
     /// position, and builds the records for that device.
-    pub fn offer(&self, mut records: impl FnMut(usize) -> Records) -> Offered<'_> {
+    pub fn offer(&self, records: impl FnMut(usize) -> Records) -> Offered<'_> {
+        self.offer_about(&[], records)
+    }
+
+    /// Whether any device has a filter. If none has, nobody needs to resolve paths for [`Devices::offer_about`].
+    pub fn have_filter(&self) -> bool {
+        self.list.iter().any(|device| device.has_filter())
+    }
+
+    /// Like [`Devices::offer`], for a request that has reached `paths`. Filters match every name of each.
+    pub fn offer_about(
+        &self,
+        paths: &[ResolvedPath<'_>],
+        mut records: impl FnMut(usize) -> Records,
+    ) -> Offered<'_> {
         let required = self.list.iter().filter(|device| device.is_required()).count();
         let offered = self.list.iter().enumerate().map(|(position, device)| {
             let is_only = required == 1 && device.is_required();
             let offer = if is_only { Device::offer_as_only } else { Device::offer };
             let records = records(position);
-            let taken = if device.wants(&records) { offer(device, records) } else { None };
+            let taken = if device.wants(&records, paths) { offer(device, records) } else { None };
             (&**device, taken)
         });
         let waits: Vec<_> = offered.filter(|(device, _)| device.is_required()).collect();

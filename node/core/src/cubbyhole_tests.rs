@@ -76,7 +76,8 @@ impl World {
     ) -> Result<Plan, Error> {
         let owner = self.identify(token);
         let full = format!("{CUBBYHOLE_PATH}{path}");
-        let access = Access::new(operation, &full);
+        let resolved = conclave_kernel::ResolvedPath::without_secret(&full);
+        let access = Access::at(operation, &resolved);
         let permit = authorize(&self.identify("root").identity, &access).unwrap();
         let body = body.as_object().cloned().unwrap_or_default();
         let query = Query::default();

@@ -11,7 +11,7 @@ use conclave_access::rights;
 use conclave_access::token::{self, Identified};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::view::{Cursor, Record, ViewError};
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, View};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, ResolvedPath, View};
 use conclave_kv::statements::{self, Lookup};
 use serde_json::{Map, Value};
 
@@ -23,6 +23,8 @@ use crate::registry::{ENGINES, METHODS};
 /// What the state says about the target of a request. The default suits the built-in paths, such as `sys/`.
 #[derive(Default)]
 pub struct Target {
+    /// The path at which rights are decided, if the request has a former name.
+    pub present_path: Option<String>,
     /// Whether the request would create a record that does not exist yet.
     pub creates: bool,
     /// The path with its names spelled as they are stored, if that differs. See [`Access::canonical_path`].
@@ -38,31 +40,38 @@ pub struct Target {
 }
 
 impl Target {
-    /// Looks up the target of `call`. If IAM statements apply, also returns the secret, because a change must
-    /// then add preconditions for its records. `cached` keeps the caller for the rest of the decision.
+    /// Describes a request to a built-in route, for which nothing but its path must be looked up.
+    pub fn at(path: &ResolvedPath<'_>) -> Self {
+        Self { present_path: path.is_former().then(|| path.present().to_owned()), ..Self::default() }
+    }
+
+    /// Looks up the target of `call` at `path`. If IAM statements apply, also returns the secret, because a
+    /// change must then add preconditions for its records. `cached` keeps the caller for the rest of the
+    /// decision.
     pub fn find<'t>(
         ctx: &Context<'_>,
         by: &Identified,
         cached: &OnceCell<Caller>,
-        table: &'t MountTable,
-        call: &'t Call,
+        table: &MountTable,
+        call: &Call,
+        path: &'t ResolvedPath<'t>,
         creates: bool,
     ) -> Result<(Self, Option<Box<statements::Target<'t>>>), Error> {
-        let endpoint = ENGINES.endpoint(table, call.operation, &call.path);
+        let endpoint = ENGINES.endpoint(table, call.operation, path.present());
         let target = Self {
             creates,
-            canonical_path: canonical_path(call.operation, &call.path, table),
+            canonical_path: canonical_path(call.operation, path.present(), table),
             own_route: OwnRoute::below_mount(
                 table,
-                &call.path,
+                path.present(),
                 by.entry.login.as_ref().map(|login| login.subject.as_str()),
             ),
             root_protected: endpoint.is_some_and(|endpoint| endpoint.sudo.contains(&call.operation)),
             has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body()),
-            ..Self::default()
+            ..Self::at(path)
         };
 
-        let secret = match Lookup::new(ctx, table, Some(by.identity.acl()), call.operation, &call.path)? {
+        let secret = match Lookup::new(ctx, Some(by.identity.acl()), call.operation, path)? {
             Lookup::Settled(scope) => return Ok((Self { scope, ..target }, None)),
             Lookup::Secret(secret) => secret,
         };
@@ -83,7 +92,7 @@ impl Target {
     fn access<'c>(&'c self, call: &'c Call) -> Access<'c> {
         Access {
             operation: call.operation,
-            path: &call.path,
+            path: self.present_path.as_deref().unwrap_or(&call.path),
             canonical_path: self.canonical_path.as_deref(),
             own_route: self.own_route.as_ref(),
             creates: self.creates,
@@ -242,10 +251,16 @@ pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permi
 }
 
 /// Checks that `identity` may also read another path, whose content the request passes on.
-pub fn permit_read(identity: &Identity, path: &str, scope: &Scope) -> Result<(), Failure> {
-    match identity.plain_caller().decide(&Access::new(Operation::Read, path), scope).is_allowed() {
+pub fn permit_read(identity: &Identity, path: &ResolvedPath<'_>) -> Result<(), Failure> {
+    match identity
+        .plain_caller()
+        .decide(&Access::at(Operation::Read, path), &Scope::from_path(path))
+        .is_allowed()
+    {
         true => Ok(()),
-        false => Err(Failure::NotAllowed { operation: Operation::Read, path: path.into(), advice: None }),
+        false => {
+            Err(Failure::NotAllowed { operation: Operation::Read, path: path.given().into(), advice: None })
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::token::{Identified, TokenEntry};
 use conclave_core::audit::{self, AuditedRequest, Caller, MountPoint, Record, Salt};
+use conclave_kernel::backend::read_rights::{TargetRead, targets_json};
 use conclave_kernel::{Mount, MountTable, Operation};
 use conclave_kv::written::WrittenVersion;
 use conclave_runtime::clock::wall_clock_ns;
@@ -27,8 +28,8 @@ use super::access::{Target, granting};
 use super::answer::Answer;
 use super::call::Call;
 use super::route::{Route, Scope};
-use super::{Service, plan};
-use crate::audit::{Devices, Records, Salts};
+use super::{Service, names, plan};
+use crate::audit::{Devices, Offered, Records, Salts};
 use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::limit::RateLimited;
@@ -200,6 +201,30 @@ impl Service {
         }
     }
 
+    /// Offers the records of a request to the devices. Filters match every name of the request's path, and of
+    /// each secret that the answer has reached through references.
+    fn offer<'d>(
+        &self,
+        devices: &'d Devices,
+        path: &str,
+        answer: Option<&Answer>,
+        records: impl FnMut(usize) -> Records,
+    ) -> Offered<'d> {
+        if devices.have_filter()
+            && let Some(cluster) = self.node.cluster()
+            && let Ok(table) = plan::current_mounts(&cluster)
+        {
+            let json = answer.and_then(|answer| targets_json(&answer.headers));
+            let targets: Vec<TargetRead> =
+                json.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+
+            let mut paths = vec![names::resolve_locally(&cluster, &table, path)];
+            paths.extend(targets.iter().map(|target| table.resolve_path(&target.data_path)));
+            return devices.offer_about(&paths, records);
+        }
+        devices.offer(records)
+    }
+
     /// Writes the request's audit record, unless that is already done. Must be called before any step that
     /// may have an effect. Does nothing for a request without a trace.
     pub(super) async fn record_before_effect(&self, call: &Call) -> Result<(), Failure> {
@@ -213,7 +238,10 @@ impl Service {
 
         let request =
             |device: usize| Records::of(|out| records[device].request(trace.arrived_ns, error, out));
-        trace.devices.offer(request).taken().await.map_err(|_| Failure::Unrecorded)?;
+        self.offer(&trace.devices, &call.path, None, request)
+            .taken()
+            .await
+            .map_err(|_| Failure::Unrecorded)?;
         let _only_once = trace.records.set(records);
         Ok(())
     }
@@ -283,7 +311,7 @@ impl Service {
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
         let (now, response) = (wall_clock_ns(), Response::of(answer));
 
-        let left = devices.offer(|device| {
+        let left = self.offer(&devices, asked.path, Some(answer), |device| {
             let record = asked.write(salt(device));
             let mut records = Records::of(|out| record.request(now, None, out));
             records.add(|out| response.record(&record, salt(device), &[], false, out));
@@ -428,7 +456,8 @@ impl AuditGuard<'_> {
 
         let left = {
             let response = Response::of(&answer);
-            self.trace.devices.offer(self.service.last_records(self.call, self.trace, &response))
+            let records = self.service.last_records(self.call, self.trace, &response);
+            self.service.offer(&self.trace.devices, &self.call.path, Some(&answer), records)
         };
         observed::count(&self.service.node, self.call, self.trace, &answer);
         left.taken().await.map_or_else(|_| Answer::failure(&unrecorded), |()| answer)
@@ -441,7 +470,7 @@ impl Drop for AuditGuard<'_> {
             let answer = Answer::failure(&Failure::Unknown);
             let response = Response::of(&answer);
             let records = self.service.last_records(self.call, self.trace, &response);
-            let _nobody_waits = self.trace.devices.offer(records);
+            let _nobody_waits = self.service.offer(&self.trace.devices, &self.call.path, None, records);
         }
     }
 }

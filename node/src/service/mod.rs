@@ -24,6 +24,7 @@ mod forward;
 mod idempotency;
 mod in_flight;
 mod local;
+mod names;
 pub mod peer;
 pub mod plan;
 pub(crate) mod question;
@@ -53,7 +54,7 @@ use conclave_access::token::Method;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::{Error, MountTable};
+use conclave_kernel::{Error, MountTable, ResolvedPath};
 use conclave_runtime::yielding::yield_now;
 pub use forward::{forwarded_call, to_wire};
 pub use idempotency::{REPLAYED, single_use_key};
@@ -235,12 +236,20 @@ impl Service {
         let path = if path == "sys/check-share" { "sys/unseal" } else { path };
 
         // A request without a client address was made by this node itself.
-        match (&*self.node.borrow_cluster(), client) {
-            (Some(cluster), Some(client)) => {
-                self.limits.admit(cluster, path, || role_of(cluster), client.ip(), Instant::now())
-            }
-            _ => Ok(None),
+        let Some(client) = client else { return Ok(None) };
+        let Some(cluster) = &*self.node.borrow_cluster() else { return Ok(None) };
+        let now = Instant::now();
+        if !self.limits.has_rules(cluster, now) {
+            return Ok(None);
         }
+
+        let table = plan::current_mounts(cluster).ok();
+        let path = match &table {
+            Some(table) => names::resolve_locally(cluster, table, path),
+            // A sealed node serves no secret.
+            None => ResolvedPath::without_secret(path),
+        };
+        self.limits.admit(&path, || role_of(cluster), client.ip(), now)
     }
 
     /// Returns the name of the login method that a request uses, or `None` if the request is not a login.

@@ -31,14 +31,15 @@ use conclave_core::cubbyhole;
 use conclave_core::seal::ceremony;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::paging::page_of;
-use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply, View};
+use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply, ResolvedPath, View};
 use conclave_proto::log::Txn;
+use conclave_teams::project::names;
 use serde_json::{Map, Value};
 
 pub(super) use self::gate::gate;
 pub(super) use self::probes::of as probes_of;
 pub(super) use self::system::Permitted;
-pub use self::watching::{may_see, notification, watched_path};
+pub use self::watching::{current_mounts, may_see, notification, watched_path};
 use super::access::{Target, permit};
 use super::audited::{AuditCaller, AuditContext, Trace};
 use super::call::Call;
@@ -166,7 +167,7 @@ pub async fn as_caller<T>(
     let run = |unsealed: &Unsealed| {
         cluster.plan(unsealed, |ctx| {
             let caller = identify(ctx.view, unsealed, ctx.now_ms, call)?;
-            permit(&caller.identity, call, &Target::default())?;
+            permit(&caller.identity, call, &built_in_target(ctx, unsealed, call)?)?;
             let table = mounts(ctx.view, unsealed, &LoadedMounts::default())?;
             Ok(step(ctx, &caller, &table)?)
         })
@@ -191,12 +192,23 @@ pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_at(time_of_rights(cluster, call), |view, now_ms| {
             let identified = identify(view, unsealed, now_ms, call)?;
-            let verdict = permit(&identified.identity, call, &Target::default()).map(drop);
+            let target = cluster
+                .plan_on(view, now_ms, &unsealed.barrier, |ctx| built_in_target(ctx, unsealed, call))?;
+            let verdict = permit(&identified.identity, call, &target).map(drop);
             let mut txn = Txn::default();
             cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| charge(ctx, identified, &mut txn))?;
             Ok((Some(map_to_slot(view, txn)?).filter(|txn| !txn.is_empty()), verdict))
         })
     })
+}
+
+/// Returns the target of a request to a built-in route. While the mounts cannot be read, its path is taken as
+/// it is, because the requests that repair a cluster must still be authorized.
+fn built_in_target(ctx: &Context<'_>, unsealed: &Unsealed, call: &Call) -> Result<Target, Error> {
+    let Ok(table) = mounts(ctx.view, unsealed, &LoadedMounts::default()) else {
+        return Ok(Target::default());
+    };
+    Ok(Target::at(&names::resolve(ctx, &table, call.operation, &call.path)?))
 }
 
 pub(super) const PROMOTION_PATH: &str = "sys/cluster/promote";
@@ -235,8 +247,10 @@ pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Fa
                     // The record names the caller also if the target cannot be read.
                     let target = cluster
                         .plan_on(view, now_ms, &unsealed.barrier, |ctx| {
+                            let table = mounts.as_ref()?;
+                            let path = names::resolve(ctx, table, call.operation, &call.path).ok()?;
                             let found =
-                                Target::find(ctx, &caller, &OnceCell::new(), mounts.as_ref()?, call, false);
+                                Target::find(ctx, &caller, &OnceCell::new(), table, call, &path, false);
                             found.ok().map(|(target, _)| target)
                         })
                         .unwrap_or_default();
@@ -418,6 +432,7 @@ impl Decision<'_> {
         ctx: &mut Context<'_>,
         caller: &Identified,
         table: &Arc<MountTable>,
+        path: &ResolvedPath<'_>,
     ) -> Result<Decided, Failure> {
         // These two kinds of handlers need a token, but no policy.
         if let Handler::AnyToken(handler) = self.route.handler {
@@ -437,10 +452,11 @@ impl Decision<'_> {
         }
 
         let creates = self.creates(ctx, caller, table)?;
-        let (target, secret) = Target::find(ctx, caller, &self.caller, table, self.call, creates)?;
+        let (target, secret) = Target::find(ctx, caller, &self.caller, table, self.call, path, creates)?;
         let permit = permit(&caller.identity, self.call, &target);
         self.trace(Some((caller, permit.is_ok())), table, &target);
         let permit = permit?;
+        path.check_name_allowed(self.call.operation)?;
 
         if self.route.scans {
             // Use up the step limit, so that the decision is run again off this thread. This comes after the

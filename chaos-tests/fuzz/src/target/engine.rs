@@ -386,6 +386,7 @@ pub(super) fn root(operation: Operation) -> Permit {
     let state = &*HOLDS_TOKEN;
     let identified = token::identify(state, &BARRIER, &TokenCaches::default(), state.now_ms, TOKEN, None);
     let identified = identified.expect("the token was just made");
-    let access = Access::new(operation, "v1/x");
+    let path = conclave_kernel::ResolvedPath::without_secret("v1/x");
+    let access = Access::at(operation, &path);
     authorize(&identified.identity, &access).expect("root may do everything")
 }

@@ -77,11 +77,12 @@ fn ask(caller: &Caller, path: &str) {
         Operation::List,
         Operation::Scan,
     ] {
+        let resolved = conclave_kernel::ResolvedPath::without_secret(path);
         let access = Access {
             parameters: parameters.as_object(),
             wrap_ttl_s: Some(60),
             list_limit: Some("2"),
-            ..Access::new(operation, path)
+            ..Access::at(operation, &resolved)
         };
 
         let allowed = caller.decide(&access, &scope).is_allowed();

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use conclave_api::kv::VersionedSecret;
 use conclave_api::token::Envelope;
 use conclave_client::{Kept, access_ttl};
-use conclave_proto::wire::WARNING_STALE;
+use conclave_proto::path_names::PathNames;
+use conclave_proto::wire::{FIELD_RENAMED_PATHS, WARNING_STALE};
 use conclave_toolkit::json::lenient;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -47,8 +48,11 @@ pub enum Kind {
 pub struct Answer {
     #[serde(skip)]
     pub body: Bytes,
-    /// The API paths that the answer was read from. Age limits and change events are matched against them.
+    /// The API paths that the answer was read from. Change events are matched against them.
     pub paths: Vec<String>,
+    /// All names of those `paths` that have several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub renamed_paths: Vec<PathNames>,
     pub kind: Kind,
     /// When the cluster last confirmed that the answer is current.
     #[serde(rename = "vouched_at")]
@@ -104,6 +108,7 @@ impl Answer {
         Self {
             body,
             paths: std::iter::once(path).chain(targets).chain(for_aws).map(str::to_owned).collect(),
+            renamed_paths: serde_json::from_value(response[FIELD_RENAMED_PATHS].clone()).unwrap_or_default(),
             kind: match (&lease, is_kv) {
                 (Some(_), _) => Kind::Issued,
                 (None, true) => Kind::Watched,
@@ -126,6 +131,14 @@ impl Answer {
             templates: None,
             stale_for: envelope.warnings.iter().flatten().find_map(|warning| stale_for(warning)),
         }
+    }
+
+    /// Returns the names of each path that the answer was read from. The rules of the cache match all of them.
+    pub fn names(&self) -> impl Iterator<Item = PathNames> {
+        self.paths.iter().map(|path| {
+            let renamed = self.renamed_paths.iter().find(|names| names.iter().any(|name| name == path));
+            renamed.cloned().unwrap_or_else(|| PathNames::new(path, []))
+        })
     }
 
     pub fn age(&self) -> Duration {

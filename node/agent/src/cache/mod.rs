@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_client::{Client, Environment, Secret};
+use conclave_proto::path_names::PathNames;
 use conclave_toolkit::failure::Failure;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -87,7 +88,7 @@ pub enum Purpose {
 }
 
 /// The maximum age of the answer for a path during an outage.
-pub type OfflineMax = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
+pub type OfflineMax = Arc<dyn Fn(&PathNames) -> Duration + Send + Sync>;
 
 #[derive(Clone)]
 pub struct Settings {

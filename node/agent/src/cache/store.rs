@@ -79,7 +79,7 @@ impl<Q: Query> Store<Q> {
 
     /// Returns the maximum age of an answer during an outage, which is the lowest limit among its paths.
     pub fn offline_max(&self, answer: &Answer) -> Duration {
-        answer.paths.iter().map(|path| (self.settings.offline_max)(path)).min().unwrap_or_default()
+        answer.names().map(|names| (self.settings.offline_max)(&names)).min().unwrap_or_default()
     }
 
     /// Whether the answer may be served during an outage.
@@ -204,6 +204,12 @@ impl<Q: Query> Store<Q> {
                 entry.invalidate(now);
                 return self.due.notify_one();
             }
+            entry.saved_at = None;
+        }
+
+        // A rename or a new reference can bring the answer under another limit, which the disk must follow.
+        if entry.answer.as_ref().is_some_and(|before| self.offline_max(before) != self.offline_max(&answer)) {
+            self.persistence.forget(&query.name());
             entry.saved_at = None;
         }
 

@@ -68,7 +68,9 @@ fn open(folder: &Path) -> Cache<Stub> {
     };
     let settings = Settings {
         purpose: Purpose::Once,
-        offline_max: Arc::new(|path| if path.starts_with("pay/") { Duration::ZERO } else { MINUTE * 10 }),
+        offline_max: Arc::new(|names| {
+            if names.iter().any(|path| path.starts_with("pay/")) { Duration::ZERO } else { MINUTE * 10 }
+        }),
         refresh: Refresh::default(),
         scope: String::new(),
     };

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use conclave_proto::path_names::PathNames;
 use conclave_toolkit::failure::Failure;
 
 use super::mode;
@@ -67,18 +68,19 @@ pub struct Aws {
 
 impl Cache {
     /// Returns how old the answer for a path may be while no node responds. The longest matching pattern
-    /// wins.
-    pub fn offline_max(&self, path: &str) -> Duration {
-        let matches = |pattern: &str| match pattern.strip_suffix('*') {
+    /// wins. If patterns name a renamed secret by different names, the shortest limit applies.
+    pub fn offline_max(&self, names: &PathNames) -> Duration {
+        let pattern = |rule: usize| self.paths[rule].0.as_str();
+        let matches = |rule: usize, path: &str| match pattern(rule).strip_suffix('*') {
             Some(prefix) => path.starts_with(prefix),
-            None => path == pattern,
+            None => path == pattern(rule),
         };
-        let longest = self
-            .paths
-            .iter()
-            .filter(|(pattern, _)| matches(pattern))
-            .max_by_key(|(pattern, _)| pattern.len());
-        longest.map_or(self.offline_max, |(_, offline_max)| *offline_max)
+        let longest = |path: &str| {
+            (0..self.paths.len()).filter(|rule| matches(*rule, path)).max_by_key(|rule| pattern(*rule).len())
+        };
+
+        let rules = names.applying_rules(longest, matches);
+        rules.into_iter().map(|rule| self.paths[rule].1).min().unwrap_or(self.offline_max)
     }
 }
 

@@ -286,9 +286,12 @@ impl Proxy {
                 let has_lease = cacheable.lease.is_some();
                 let is_useful = has_lease
                     || caches.has_static_secrets
-                    || cacheable.paths.iter().all(|path| !(settings.offline_max)(path).is_zero());
+                    || cacheable.names().all(|names| !(settings.offline_max)(&names).is_zero());
                 if is_useful {
                     read.answers.insert(read.query, cacheable, token, mark);
+                } else {
+                    // An earlier answer may be from before a rename or a new reference brought this limit.
+                    read.answers.fail(read.query, Fault::new(Cause::Other, "its answer is not kept"));
                 }
                 if has_lease {
                     caches.leased(&read.answers, token);

@@ -108,8 +108,9 @@ fn clear(proxy: &Proxy, body: &Bytes) -> Response<Payload> {
     let (kind, value) = (request["type"].as_str(), request["value"].as_str().unwrap_or_default());
     let Some(caches) = &proxy.caches else { return json_answer(StatusCode::OK, &json!({})) };
 
+    let prefix = value.trim_start_matches("/v1/");
     let is_below =
-        |answer: &Answer| answer.paths.iter().any(|path| path.starts_with(value.trim_start_matches("/v1/")));
+        |answer: &Answer| answer.names().any(|names| names.iter().any(|path| path.starts_with(prefix)));
     for answers in caches.all() {
         match kind {
             Some("all") => answers.forget_all(),

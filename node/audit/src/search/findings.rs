@@ -121,9 +121,8 @@ impl<'q> Findings<'q> {
         }
 
         let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
-        self.add_targets(log, &record);
-
         let mut paths = self.selected_paths(log, &record, &subject);
+        self.add_targets(log, &record, !paths.is_empty());
         if paths.is_empty() || !self.has_operation(&record.request.operation, subject.reads) {
             return;
         }
@@ -158,10 +157,17 @@ impl<'q> Findings<'q> {
 
     /// Adds the other secrets that a request touched. A read through a reference counts as a read of the
     /// target, and a change of a project counts as a change of each of its secrets. A list of requests gets
-    /// only one row for the request, with the path that the client asked for.
-    fn add_targets(&mut self, log: usize, record: &Record<'_>) {
+    /// only one row for the request, with the path that the client asked for. `is_own_path_selected` says
+    /// that the query selects the request by that path too.
+    fn add_targets(&mut self, log: usize, record: &Record<'_>, is_own_path_selected: bool) {
         let query = self.query;
         for target in &record.references {
+            // A request by a former name must count once, and not under both names.
+            if target.is_requested && is_own_path_selected {
+                continue;
+            }
+
+            let target_version = if target.is_requested { record.version() } else { target.version };
             let reads = target.operation.is_none();
             if (query.reads && !reads)
                 || !self.has_operation(target.operation.as_deref().unwrap_or("read"), reads)
@@ -169,14 +175,14 @@ impl<'q> Findings<'q> {
                 continue;
             }
             let is_selected = self.paths.selects(&target.path) || self.paths.selects(&target.data_path);
-            let versions = target.version.zip(query.versions.get(&target.path));
+            let versions = target_version.zip(query.versions.get(&target.path));
             if !is_selected || versions.is_some_and(|(one, all)| !all.contains(&one)) {
                 continue;
             }
 
             let access = Access {
                 path: target.path.clone(),
-                version: target.version,
+                version: target_version,
                 who: record.auth.who(),
                 entity_id: record.auth.entity_id.clone(),
                 advice: None,
@@ -185,7 +191,7 @@ impl<'q> Findings<'q> {
             if query.summary {
                 self.count(log, access, record);
             } else {
-                let version = if reads { record.version() } else { target.version };
+                let version = if reads { record.version() } else { target_version };
                 self.keep(record, Access { path: record.request.path.to_string(), version, ..access });
             }
         }

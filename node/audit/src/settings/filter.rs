@@ -4,6 +4,7 @@ use std::iter::Peekable;
 use std::sync::LazyLock;
 use std::vec::IntoIter;
 
+use conclave_kernel::ResolvedPath;
 use regex::{Regex, RegexBuilder, escape};
 
 const BYTES_MAX: usize = 1024;
@@ -56,6 +57,21 @@ impl Filter {
             Self::Not(filter) => !filter.selects(properties),
             Self::All(filters) => filters.iter().all(|filter| filter.selects(properties)),
             Self::Any(filters) => filters.iter().any(|filter| filter.selects(properties)),
+        }
+    }
+
+    /// Whether the filter would select the request if it had been made to any name of `path`. The whole
+    /// filter is tried for each name, so a further name never makes a device lose a record.
+    pub fn selects_at(&self, properties: &[String; 4], path: &ResolvedPath<'_>) -> bool {
+        let [mount_point, mount_type, operation, _] = properties.each_ref().map(String::as_str);
+        let (mount_point, mount_type) =
+            path.kv_mount().map_or((mount_point, mount_type), |mount| (mount.path(), mount.engine_type()));
+        let selects_name =
+            |name: &str| self.selects(&[mount_point, mount_type, operation, name].map(str::to_owned));
+
+        match path.names() {
+            Some(names) => names.iter().any(selects_name),
+            None => selects_name(path.present()),
         }
     }
 }

@@ -148,6 +148,7 @@ function Reads({ of: { reads, state } }: Of) {
         empty={<Empty icon="hide" title={state === "active" ? "Nothing so far" : "Nothing"} />}
         columns={[
           ["Secret", ({ path, version }) => <a href={secretLink(path, { version: version || null })}>{path}</a>],
+          ["Keys", ({ keys }) => keys?.join(", ") ?? "all"],
           ["Version", ({ version }) => version || "–"],
           ["First read", ({ time }) => new Date(time).toLocaleString()],
           ["Copied to", ({ copied_to: copies }) => copies?.join(", ") ?? "–"],

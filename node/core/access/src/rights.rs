@@ -6,7 +6,7 @@ use conclave_api::policy::{
     TokenCapabilitiesRequest,
 };
 use conclave_kernel::backend::read_rights::TargetRead;
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, ResolvedPath};
 use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
@@ -44,10 +44,15 @@ pub struct PathProperties {
 }
 
 /// Returns the scope of an access for a caller, as Vault's request or as the named action of AWS.
-pub type ScopeResolver<'a> = &'a dyn Fn(&Caller, &Access<'_>, Option<Action>) -> Result<Scope, Error>;
+pub type ScopeResolver<'a> =
+    &'a dyn Fn(&Caller, &ResolvedPath<'_>, &Access<'_>, Option<Action>) -> Result<Scope, Error>;
+
+/// Resolves the names in an API path, as the server does for a request with that operation.
+pub type PathResolver =
+    for<'p> fn(&Context<'_>, &'p MountTable, Operation, &'p str) -> Result<ResolvedPath<'p>, Error>;
 
 /// Returns the secrets that the references of the secret at an API path lead to.
-pub type TargetResolver<'a> = &'a dyn Fn(&str) -> Result<Vec<TargetRead>, Error>;
+pub type TargetResolver<'a> = &'a dyn Fn(&ResolvedPath<'_>) -> Result<Vec<TargetRead>, Error>;
 
 /// Translates an AWS action on a secret, with the fields of its request, into a request of Vault's API.
 pub type ActionResolver<'a> = &'a dyn Fn(Action, &str, &Map<String, Value>) -> Result<Equivalent, Error>;
@@ -64,6 +69,9 @@ pub struct Equivalent {
 #[derive(Clone, Copy)]
 pub struct Paths<'a> {
     pub mounts: &'a MountTable,
+    pub resolve: PathResolver,
+    /// Whether the caller may learn the present name of a path at which they are denied.
+    pub may_learn_name: &'a dyn Fn(Operation, &ResolvedPath<'_>) -> bool,
     pub place_of: &'a dyn Fn(Operation, &str) -> PathProperties,
     pub equivalent: ActionResolver<'a>,
     pub scope: ScopeResolver<'a>,
@@ -79,12 +87,14 @@ pub fn handle(
     paths: Paths<'_>,
 ) -> Result<Plan, Error> {
     match request {
-        RightsRequest::CapabilitiesSelf => capabilities(caller, CapabilitiesRequest::parse(body)?, paths),
+        RightsRequest::CapabilitiesSelf => {
+            capabilities(ctx, caller, CapabilitiesRequest::parse(body)?, paths)
+        }
         RightsRequest::Capabilities => {
             let TokenCapabilitiesRequest { token, question } = TokenCapabilitiesRequest::parse(body)?;
             let found = token::find_token(ctx.view, ctx.barrier, &token.unwrap_or_default(), ctx.now_ms)?;
             let found = found.ok_or_else(|| Error::invalid("invalid token"))?;
-            capabilities(&holder(ctx, paths, &found)?, question, paths)
+            capabilities(ctx, &holder(ctx, paths, &found)?, question, paths)
         }
         RightsRequest::CapabilitiesAccessor => {
             let AccessorCapabilitiesRequest { accessor, question } =
@@ -93,7 +103,7 @@ pub fn handle(
             let accessor = accessor.ok_or_else(|| Error::invalid("missing accessor"))?;
             let found = token::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)?;
             let found = found.ok_or_else(|| Error::invalid("invalid accessor"))?;
-            capabilities(&holder(ctx, paths, &found)?, question, paths)
+            capabilities(ctx, &holder(ctx, paths, &found)?, question, paths)
         }
         RightsRequest::ResultantAcl => Ok(Reply::of(&caller.acl().resultant()).into()),
         RightsRequest::Explain => explain(ctx, caller, body, paths),
@@ -111,7 +121,12 @@ fn holder(ctx: &Context<'_>, paths: Paths<'_>, found: &token::StoredToken) -> Re
     token::caller_of(ctx, paths.mounts, (&found.entry, resolved.as_ref()), acl, Origin::default())
 }
 
-fn capabilities(caller: &Caller, question: CapabilitiesRequest, known: Paths<'_>) -> Result<Plan, Error> {
+fn capabilities(
+    ctx: &Context<'_>,
+    caller: &Caller,
+    question: CapabilitiesRequest,
+    known: Paths<'_>,
+) -> Result<Plan, Error> {
     let paths = if question.paths.is_empty() { question.path.get()? } else { question.paths };
     if paths.is_empty() {
         return Err(Error::invalid("paths must be supplied"));
@@ -125,9 +140,10 @@ fn capabilities(caller: &Caller, question: CapabilitiesRequest, known: Paths<'_>
 
     let mut data = CapabilitiesByPath::new();
     for path in &paths {
-        let own_route = OwnRoute::below_mount(known.mounts, path.trim_start_matches('/'), None);
-        let granted =
-            caller.capabilities(path, own_route.as_ref(), |access| (known.scope)(caller, access, None))?;
+        let resolved = (known.resolve)(ctx, known.mounts, Operation::Read, path.trim_start_matches('/'))?;
+        let own_route = OwnRoute::below_mount(known.mounts, resolved.present(), None);
+        let scope = |access: &Access<'_>| (known.scope)(caller, &resolved, access, None);
+        let granted = caller.capabilities(&resolved, own_route.as_ref(), scope)?;
         if paths.len() == 1 {
             data.insert("capabilities".to_owned(), owned(granted.clone()));
         }
@@ -171,14 +187,16 @@ fn explain(
     };
 
     // Describe the request as policies would see it.
-    let PathProperties { api_path, root_protected, canonical_path, distinguishes_create, is_open } =
-        (paths.place_of)(operation, path);
-    let api_path = equivalent.as_ref().map(|request| request.path.clone()).or(api_path);
+    let api_path = equivalent.as_ref().map(|request| request.path.clone());
+    let api_path = api_path.or_else(|| (paths.place_of)(operation, path).api_path);
+    let resolved = (paths.resolve)(ctx, paths.mounts, operation, api_path.as_deref().unwrap_or(path))?;
+    let PathProperties { root_protected, canonical_path, distinguishes_create, is_open, .. } =
+        (paths.place_of)(operation, if resolved.is_former() { resolved.present() } else { path });
     let limit = lenient::text(parameters, "limit").unwrap_or_default();
-    let own_route = OwnRoute::below_mount(paths.mounts, api_path.as_deref().unwrap_or(path), None);
+    let own_route = OwnRoute::below_mount(paths.mounts, resolved.present(), None);
     let access = Access {
         operation,
-        path: api_path.as_deref().unwrap_or(path),
+        path: resolved.present(),
         canonical_path: canonical_path.as_deref(),
         own_route: own_route.as_ref(),
         creates: (asked == "create" && distinguishes_create) || action == Some(Action::CreateSecret),
@@ -194,7 +212,7 @@ fn explain(
         }
         let explain = |access: Access<'_>| {
             // Statements judge the members of AWS's request, and rules the parameters of Vault's.
-            let scope = (paths.scope)(caller, &access, action)?;
+            let scope = (paths.scope)(caller, &resolved, &access, action)?;
             let parameters = equivalent.as_ref().map_or(access.parameters, |request| request.parameters);
             Ok::<_, Error>(caller.explain(&Access { parameters, ..access }, &scope))
         };
@@ -205,7 +223,7 @@ fn explain(
             && operation == Operation::Read
             && lenient::boolean(parameters, "raw") != Ok(Some(true))
         {
-            return Ok(refused_target(caller, access.path, paths)?.unwrap_or(first));
+            return Ok(refused_target(caller, &resolved, paths)?.unwrap_or(first));
         }
 
         // The response must not reveal whether the path exists, so both create and update must be allowed.
@@ -222,27 +240,62 @@ fn explain(
         }
     };
 
-    note_approval(&mut explanation, &access, paths.mounts);
-    Ok(Reply::of(&Explanation { path: api_path, ..explanation }).into())
+    explanation.path.clone_from(&api_path);
+    note_approval(&mut explanation, operation, &resolved);
+    note_former_name(&mut explanation, operation, &resolved, paths);
+    Ok(Reply::of(&explanation).into())
 }
 
 /// Adds a note to the explanation if the change needs approval. Only callers whom policies allow the change
 /// get the note, because others must not learn of the folder.
-fn note_approval(explanation: &mut Explanation, access: &Access<'_>, mounts: &MountTable) {
+fn note_approval(explanation: &mut Explanation, operation: Operation, path: &ResolvedPath<'_>) {
     if explanation.allowed
-        && access.operation.changes()
-        && let Some((mount, rest)) = mounts.resolve(access.path)
-        && let Some(note) = rest.split_once('/').and_then(|(_, secret)| mount.approval_note(secret))
+        && operation.changes()
+        && path.kv_mount().is_some()
+        && let Some(note) = path.approval_note()
     {
         explanation.reason = format!("{}, but {note}", explanation.reason);
     }
 }
 
+/// Says at which path the request was decided, if the client has used a former name.
+fn note_former_name(
+    explanation: &mut Explanation,
+    operation: Operation,
+    path: &ResolvedPath<'_>,
+    paths: Paths<'_>,
+) {
+    if !path.is_former() {
+        return;
+    }
+
+    let is_concerned =
+        explanation.allowed || explanation.decided_by.is_some() || !explanation.statements.is_empty();
+    if !is_concerned && !(paths.may_learn_name)(operation, path) {
+        // The suggested rule would reveal the present name to a stranger.
+        explanation.would_allow = None;
+        return;
+    }
+
+    let (given, present) = (path.given(), path.present());
+    let consequence = match path.check_name_allowed(operation) {
+        Ok(()) => "only rules for the present path count",
+        Err(_) => "this request is refused unless it uses the present path",
+    };
+    explanation.reason = format!("{}. {given} was renamed to {present}: {consequence}", explanation.reason);
+    explanation.path = Some(present.to_owned());
+}
+
 /// Explains the first reference of a secret that the caller may not follow.
-fn refused_target(caller: &Caller, path: &str, paths: Paths<'_>) -> Result<Option<Explanation>, Error> {
+fn refused_target(
+    caller: &Caller,
+    path: &ResolvedPath<'_>,
+    paths: Paths<'_>,
+) -> Result<Option<Explanation>, Error> {
     for TargetRead { data_path: target, keys, .. } in (paths.targets)(path)? {
-        let read = Access::new(Operation::Read, &target);
-        let scope = (paths.scope)(caller, &read, None)?;
+        let resolved = paths.mounts.resolve_path(&target);
+        let read = Access::at(Operation::Read, &resolved);
+        let scope = (paths.scope)(caller, &resolved, &read, None)?;
         let found = caller.explain(&read, &scope);
         let verdict = caller.decide(&read, &scope);
         if !found.allowed && keys.iter().any(|key| verdict.key_share(&target, key).is_none()) {

@@ -59,7 +59,7 @@ pub use conclave_schema::Operation;
 pub use context::Context;
 pub use crypto::Barrier;
 pub use error::Error;
-pub use mount::{Mount, MountTable};
+pub use mount::{Mount, MountTable, ResolvedPath};
 pub use plan::{Plan, PlanOutcome, Reply};
 pub use query::Query;
 pub use stored::Stored;

@@ -1,6 +1,7 @@
 //! The result of a decision: what to commit, and what to answer once that is applied.
 
 use conclave_proto::log::Txn;
+use conclave_proto::path_names::PathNames;
 use conclave_schema::Encode;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -158,6 +159,8 @@ pub struct Reply {
     pub lease: ReplyLease,
     /// Remaining time of the timed access that allowed this read, if the read depended on one.
     pub access_ttl_ms: Option<u64>,
+    /// The names of each renamed secret that this reply was read from, for the rules of caches.
+    pub renamed_paths: Vec<PathNames>,
     /// Whether this plan does only a part of the request. Once the part is committed, the request is decided
     /// again if time remains. Otherwise this reply is sent.
     pub has_more_steps: bool,
@@ -181,6 +184,7 @@ impl Reply {
             warnings: Vec::new(),
             lease: ReplyLease::default(),
             access_ttl_ms: None,
+            renamed_paths: Vec::new(),
             has_more_steps: false,
         }
     }

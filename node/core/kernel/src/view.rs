@@ -15,6 +15,7 @@ pub use self::values::Values;
 use crate::clock_jump::ClockJump;
 use crate::error::Error;
 pub use crate::error::ViewError;
+use crate::mount::ResolvedPath;
 
 /// A stored record: still sealed, with the revision that a transaction can require.
 #[derive(Clone, PartialEq, Eq)]
@@ -81,6 +82,10 @@ pub trait View {
     fn spend(&self, _steps: usize) -> Result<(), ViewError> {
         Ok(())
     }
+
+    /// Announces that a share has let the caller use one key of a secret, for the record of time-limited
+    /// access. A view that wraps another view must delegate this method if references are resolved on it.
+    fn note_shared_key(&self, _key: &ResolvedPath<'_>) {}
 
     /// Returns the names in the folder whose keys begin with `parent`, as `read` lists them. The view may
     /// cache the names until the folder changes.

@@ -13,7 +13,7 @@ use std::cell::OnceCell;
 use std::cmp::Reverse;
 
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Barrier, Context, Error, View, stored};
+use conclave_kernel::{Barrier, Context, Error, ResolvedPath, View, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -122,11 +122,25 @@ impl Quotas {
         Ok(stored.map_or_else(Default::default, |stored| (stored.value, stored.revision)))
     }
 
-    /// The rule that applies to a request to `path`, if there is one, and its position in
-    /// [`Quotas::rules`]. `role_of`: the role that the request would log in with; called only if a
-    /// rule depends on it.
-    pub fn rule_for(&self, path: &str, role_of: impl Fn() -> Option<String>) -> Option<(usize, &Rule)> {
-        if self.rules.is_empty() || path.starts_with(NEVER_REFUSED) || self.is_exempt(path) {
+    /// Returns the positions in [`Quotas::rules`] of the rules that count a request to `path`. There are
+    /// several only if rules name a renamed folder by different names. `role_of` gives the role that the
+    /// request would log in with, and is called only if a rule depends on it.
+    pub fn rules_for(&self, path: &ResolvedPath<'_>, role_of: impl Fn() -> Option<String>) -> Vec<usize> {
+        let Some(names) = path.names() else {
+            return Vec::from_iter(self.rule_for(path.present(), role_of).map(|(position, _)| position));
+        };
+        if names.iter().any(|name| self.is_exempt(name)) {
+            return Vec::new();
+        }
+
+        // No login has several names, so no rule for a role applies.
+        let most_specific = |name: &str| self.rule_for(name, || None).map(|(position, _)| position);
+        Vec::from_iter(names.applying_rules(most_specific, |position, name| self.rules[position].fits(name)))
+    }
+
+    /// Returns the most specific rule for one name of a path, with its position.
+    fn rule_for(&self, path: &str, role_of: impl Fn() -> Option<String>) -> Option<(usize, &Rule)> {
+        if path.starts_with(NEVER_REFUSED) || self.is_exempt(path) {
             return None;
         }
 

@@ -13,7 +13,7 @@ use conclave_access::review::preview::Preview;
 use conclave_api::teams::{ReleaseNameRequest, RenameRequest};
 use conclave_core::undo::on_view;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
-use conclave_kernel::mount::is_at_or_below;
+use conclave_kernel::mount::{SECRET_ROUTES, is_at_or_below};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_kv::folder::Folder;
 use conclave_kv::statements::Lookup;
@@ -29,7 +29,7 @@ use crate::request;
 /// Maximum number of former names of a project, and of each environment.
 const FORMER_NAMES_MAX: usize = 4;
 /// The routes below a project's API path that are followed by the name of an environment.
-pub const ENVIRONMENT_ROUTES: [&str; 2] = ["services", "shared"];
+pub(crate) const ENVIRONMENT_ROUTES: [&str; 2] = ["services", "shared"];
 /// The KV v2 endpoints at which rights are compared before and after a rename.
 pub const ENDPOINTS: [&str; 8] =
     ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "import", "rotation"];
@@ -155,9 +155,11 @@ fn compare_access(
     folders: [&str; 2],
 ) -> Result<Vec<String>, Error> {
     let after = Preview::new(ctx.view, &txn.writes, None);
+    let mounts_after = MountTable::load(&after, ctx.barrier)?;
 
     // Collect the API paths that contain the renamed name.
     let mut places = Vec::from(ENDPOINTS.map(|endpoint| (format!("{}{endpoint}/", mount.path()), folders)));
+    places.extend(SECRET_ROUTES.map(|route| (format!("{route}{}", mount.path()), folders)));
     match folders.map(|folder| folder.split_once('/')) {
         [Some((project, old)), Some((_, new))] => places
             .extend(ENVIRONMENT_ROUTES.map(|route| (format!("sys/projects/{project}/{route}/"), [old, new]))),
@@ -179,13 +181,18 @@ fn compare_access(
             for (operation, creates) in
                 [(Read, false), (List, false), (Write, true), (Write, false), (Patch, false), (Delete, false)]
             {
-                let scoped = |ctx: &Context<'_>, path: &str| {
-                    let right = Right { creates, ..Right::new(operation, format!("{path}{suffix}")) };
-                    let lookup = Lookup::new(ctx, actor.mounts, None, operation, &right.path)?;
+                let scoped = |ctx: &Context<'_>, mounts: &MountTable, folder: &str| {
+                    let path = format!("{folder}{suffix}");
+                    let path = mounts.resolve_path(&path);
+                    let right = Right { creates, ..Right::new(operation, path.present()) };
+                    let lookup = Lookup::new(ctx, None, operation, &path)?;
                     let scope = lookup.into_scope(ctx, &right.access(), None)?;
                     Ok::<_, Error>((right, scope))
                 };
-                requests.push([scoped(ctx, &paths[0])?, scoped(&on_view(ctx, &after), &paths[1])?]);
+                requests.push([
+                    scoped(ctx, actor.mounts, &paths[0])?,
+                    scoped(&on_view(ctx, &after), &mounts_after, &paths[1])?,
+                ]);
             }
         }
     }

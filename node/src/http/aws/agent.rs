@@ -1,12 +1,12 @@
 //! `GET /secretsmanager/get`: `GetSecretValue` for the agent's listener, with a token in place of a signature.
 //!
-//! AWS's JSON is in `data`. Beside it is what the agent's cache needs: the secret's `path`, `targets` and `access_ttl_ms`,
-//! or Vault's status and `errors`.
+//! AWS's JSON is in `data`. Beside it is what the agent's cache needs: the secret's `path`, `targets`, `renamed_paths` and
+//! `access_ttl_ms`, or Vault's status and `errors`.
 
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::with_slash;
 use conclave_kv::aws::{self, Target};
-use conclave_proto::wire::{FIELD_ACCESS_TTL, HEADER_TOKEN};
+use conclave_proto::wire::{FIELD_ACCESS_TTL, FIELD_RENAMED_PATHS, HEADER_TOKEN};
 use conclave_teams::request::reads::end_warning;
 use hyper::{Method, Uri};
 use serde_json::{Map, json};
@@ -51,6 +51,10 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
     if let Some(targets) = &request.targets {
         body.push(b",\"targets\":");
         body.push(targets.as_bytes());
+    }
+    if !request.renamed_paths.is_empty() {
+        body.push(format!(",\"{FIELD_RENAMED_PATHS}\":").as_bytes());
+        body.push_json(&request.renamed_paths);
     }
     if let Some(ttl_ms) = exchange.access_ttl_ms() {
         body.push(format!(",\"{FIELD_ACCESS_TTL}\":{ttl_ms},\"warnings\":").as_bytes());

@@ -3,6 +3,7 @@
 use conclave_kernel::backend::read_rights::targets_json;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::aws::{self, Target};
+use conclave_proto::path_names::PathNames;
 use serde_json::{Map, Value, json};
 
 use super::caller::Caller;
@@ -31,6 +32,8 @@ pub struct Signed<'a> {
     pub path: String,
     /// The targets that the last successful call has read through references, as JSON.
     pub targets: Option<String>,
+    /// The names of the renamed secrets that the last successful call has read.
+    pub renamed_paths: Vec<PathNames>,
 }
 
 pub fn fields(body: &Body) -> Result<&Map<String, Value>, AwsError> {
@@ -46,7 +49,16 @@ pub fn render_error(code: &str, message: &str) -> Vec<u8> {
 
 impl<'a> Signed<'a> {
     pub fn new(exchange: &'a Exchange, body: &'a Body, caller: Caller) -> Self {
-        Self { exchange, body, caller, is_batch: false, own_mount: None, path: String::new(), targets: None }
+        Self {
+            exchange,
+            body,
+            caller,
+            is_batch: false,
+            own_mount: None,
+            path: String::new(),
+            targets: None,
+            renamed_paths: Vec::new(),
+        }
     }
 
     /// Verifies the request's signature. Also returns the name of the action.
@@ -181,6 +193,7 @@ impl<'a> Signed<'a> {
         })?;
 
         self.path = std::mem::take(&mut call.path);
+        self.renamed_paths = std::mem::take(&mut reply.renamed_paths);
         self.targets = targets_json(&reply.headers).map(str::to_owned);
         Ok(reply.data.as_deref_mut().map_or_else(|| b"{}".to_vec(), std::mem::take))
     }

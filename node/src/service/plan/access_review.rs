@@ -49,9 +49,9 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
         None => reply.warnings.extend(warnings),
     }
 
-    if let Some((mount, path)) = mounts.resolve(captured)
-        && let Some(note) = mount.approval_note(path)
-        && may_name(ctx, rights, mounts, &format!("{}data/{path}", mount.path()))
+    let secret = mounts.resolve_secret(captured);
+    if let Some(note) = secret.approval_note()
+        && may_name(ctx, rights, mounts, secret.present())
     {
         reply.warnings.push(format!("Also for those who may write, {note}"));
     }

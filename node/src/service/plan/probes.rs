@@ -7,6 +7,7 @@ use conclave_kernel::Operation::{self, Delete, List, Patch, Read, Write};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::Location;
 use conclave_kv::statements::Lookup;
+use conclave_teams::project::names;
 
 use super::super::access::{only_updates, place_of};
 use super::super::route;
@@ -49,9 +50,10 @@ const PLAIN: &[Way] = &[
 /// other path of the API.
 pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -> Result<Vec<Probe>, Error> {
     let versioned = Location::find(table, typed).ok().filter(|location| location.mount.is_versioned());
+    let other = names::resolve(ctx, table, Read, typed)?;
     let (ways, mount, rest) = match &versioned {
         Some(Location { mount, path: Some(path) }) => (VERSIONED, mount.path(), path.as_str()),
-        _ => (PLAIN, "", typed),
+        _ => (PLAIN, "", other.present()),
     };
 
     let probe = |&(verb, folder, operation, creates): &Way| {
@@ -85,8 +87,10 @@ pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -
     }
 
     let scoped = probes.into_iter().map(|(verb, right, cloud)| {
-        let lookup = Lookup::new(ctx, table, None, right.operation, &right.path)?;
-        Ok(Probe { verb, scope: lookup.into_scope(ctx, &right.access(), cloud)?, right, targets: Vec::new() })
+        let path = table.resolve_path(&right.path);
+        let scope =
+            Lookup::new(ctx, None, right.operation, &path)?.into_scope(ctx, &right.access(), cloud)?;
+        Ok(Probe { verb, scope, right, targets: Vec::new() })
     });
     scoped.collect()
 }

@@ -2,7 +2,7 @@
 
 use conclave_access::token::Identified;
 use conclave_kernel::backend::read_rights::ReadRights;
-use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome};
+use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, ResolvedPath};
 use conclave_kv::references::{self, Rights};
 use conclave_teams::project::unshared;
 
@@ -16,9 +16,9 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn rights_at(&self, ctx: &Context<'_>, api_path: &str) -> Result<Rights<'_>, Error> {
-        let caller = match self.table.resolve(api_path) {
-            Some((mount, _)) => self.decision.caller_at(ctx, self.caller, self.table, mount)?,
+    fn rights_at(&self, ctx: &Context<'_>, path: &ResolvedPath<'_>) -> Result<Rights<'_>, Error> {
+        let caller = match path.kv_mount() {
+            Some(mount) => self.decision.caller_at(ctx, self.caller, self.table, mount)?,
             None => self.caller.identity.plain_caller(),
         };
         Ok(Rights { caller, table: self.table })
@@ -30,12 +30,12 @@ impl ReadRights for Reader<'_> {
         self.table
     }
 
-    fn may_read(&self, ctx: &Context<'_>, api_path: &str) -> Result<bool, Error> {
-        self.rights_at(ctx, api_path)?.may_read(ctx, api_path)
+    fn may_read(&self, ctx: &Context<'_>, path: &ResolvedPath<'_>) -> Result<bool, Error> {
+        self.rights_at(ctx, path)?.may_read(ctx, path)
     }
 
-    fn may_resolve(&self, ctx: &Context<'_>, api_path: &str, key: &str) -> Result<bool, Error> {
-        self.rights_at(ctx, api_path)?.may_resolve(ctx, api_path, key)
+    fn may_resolve(&self, ctx: &Context<'_>, key: &ResolvedPath<'_>) -> Result<bool, Error> {
+        self.rights_at(ctx, key)?.may_resolve(ctx, key)
     }
 
     fn note_read(&self, ctx: &Context<'_>, mount: &Mount, path: &str) {

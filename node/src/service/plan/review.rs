@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 
 use super::Permitted;
 use crate::registry::{ENGINES, METHODS};
+use crate::service::names::rule_warnings;
 
 pub(super) const ONLY_LISTED: &str = "Only secrets that you may list are named";
 const UNFINISHED: &str = "The person is locked out, and not everything is removed yet: repeat the request.";
@@ -26,7 +27,7 @@ const SHARED_MAX: usize = 10_000;
 pub fn try_policy(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
     let &Permitted { mounts, captured, fields, .. } = request;
     let mut reply =
-        dry_run::answer(ctx, review(request), captured, fields, &|rule| ENGINES.rule_warnings(mounts, rule))?;
+        dry_run::answer(ctx, review(request), captured, fields, &|rule| rule_warnings(mounts, rule))?;
     request.lint(ctx, api::written(Form::Policies, fields), &mut reply)?;
     Ok(reply)
 }

@@ -49,11 +49,11 @@ impl Decision<'_> {
         if self.call.operation == Operation::Write
             && let Some(source) = engine.source_of(rest, body)?
         {
-            permit_read(&caller.identity, &source, &Scope::from_mounts(table, &source))?;
+            permit_read(&caller.identity, &table.resolve_path(&source))?;
         }
         if let Some(what) = engine.sudo_reason(rest, body) {
             let creates = engine.creates(ctx, mount, rest)?;
-            let scope = Scope::from_mounts(table, &self.call.path);
+            let scope = Scope::from_path(&table.resolve_path(&self.call.path));
             let target = Target { creates, scope, root_protected: true, ..Target::default() };
             access::permit(&caller.identity, self.call, &target)
                 .map_err(|_| Error::refused(format!("permission denied: {what} needs sudo")))?;

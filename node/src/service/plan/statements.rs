@@ -7,10 +7,11 @@ use conclave_access::rights::{self, Paths, RightsRequest};
 use conclave_access::token::Identified;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply};
 use conclave_kv::{references, statements};
+use conclave_teams::project::names;
 use serde_json::{Map, Value};
 
 use super::super::access::{caller_of, place_of};
-use super::Decision;
+use super::{Decision, moved};
 
 const UNDOING_ROUTES: [&str; 2] = ["sys/trash/restore/", "sys/history/rollback/"];
 
@@ -58,11 +59,13 @@ impl Decision<'_> {
         let caller = self.caller(ctx, by, table)?;
         let paths = Paths {
             mounts: table,
+            resolve: names::resolve,
+            may_learn_name: &|operation, path| moved::may_learn_name(ctx, by, table, operation, path),
             place_of: &|operation, path| place_of(ctx, operation, path, table, caller),
             equivalent: &|action, path, members| statements::equivalent(table, action, path, members),
-            scope: &|caller, access, action| statements::scope(ctx, table, caller, access, action),
+            scope: &|caller, path, access, action| statements::scope(ctx, caller, path, access, action),
             targets: &|path| {
-                let Some(typed) = references::typed_path(table, path) else { return Ok(Vec::new()) };
+                let Some(typed) = path.path_of_values() else { return Ok(Vec::new()) };
                 Ok(references::targets(ctx, table, &typed)?.unwrap_or_default())
             },
         };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use conclave_access::token::Identified;
 use conclave_api::teams::ChangeRequest;
-use conclave_kernel::{Context, MountTable};
+use conclave_kernel::{Context, MountTable, ResolvedPath};
 use conclave_teams::project::Project;
 use conclave_teams::project::audience::Destination;
 use conclave_teams::request::reads::RecordingView;
@@ -20,14 +20,15 @@ impl Decision<'_> {
         ctx: &mut Context<'_>,
         caller: &Identified,
         table: &Arc<MountTable>,
+        path: &ResolvedPath<'_>,
     ) -> Result<Decided, Failure> {
-        let view = RecordingView::of(ctx.view, caller, ctx.now_ms).filter(|_| !self.shows_only_keys(table));
-        let Some(view) = view else { return self.allowed(ctx, caller, table) };
+        let view = RecordingView::of(ctx.view, caller, ctx.now_ms).filter(|_| !self.shows_no_values(table));
+        let Some(view) = view else { return self.allowed(ctx, caller, table, path) };
 
         let mut decided =
-            self.allowed(&mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx }, caller, table)?;
+            self.allowed(&mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx }, caller, table, path)?;
         let copied_to = if decided.acts { self.copy_target(ctx)? } else { None };
-        view.record(ctx, table, &self.call.path, copied_to.as_deref(), &mut decided.plan)?;
+        view.record(ctx, table, path.present(), copied_to.as_deref(), &mut decided.plan)?;
         Ok(decided)
     }
 
@@ -53,9 +54,9 @@ impl Decision<'_> {
     }
 
     /// Returns whether the request decrypts values only for the names of their keys, which all members may
-    /// see.
-    fn shows_only_keys(&self, table: &MountTable) -> bool {
-        self.route.pattern == "sys/secrets/search"
+    /// see, or to find the targets of their references.
+    fn shows_no_values(&self, table: &MountTable) -> bool {
+        ["sys/secrets/search", "sys/policies/explain", "sys/access/who/{path}"].contains(&self.route.pattern)
             || table
                 .resolve(&self.call.path)
                 .is_some_and(|(mount, rest)| mount.is_versioned() && rest.starts_with("subkeys/"))

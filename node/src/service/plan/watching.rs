@@ -1,9 +1,10 @@
 //! Turns changes into events, and checks who may see them, on this node's current state.
 
-use conclave_access::policy::Scope;
+use std::sync::Arc;
+
 use conclave_core::event::{Event, SealedChange};
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{MountTable, Operation, View};
+use conclave_kernel::{MountTable, Operation, ResolvedPath, View};
 use conclave_kv::{references, statements};
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::Change;
@@ -42,7 +43,7 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
         };
 
         // A renamed secret is not deleted, and no tool that mirrors it must think so.
-        if moved::present_path(table, &event.data_path).is_some() {
+        if table.resolve_path(&event.data_path).is_former() {
             return Ok(None);
         }
 
@@ -86,21 +87,20 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
         cluster.optimistic_now(|view, now_ms| {
             let token = subscriber.token.expose();
             let caller = identify_token(view, unsealed, now_ms, token, subscriber.origin.address)?;
-            permit_read(&caller.identity, &subscriber.path, &Scope::default())?;
+            permit_read(&caller.identity, &ResolvedPath::without_secret(&subscriber.path))?;
             let acl = caller.identity.acl();
             let Some(event) = event else { return Ok(true) };
 
             let table = mounts(view, unsealed, &LoadedMounts::default())?;
-            let moved = moved::present_path(&table, &event.data_path);
-            let path = moved.as_ref().unwrap_or(&event.data_path);
+            let path = table.resolve_path(&event.data_path);
             if acl.is_root() || !(acl.has_statements() || event.has_resource_policies) {
-                return Ok(acl.may_subscribe(path, &event.event_type));
+                return Ok(acl.may_subscribe(path.present(), &event.event_type));
             }
 
             Ok(cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| {
                 let caller = caller_of(ctx, &caller, &table, subscriber.origin)?;
                 let metadata = event.metadata.as_deref().map(Vec::as_slice);
-                statements::may_subscribe(ctx, &table, &caller, path, &event.event_type, metadata)
+                statements::may_subscribe(ctx, &caller, &path, &event.event_type, metadata)
             })?)
         })
     })
@@ -117,9 +117,17 @@ pub fn watched_path(cluster: &Cluster, typed: &str) -> Result<String, Failure> {
     })
 }
 
+/// Returns the mount table of this node's current state.
+///
+/// # Errors
+/// The node is sealed, or its state cannot be read.
+pub fn current_mounts(cluster: &Cluster) -> Result<Arc<MountTable>, Failure> {
+    with_mounts(cluster, |_, _, table| Ok(Arc::clone(table)))
+}
+
 fn with_mounts<T>(
     cluster: &Cluster,
-    read: impl Fn(&dyn View, &Unsealed, &MountTable) -> Result<T, Failure>,
+    read: impl Fn(&dyn View, &Unsealed, &Arc<MountTable>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     with_fresh_keys(cluster, |unsealed| {
         let loaded_mounts = LoadedMounts::default();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use conclave_access::policy::{Access, Caller, Identity, authorize};
 use conclave_api::system::{MountInfo, Mounts, VisibleMounts};
 use conclave_core::mount;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Query, Reply};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Query, Reply, ResolvedPath};
 use conclave_kv::statements::reaches;
 use conclave_schema::{Request, Response};
 use serde_json::{Map, Value};
@@ -88,6 +88,7 @@ fn path_to_tune<'p>(
     let is_gcp = |above: &&str| table.find(above).is_some_and(|mount| mount.engine_type() == "gcp");
     let Some(above) = path.strip_suffix("/config").filter(is_gcp) else { return Ok(path) };
     let own_path = format!("sys/mounts/{above}/tune");
-    let access = Access { parameters: Some(body), ..Access::new(Operation::Write, &own_path) };
+    let own_path = ResolvedPath::without_secret(&own_path);
+    let access = Access { parameters: Some(body), ..Access::at(Operation::Write, &own_path) };
     authorize(identity, &access).map(|_| above)
 }

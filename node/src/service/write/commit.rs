@@ -409,10 +409,10 @@ fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
     if known_endpoint(cluster, call).is_some_and(|endpoint| endpoint.shares_no_record) {
         return None;
     }
-    Some(
-        known_mounts(cluster)
-            .map_or_else(|| call.path.clone(), |mounts| ENGINES.record_of(&mounts, &call.path)),
-    )
+    Some(known_mounts(cluster).map_or_else(
+        || call.path.clone(),
+        |mounts| ENGINES.record_of(&mounts, mounts.resolve_path(&call.path).present()),
+    ))
 }
 
 /// Returns the key of the record, or of the count of records, whose precondition has failed.

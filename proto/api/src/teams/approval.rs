@@ -123,6 +123,9 @@ pub struct ApprovalDetails {
 #[derive(Response)]
 pub struct RecordedRead {
     pub path: String,
+    /// The shared keys that were read. Absent: the whole secret was read.
+    #[api(omit_empty)]
+    pub keys: Vec<String>,
     /// Null: the mount keeps no versions.
     pub version: Option<u64>,
     /// Of the first read.

@@ -295,5 +295,9 @@ fn summary_table(details: &ApprovalDetails) -> String {
 }
 
 fn read_row(read: &RecordedRead) -> [String; 5] {
-    [cell(&read.path), cell(&read.version), time_cell(&read.time), cell(&read.via), cell(&read.copied_to)]
+    let secret = match read.keys.as_slice() {
+        [] => read.path.clone(),
+        keys => Vec::from_iter(keys.iter().map(|key| format!("{}#{key}", read.path))).join(", "),
+    };
+    [cell(&secret), cell(&read.version), time_cell(&read.time), cell(&read.via), cell(&read.copied_to)]
 }

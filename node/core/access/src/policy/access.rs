@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use conclave_kernel::Operation;
+use conclave_kernel::{Operation, ResolvedPath};
 use serde_json::{Map, Value};
 
 use super::capability::Capability;
@@ -37,7 +37,12 @@ pub struct Access<'a> {
 
 impl<'a> Access<'a> {
     /// A request without parameters, on a route that needs no `sudo`.
-    pub fn new(operation: Operation, path: &'a str) -> Self {
+    pub fn at(operation: Operation, path: &'a ResolvedPath<'_>) -> Self {
+        Self::new(operation, path.present())
+    }
+
+    /// Like [`Access::at`], for a path that is known to have no former name in it.
+    pub(crate) fn new(operation: Operation, path: &'a str) -> Self {
         Self {
             operation,
             path,

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use conclave_kernel::Error;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::{Error, ResolvedPath};
 
 use super::access::Access;
 use super::acl::Acl;
@@ -77,12 +77,12 @@ impl Caller {
     /// As in Vault, conditions take none away.
     pub fn capabilities(
         &self,
-        path: &str,
+        path: &ResolvedPath<'_>,
         own_route: Option<&OwnRoute>,
         scope: impl Fn(&Access<'_>) -> Result<Scope, Error>,
     ) -> Result<Vec<&'static str>, Error> {
-        let mut names = self.acl.capabilities(path);
-        let is_folder = path.ends_with('/');
+        let mut names = self.acl.capabilities(path.present());
+        let is_folder = path.present().ends_with('/');
         for (operation, creates) in [
             (Read, false),
             (Write, true),
@@ -92,8 +92,7 @@ impl Caller {
             (List, false),
             (Scan, false),
         ] {
-            let access =
-                Access { creates, own_route, ..Access::new(operation, path.trim_start_matches('/')) };
+            let access = Access { creates, own_route, ..Access::at(operation, path) };
             let name = access.needed().name();
             let scope = scope(&access)?;
             let verdict = self.decide(&access, &scope);

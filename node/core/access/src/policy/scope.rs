@@ -2,8 +2,9 @@
 //!
 //! A scope states facts about the path, and never that statements may be skipped: the decision concludes that by itself, and refuses
 //! if the facts do not suffice for its caller. So code that forgets to look a secret up cannot miss a `Deny`.
+//! A scope is made from a [`ResolvedPath`] or from a stored secret, so neither can code decide at a former path by mistake.
 
-use conclave_kernel::MountTable;
+use conclave_kernel::ResolvedPath;
 
 use super::acl::Acl;
 use super::iam::Question;
@@ -31,10 +32,10 @@ pub(super) static NO_SECRET: Scope = Scope(Knowledge::NoSecret);
 
 impl Scope {
     /// Builds the scope of `path` from the mount table alone, which is enough for most requests.
-    pub fn from_mounts(table: &MountTable, path: &str) -> Self {
-        Self(match table.resolve(path).filter(|(mount, _)| mount.is_kv()) {
+    pub fn from_path(path: &ResolvedPath<'_>) -> Self {
+        Self(match path.kv_mount() {
             None => Knowledge::NoSecret,
-            Some((mount, _)) if mount.record.has_resource_policies => Knowledge::Nothing,
+            Some(mount) if mount.record.has_resource_policies => Knowledge::Nothing,
             Some(_) => Knowledge::NoResourcePolicy,
         })
     }

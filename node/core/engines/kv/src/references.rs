@@ -14,7 +14,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::event::Announcement;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, ResolvedPath};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
@@ -47,16 +47,21 @@ impl ReadRights for Rights<'_> {
         self.table
     }
 
-    fn may_read(&self, ctx: &Context<'_>, api_path: &str) -> Result<bool, Error> {
-        let read = Access::new(Operation::Read, api_path);
-        let scope = statements::scope(ctx, self.table, self.caller, &read, None)?;
+    fn may_read(&self, ctx: &Context<'_>, path: &ResolvedPath<'_>) -> Result<bool, Error> {
+        let read = Access::at(Operation::Read, path);
+        let scope = statements::scope(ctx, self.caller, path, &read, None)?;
         Ok(self.caller.decide(&read, &scope).is_allowed())
     }
 
-    fn may_resolve(&self, ctx: &Context<'_>, api_path: &str, key: &str) -> Result<bool, Error> {
-        let read = Access::new(Operation::Read, api_path);
-        let scope = statements::scope(ctx, self.table, self.caller, &read, None)?;
-        Ok(self.caller.decide(&read, &scope).key_share(api_path, key).is_some())
+    fn may_resolve(&self, ctx: &Context<'_>, key: &ResolvedPath<'_>) -> Result<bool, Error> {
+        let Some(name) = key.key() else { return Ok(false) };
+        let read = Access::at(Operation::Read, key);
+        let scope = statements::scope(ctx, self.caller, key, &read, None)?;
+        let is_shared = self.caller.decide(&read, &scope).key_share(key.present(), name).is_some();
+        if is_shared {
+            ctx.view.note_shared_key(key);
+        }
+        Ok(is_shared)
     }
 }
 
@@ -213,12 +218,6 @@ pub fn targets(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Tri
     try_secret(ctx, &Rights { caller: &Acl::root().into(), table }, &secret)
 }
 
-/// Converts the API path at which a secret is read to the path that `kv get` takes.
-pub fn typed_path(table: &MountTable, data_path: &str) -> Option<String> {
-    let (mount, rest) = table.resolve(data_path).filter(|(mount, _)| mount.is_kv())?;
-    Some([mount.path(), if mount.is_versioned() { rest.strip_prefix("data/")? } else { rest }].concat())
-}
-
 /// Returns an event for each secret that a change of a target reaches, directly or through other secrets.
 /// Returns `None` if there are too many.
 ///
@@ -231,7 +230,9 @@ pub fn events<'t>(
 ) -> Result<Option<Vec<(&'t Mount, Announcement)>>, Error> {
     let operation = event_type.split_once('/').unwrap_or_default().1;
     // A patch is also reported as a write, so the patch's own event is not passed on.
-    let Some(target) = typed_path(table, data_path).filter(|_| !operation.ends_with("-patch")) else {
+    let Some(target) =
+        table.resolve_path(data_path).path_of_values().filter(|_| !operation.ends_with("-patch"))
+    else {
         return Ok(Some(Vec::new()));
     };
     let event_type = match operation {

@@ -10,7 +10,7 @@ pub(crate) mod resource;
 use conclave_access::policy::iam::{Action, Actions, Question, Truth};
 use conclave_access::policy::{Access, Caller, Right, Scope};
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Error, Mount, Operation};
+use conclave_kernel::{Error, Mount, Operation, ResolvedPath};
 use conclave_proto::path::SecretPath;
 
 use self::actions::Asked;
@@ -80,7 +80,8 @@ impl<'a> Place<'a> {
             denied_with: Actions::of(actions),
             ..resource::question(settings, self.mount, &self.asked(Operation::Read, "metadata"), self.meta)
         });
-        caller.decide(&Access::new(Operation::Read, self.mount.path()), &scope).is_denied()
+        let mount = ResolvedPath::without_secret(self.mount.path());
+        caller.decide(&Access::at(Operation::Read, &mount), &scope).is_denied()
     }
 }
 

@@ -22,7 +22,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::last_read::{self, HOUR_MS};
-use crate::references::{self, Rights};
+use crate::references::Rights;
 use crate::rights::Place;
 use crate::store::{Location, Secret};
 use crate::v2::value_authors::{self, WRITTEN, WRITTEN_ELSEWHERE};
@@ -241,8 +241,9 @@ impl<'a> Scope<'a> {
         for caller in callers {
             let rights = Rights { caller, table: self.table };
             for (api_path, key) in caller.acl().named_keys() {
-                if let Some(typed) = references::typed_path(self.table, api_path)
-                    && rights.may_resolve(ctx, api_path, key)?
+                let shared_key = self.table.resolve_path(api_path).with_key(key);
+                if let Some(typed) = shared_key.path_of_values()
+                    && rights.may_resolve(ctx, &shared_key)?
                 {
                     shared.entry(typed).or_default().insert(key);
                 }

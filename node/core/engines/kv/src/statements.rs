@@ -13,7 +13,9 @@ use conclave_access::rights::Equivalent;
 use conclave_kernel::cloud_apis::{CloudApis, CloudOperation};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::paging::Page;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, PlanOutcome, Query, Reply, Request};
+use conclave_kernel::{
+    Context, Error, Mount, MountTable, Operation, PlanOutcome, Query, Reply, Request, ResolvedPath,
+};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
@@ -53,22 +55,22 @@ impl<'a> Lookup<'a> {
     /// all that any caller could need.
     pub fn new(
         ctx: &Context<'_>,
-        table: &'a MountTable,
         acl: Option<&Acl>,
         operation: Operation,
-        path: &'a str,
+        path: &'a ResolvedPath<'a>,
     ) -> Result<Self, Error> {
-        let suffices = |scope: &Scope| acl.is_some_and(|acl| scope.suffices(acl, path));
+        let suffices = |scope: &Scope| acl.is_some_and(|acl| scope.suffices(acl, path.present()));
         if suffices(&Scope::default()) {
             return Ok(Self::Settled(Scope::default()));
         }
 
-        let scope = Scope::from_mounts(table, path);
-        let found = if suffices(&scope) { None } else { table.resolve(path) };
-        let Some((mount, rest)) = found.filter(|(mount, _)| mount.is_kv()) else {
-            return Ok(Self::Settled(scope));
+        let scope = Scope::from_path(path);
+        let mount = match path.kv_mount() {
+            Some(mount) if !suffices(&scope) => mount,
+            _ => return Ok(Self::Settled(scope)),
         };
 
+        let rest = path.present().strip_prefix(mount.path()).unwrap_or_default();
         let (folder, name) = split(mount, rest);
         let mut target =
             Target { mount, folder, name: name.trim_end_matches('/'), meta: None, needs_rotator: false };
@@ -159,11 +161,13 @@ fn split<'p>(mount: &Mount, rest: &'p str) -> (Option<&'p str>, &'p str) {
 /// Returns the scope of an access that is only asked about and not performed, as by `sys/policies/explain`.
 pub fn scope(
     ctx: &Context<'_>,
-    table: &MountTable,
     caller: &Caller,
+    path: &ResolvedPath<'_>,
     access: &Access<'_>,
     action: Option<Action>,
 ) -> Result<Scope, Error> {
+    debug_assert_eq!(access.path, path.present());
+
     // For an action the lookup must not stop early, because only the action's question says that it needs
     // `sudo`.
     let acl = action.is_none().then(|| caller.acl());
@@ -172,7 +176,7 @@ pub fn scope(
     let parameters = access
         .parameters
         .filter(|fields| !fields.is_empty() || action.is_some() || !access.operation.changes());
-    let lookup = Lookup::new(ctx, table, acl, access.operation, access.path)?;
+    let lookup = Lookup::new(ctx, acl, access.operation, path)?;
     lookup.into_scope(ctx, &Access { parameters, ..*access }, action.map(Action::operation))
 }
 
@@ -208,20 +212,22 @@ pub fn lint(
         };
         matches!(Secret::find(ctx, mount, path), Ok(Some(secret)) if rights::may_name(caller, &secret))
     };
-    Ok(document.lint(&CloudApis::load(ctx.view, ctx.barrier)?.value, &exists))
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let mut warnings = document.lint(&settings, &exists);
+    warnings.extend(document.former_name_warnings(&settings, table));
+    Ok(warnings)
 }
 
 /// Whether the caller may receive an event about the secret at `data_path`. `metadata` is the record that the event was made from.
 pub fn may_subscribe(
     ctx: &Context<'_>,
-    table: &MountTable,
     caller: &Caller,
-    data_path: &str,
+    data_path: &ResolvedPath<'_>,
     event_type: &str,
     metadata: Option<&[u8]>,
 ) -> Result<bool, Error> {
-    let by_rule = caller.acl().may_subscribe(data_path, event_type);
-    let Lookup::Secret(mut target) = Lookup::new(ctx, table, None, Operation::Read, data_path)? else {
+    let by_rule = caller.acl().may_subscribe(data_path.present(), event_type);
+    let Lookup::Secret(mut target) = Lookup::new(ctx, None, Operation::Read, data_path)? else {
         return Ok(by_rule);
     };
 
@@ -231,7 +237,7 @@ pub fn may_subscribe(
         target.meta = Some(Meta::from_payload(metadata)?);
     }
 
-    let read = Access::new(Operation::Read, data_path);
+    let read = Access::at(Operation::Read, data_path);
     let question = target.question(ctx, &read, None)?;
     let describe =
         Scope::from(Question { needs: Actions::of(&[Action::DescribeSecret]), ..question.clone() });

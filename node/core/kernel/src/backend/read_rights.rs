@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use conclave_proto::path_names::PathNames;
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::mount::{Mount, MountTable};
+use crate::mount::{Mount, MountTable, ResolvedPath};
 use crate::plan::Reply;
 
 /// The reply header that carries the [`TargetRead`]s as JSON to the node that writes the audit record. It is
@@ -18,10 +19,10 @@ pub trait ReadRights {
     fn mounts(&self) -> &MountTable;
 
     /// Whether a GET without parameters would be allowed.
-    fn may_read(&self, ctx: &Context<'_>, api_path: &str) -> Result<bool, Error>;
+    fn may_read(&self, ctx: &Context<'_>, path: &ResolvedPath<'_>) -> Result<bool, Error>;
 
-    /// Whether references may resolve this one key, although the caller may not read the secret.
-    fn may_resolve(&self, ctx: &Context<'_>, api_path: &str, key: &str) -> Result<bool, Error>;
+    /// Whether references may resolve the path's key, although the caller may not read the secret.
+    fn may_resolve(&self, ctx: &Context<'_>, key: &ResolvedPath<'_>) -> Result<bool, Error>;
 
     /// Records that the response contains a value of this secret, for the secret's time of last read.
     fn note_read(&self, _ctx: &Context<'_>, _mount: &Mount, _path: &str) {}
@@ -43,13 +44,20 @@ pub struct TargetRead {
     /// secrets.
     #[serde(skip)]
     pub keys: BTreeSet<String>,
+    /// Whether this is the secret that the request itself has named, by a former path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_requested: bool,
+    /// All names of `data_path`, if it has several.
+    #[serde(skip)]
+    pub names: Option<PathNames>,
 }
 
-/// Attaches `targets` to a reply for the audit log. Call this at most once for each reply.
+/// Attaches `targets` to a reply for the audit log and for caches. Call this at most once for each reply.
 pub fn report(reply: &mut Reply, targets: &[TargetRead]) {
     if !targets.is_empty() {
         let json = serde_json::to_string(targets).expect("text and numbers always become JSON");
         reply.headers.push((TARGETS_HEADER.to_owned(), json));
+        reply.renamed_paths.extend(targets.iter().filter_map(|target| target.names.clone()));
     }
 }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use conclave_faults::{Bug, planted};
 
-use super::{Mount, is_at_or_below};
+use super::{Mount, ResolvedPath, is_at_or_below};
 use crate::error::Error;
 use crate::shell::quoted;
 
@@ -16,6 +16,18 @@ pub fn propose_command(folder: &str, path: &str, change: &str) -> String {
     format!("conclave project propose {secret} {change} -reason=TEXT")
 }
 
+impl ResolvedPath<'_> {
+    /// Returns a note that changes of the secret need approval, if they do. Without it, a report of rights
+    /// would promise a write that is refused.
+    pub fn approval_note(&self) -> Option<String> {
+        let (mount, secret) = self.secret()?;
+        let folder = mount.approval_folder(secret)?;
+        Some(format!(
+            "changes of values need approval in {folder}: ask for it with 'conclave project propose'"
+        ))
+    }
+}
+
 impl Mount {
     fn approval_folder(&self, path: &str) -> Option<&str> {
         self.record.approval_folders.iter().map(String::as_str).find(|folder| is_at_or_below(path, folder))
@@ -23,15 +35,6 @@ impl Mount {
 
     pub fn needs_approval(&self, path: &str) -> bool {
         self.approval_folder(path).is_some()
-    }
-
-    /// Returns a note that changes at `path` need approval, if they do. Without it, a report of rights would
-    /// promise a write that is refused.
-    pub fn approval_note(&self, path: &str) -> Option<String> {
-        let folder = self.approval_folder(path)?;
-        Some(format!(
-            "changes of values need approval in {folder}: ask for it with 'conclave project propose'"
-        ))
     }
 
     /// Refuses to change the values of a secret without approval.

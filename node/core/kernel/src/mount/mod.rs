@@ -10,6 +10,7 @@ pub mod auth;
 mod moved;
 mod protection;
 pub mod record;
+mod resolved_path;
 pub mod system;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ pub use self::protection::is_at_or_below;
 pub use self::record::KvConfig;
 pub use self::record::{LockoutConfig, MountDefaults};
 use self::record::{MountRecord, MoveRecord, TableRecord, TrashedMount};
+pub use self::resolved_path::{ResolvedPath, SECRET_ROUTES};
 use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;

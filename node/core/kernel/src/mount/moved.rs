@@ -12,7 +12,10 @@ impl Mount {
     /// Returns the present path for a path in a renamed folder, or `None` if no rename affects it. Both paths
     /// are relative to the mount.
     pub fn moved_to(&self, path: &str) -> Option<String> {
-        if self.record.moved_folders.is_empty() {
+        // Most paths are in no former folder, and that is found out without allocating.
+        let former_folders = &self.record.moved_folders;
+        let mut folders = path.match_indices('/').map(|(slash, _)| &path[..slash]).chain([path]);
+        if former_folders.is_empty() || !folders.any(|folder| former_folders.contains_key(folder)) {
             return None;
         }
 
@@ -20,7 +23,7 @@ impl Mount {
         let mut present = String::with_capacity(path.len());
         for segment in path.split('/') {
             present.push_str(segment);
-            if let Some(folder) = self.record.moved_folders.get(&present) {
+            if let Some(folder) = former_folders.get(&present) {
                 present.clone_from(folder);
             }
             present.push('/');

@@ -39,9 +39,11 @@ fn explained(
     let paths = Paths {
         targets: &|_| Ok(Vec::new()),
         mounts,
+        resolve: |_, mounts, _, path| Ok(mounts.resolve_path(path)),
+        may_learn_name: &|_, _| true,
         place_of,
         equivalent: &|_, _, _| Err(Error::Unsupported),
-        scope: &|_, access, _| Ok(Scope::from_mounts(mounts, access.path)),
+        scope: &|_, path, _, _| Ok(Scope::from_path(path)),
     };
     handle(ctx, RightsRequest::Explain, caller.identity.plain_caller(), body, paths)
 }

@@ -113,7 +113,8 @@ impl World {
 
     fn may_read(&self, token: &str, path: &str) -> bool {
         let identified = self.identify(token).unwrap();
-        identified.identity.acl().decide(&Access::new(conclave_kernel::Operation::Read, path)).is_ok()
+        let path = conclave_kernel::ResolvedPath::without_secret(path);
+        identified.identity.acl().decide(&Access::at(conclave_kernel::Operation::Read, &path)).is_ok()
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod ledger;
 pub(crate) mod lockout;
 pub mod member;
 pub mod moved;
+pub mod names;
 mod object;
 pub mod overwrite;
 pub(crate) mod policies;

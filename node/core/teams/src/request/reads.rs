@@ -3,20 +3,21 @@
 //!
 //! Values leave by many routes: four APIs, references, diffs and copies. So the routes do not report their
 //! reads. Instead, the requests of such a caller are decided on a view that records which stored values are
-//! loaded.
+//! loaded, and which shared keys are used.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conclave_access::identity::timed::{self, TimedAccess};
+use conclave_access::policy::shared_key::ANY_INHERITED;
 use conclave_access::token::Identified;
 use conclave_api::teams::RecordedRead;
 use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, View, stored};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, ResolvedPath, View, stored};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
 use conclave_proto::wire::WARNING_ACCESS_ENDS;
@@ -32,6 +33,9 @@ const COPIES_MAX: usize = 32;
 #[derive(Clone, Serialize, Deserialize)]
 struct Read {
     path: String,
+    /// The shared keys that were read. Empty if the whole secret was read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    keys: BTreeSet<String>,
     /// The version that was read, or `None` if the mount keeps no versions.
     version: Option<u64>,
     time_ms: u64,
@@ -43,7 +47,8 @@ struct Read {
 }
 
 impl Read {
-    /// Records this read under an access request. Returns whether the read, or the place of its copy, is new.
+    /// Records this read under an access request. Returns whether the read, one of its keys, or the place of
+    /// its copy is new.
     fn plan(
         &self,
         ctx: &mut Context<'_>,
@@ -57,7 +62,9 @@ impl Read {
         let (revision, mut read) =
             found.map_or_else(|| (0, self.clone()), |found| (found.revision, found.value));
 
-        let is_new = copied_to.is_some_and(|to| read.copied_to.insert(to.to_owned())) || revision == 0;
+        let has_new_keys = read.add_keys(&self.keys);
+        let has_new_copy = copied_to.is_some_and(|to| read.copied_to.insert(to.to_owned()));
+        let is_new = revision == 0 || has_new_keys || has_new_copy;
         if read.copied_to.len() > COPIES_MAX {
             return Err(Error::TooLarge(format!(
                 "with requested access, a secret is copied to at most {COPIES_MAX} places: ask a maintainer"
@@ -68,6 +75,21 @@ impl Read {
             stored::put(ctx, txn, &key, &access.id, &read, access.ends_ms + KEPT_MS)?;
         }
         Ok(is_new)
+    }
+
+    /// Adds the keys of another read of the same version. Returns whether that read has revealed more.
+    fn add_keys(&mut self, keys: &BTreeSet<String>) -> bool {
+        if self.keys.is_empty() {
+            return false;
+        }
+        if keys.is_empty() {
+            self.keys.clear();
+            return true;
+        }
+
+        let is_new = !keys.is_subset(&self.keys);
+        self.keys.extend(keys.iter().cloned());
+        is_new
     }
 }
 
@@ -86,6 +108,8 @@ pub struct RecordingView<'a> {
     caller: &'a Identified,
     active: Vec<&'a TimedAccess>,
     loaded: RefCell<BTreeSet<Vec<u8>>>,
+    /// The keys that shares have let the caller use, by the present API paths of their secrets.
+    shared_keys: RefCell<BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl<'a> RecordingView<'a> {
@@ -94,7 +118,13 @@ impl<'a> RecordingView<'a> {
     pub fn of(view: &'a dyn View, caller: &'a Identified, now_ms: u64) -> Option<Self> {
         let timed = &caller.resolved.as_ref()?.timed;
         let active: Vec<_> = timed.iter().filter(|access| now_ms < access.ends_ms).collect();
-        (!active.is_empty()).then(|| Self { view, caller, active, loaded: RefCell::default() })
+        (!active.is_empty()).then(|| Self {
+            view,
+            caller,
+            active,
+            loaded: RefCell::default(),
+            shared_keys: RefCell::default(),
+        })
     }
 
     /// Adds the new reads to the plan of a request to `via`, and tells caches when the access ends.
@@ -108,18 +138,33 @@ impl<'a> RecordingView<'a> {
     ) -> Result<(), Error> {
         let mut first_end_ms = None::<u64>;
         let mut count = 0;
-        for key in self.loaded.take() {
-            let Some((read, data_path)) = describe(ctx, mounts, &key, via)? else { continue };
-            let Some(rule) = self.caller.identity.acl().find(&data_path, Operation::Read) else { continue };
+        let shared_keys = self.shared_keys.take();
+        for record_key in self.loaded.take() {
+            let Some(read) = describe(ctx, mounts, &record_key, via)? else { continue };
 
-            // Only the access whose policy allows this read records it.
-            let used = self
-                .active
-                .iter()
-                .filter(|access| rule.sources.iter().any(|source| *source.policy == *access.policy));
-            let last_end_ms = used.clone().map(|access| access.ends_ms).max();
-            first_end_ms = first_end_ms.into_iter().chain(last_end_ms).min();
-            for access in used {
+            // A caller who needed shares has got only those keys, and any other caller the whole secret.
+            let secret = mounts.resolve_secret(&read.path);
+            let parts = match shared_keys.get(secret.present()) {
+                Some(keys) => keys.iter().map(|key| secret.clone().with_key(key)).collect(),
+                None => vec![secret],
+            };
+
+            // Only an access whose policy allows a part records it. The part may be cached until the last such
+            // access ends.
+            let mut keys_by_access = BTreeMap::<usize, BTreeSet<String>>::new();
+            for part in &parts {
+                let allowing = self.allowing(part);
+                let last_end_ms = allowing.iter().map(|position| self.active[*position].ends_ms).max();
+                first_end_ms = first_end_ms.into_iter().chain(last_end_ms).min();
+                for position in allowing {
+                    keys_by_access.entry(position).or_default().extend(part.key().map(str::to_owned));
+                }
+            }
+
+            for (position, keys) in keys_by_access {
+                let access = self.active[position];
+                let read = Read { keys, ..read.clone() };
+
                 // The response must not be sent if the access was ended in the meantime.
                 let granted = timed::key(ctx.barrier, &access.id);
                 let revision = ctx.view.stamp(&granted)?.ok_or(Error::Denied)?.revision;
@@ -146,6 +191,19 @@ impl<'a> RecordingView<'a> {
         Ok(())
     }
 
+    /// Returns the positions in `active` of the accesses whose policies allow a read of a secret or its key.
+    fn allowing(&self, path: &ResolvedPath<'_>) -> Vec<usize> {
+        let acl = self.caller.identity.acl();
+        let rule = match path.key() {
+            Some(key) => acl.key_share(path.present(), key),
+            None => acl.find(path.present(), Operation::Read),
+        };
+        let Some(rule) = rule else { return Vec::new() };
+
+        let is_source = |policy: &str| rule.sources.iter().any(|source| *source.policy == *policy);
+        (0..self.active.len()).filter(|position| is_source(&self.active[*position].policy)).collect()
+    }
+
     fn note(&self, key: &[u8]) {
         if key.first().is_some_and(|kind| [Kind::KvData.byte(), Kind::KvV1.byte()].contains(kind)) {
             self.loaded.borrow_mut().insert(key.to_vec());
@@ -153,13 +211,8 @@ impl<'a> RecordingView<'a> {
     }
 }
 
-/// Returns the read of the value at `key`, and the API path by which policies allow that read.
-fn describe(
-    ctx: &Context<'_>,
-    mounts: &MountTable,
-    key: &[u8],
-    via: &str,
-) -> Result<Option<(Read, String)>, Error> {
+/// Returns the read of the value at `key`, as a read of the whole secret.
+fn describe(ctx: &Context<'_>, mounts: &MountTable, key: &[u8], via: &str) -> Result<Option<Read>, Error> {
     let Some(record) = ctx.view.get(key)? else { return Ok(None) };
     let sealed_path = ctx.barrier.open(key, &record.sealed)?.path;
     let (uuid, rest) = sealed_path.split_once('/').ok_or_else(stored::unknown)?;
@@ -169,16 +222,14 @@ fn describe(
         _ => (rest, None),
     };
 
-    let top = mount.path();
-    let data = if mount.is_versioned() { "data/" } else { "" };
-    let read = Read {
-        path: format!("{top}{name}"),
+    Ok(Some(Read {
+        path: format!("{}{name}", mount.path()),
+        keys: BTreeSet::new(),
         version,
         time_ms: ctx.now_ms,
         via: via.to_owned(),
         copied_to: BTreeSet::new(),
-    };
-    Ok(Some((read, format!("{top}{data}{name}"))))
+    }))
 }
 
 /// Returns the reads under an access request, oldest first.
@@ -193,6 +244,7 @@ pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<RecordedRead>, Err
     reads.sort_by_cached_key(|read| (read.time_ms, read.path.clone(), read.version));
     let row = |read: Read| RecordedRead {
         path: read.path,
+        keys: read.keys.into_iter().collect(),
         version: read.version,
         time: time_text(read.time_ms),
         via: read.via,
@@ -235,6 +287,13 @@ impl View for RecordingView<'_> {
 
     fn spend(&self, steps: usize) -> Result<(), ViewError> {
         self.view.spend(steps)
+    }
+
+    fn note_shared_key(&self, key: &ResolvedPath<'_>) {
+        if let Some(name) = key.key().filter(|name| *name != ANY_INHERITED) {
+            let mut shared_keys = self.shared_keys.borrow_mut();
+            shared_keys.entry(key.present().to_owned()).or_default().insert(name.to_owned());
+        }
     }
 
     fn folder(&self, parent: &[u8], read: &mut ReadFolder<'_>) -> Result<Arc<Folder>, Error> {

@@ -22,7 +22,7 @@ use super::super::row::Format::{Any, ByRequest};
 use super::super::row::{Answering, Route, Special, route};
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
-use crate::registry::ENGINES;
+use crate::service::names::rule_warnings;
 use crate::service::plan::Permitted;
 use crate::service::{Call, Consistency, Service};
 
@@ -122,8 +122,7 @@ pub(super) const ROUTES: &[Route] = &[
 
 fn policy(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: P, form: Form) -> Result<Plan, Error> {
     let &Permitted { mounts, captured, fields, .. } = request;
-    let mut plan =
-        api::handle(ctx, kind, form, captured, fields, &|rule| ENGINES.rule_warnings(mounts, rule))?;
+    let mut plan = api::handle(ctx, kind, form, captured, fields, &|rule| rule_warnings(mounts, rule))?;
     if kind == P::Write {
         request.lint(ctx, api::written(form, fields), &mut plan.reply)?;
     }

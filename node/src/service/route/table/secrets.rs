@@ -109,10 +109,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/trash/purge/{path}",
         "Delete a mount, a secret, an object or a folder from the trash, for good.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| {
-        check_not_moved(request)?;
-        trash::purge(ctx, request)
-    })
+    .plan(Since(SINCE_FORMAT), trash::purge)
     .fields(&[TrashSelection::FIELDS])
     .returns::<TrashBatch>()
     .scanning(),
@@ -125,10 +122,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/protected/{path}",
         "Protect a mount, a secret, an object or a folder from deletion.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| {
-        check_not_moved(request)?;
-        trash::set_protected(ctx, request, true)
-    })
+    .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, true))
     .no_fields(),
     route(Sys, &[Delete], "sys/protected/{path}", "Remove the deletion protection of a path.")
         .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, false))
@@ -149,15 +143,9 @@ fn transfer(ctx: &mut Context<'_>, request: &Permitted<'_>, moves: bool) -> Resu
     let mut plan = transfer::handle(ctx, caller, request.mounts, request.captured, request.fields, moves)?;
     plan.reply.warnings.extend(audience::request_warnings(ctx, request.captured, request.fields)?);
     if moves {
-        check_not_moved(request)?;
         plan.reply.warnings.extend(rename::move_warning(ctx, &request.actor(), request.captured)?);
     }
     Ok(plan)
-}
-
-/// Refuses the old folder of a renamed project: tidying it up would empty the new one, and protecting it would protect nothing.
-fn check_not_moved(request: &Permitted<'_>) -> Result<(), Error> {
-    request.mounts.resolve(request.captured).map_or(Ok(()), |(mount, path)| mount.check_not_moved(path))
 }
 
 /// Commits the reads that this node has only noted in memory, so that the report does not call those secrets

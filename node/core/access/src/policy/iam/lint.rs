@@ -1,7 +1,7 @@
 //! Finds statements that are valid, and do not do what their author probably meant.
 
-use conclave_kernel::Mount;
 use conclave_kernel::cloud_apis::CloudApis;
+use conclave_kernel::{Mount, MountTable};
 
 use super::action::Actions;
 use super::condition::Condition;
@@ -45,6 +45,24 @@ impl Document {
                 idle.for_each(|action| {
                     warn(format!("{} is allowed only with \"Resource\": \"*\"", action.name()))
                 });
+            }
+        }
+        warnings
+    }
+
+    /// Returns a warning for each resource that names a renamed folder only by a former name.
+    pub fn former_name_warnings(&self, settings: &CloudApis, mounts: &MountTable) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for statement in &self.statements {
+            for resource in &statement.resources {
+                let renamed = mounts.iter().find_map(|mount| missed_rename(resource, settings, mount));
+                if let Some((former, present)) = renamed {
+                    warnings.push(format!(
+                        "statement {}: {former} was renamed to {present}, and the Resource {:?} does not match that \
+                         name. Only the present name counts, also for requests by the former one",
+                        statement.number, resource.written
+                    ));
+                }
             }
         }
         warnings
@@ -181,6 +199,32 @@ fn never_matches(
         reasons.push(format!("the account is {}", settings.aws_account_id));
     }
     (!reasons.is_empty()).then(|| format!("does not match: {}", reasons.join("; ")))
+}
+
+/// Returns a former folder of `mount` and its present folder, if the resource matches a secret by the former
+/// name and not by the present name.
+fn missed_rename<'m>(
+    resource: &ArnPattern,
+    settings: &CloudApis,
+    mount: &'m Mount,
+) -> Option<(&'m String, &'m String)> {
+    let [_, _, service, region, _, name] = resource.fields.as_deref()?;
+    let own_region = settings.region_of(mount.path()).unwrap_or_default();
+    if !service.may_match("secretsmanager") || !region.may_match(own_region) {
+        return None;
+    }
+
+    // The secrets may not exist yet. So try the names that the resource spells out, any secret in the folder,
+    // and a secret with the folder's own name.
+    let example = resource.written.replace(['*', '?'], "x");
+    let mut endings = Vec::from_iter(example.match_indices('/').map(|(slash, _)| &example[slash..]));
+    endings.extend(["/x-xxxxxx", "-xxxxxx"]);
+
+    let matches = |folder: &str, ending: &str| name.may_match(&format!("secret:{folder}{ending}"));
+    mount.record.moved_folders.iter().find(|(former, present)| {
+        name.may_begin_with(&format!("secret:{former}"))
+            && endings.iter().any(|ending| matches(former, ending) && !matches(present, ending))
+    })
 }
 
 fn without_suffix(arn: &str) -> &str {

@@ -14,6 +14,7 @@ use conclave_kernel::backend::read_rights::{self, ReadRights, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, MountTable, Reply, format};
 use conclave_proto::path::SecretPath;
+use conclave_proto::path_names::PathNames;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use serde_json::{Map, Value as Json};
 
@@ -245,6 +246,8 @@ pub(crate) struct Target<'m> {
     pub(crate) mount: &'m Mount,
     pub(crate) path: SecretPath,
     api_path: String,
+    /// All names of `api_path`, if it has several.
+    names: Option<PathNames>,
     /// Whether the caller may read the whole secret. If not, the caller has only a share of the key.
     pub(crate) is_readable: bool,
     /// Whether that share is a preview's right to inherit, which only current versions may use.
@@ -259,23 +262,27 @@ pub(crate) fn locate<'r>(
 ) -> Result<Target<'r>, Error> {
     ctx.view.spend(2)?;
     let typed = reference.path;
-    let present = present_path(rights.mounts(), typed);
-    let found = rights.mounts().resolve(&present).filter(|(mount, _)| mount.is_kv());
-    let api_path = match found {
-        Some((mount, rest)) if mount.is_versioned() => [mount.path(), "data/", rest].concat(),
-        _ => typed.to_owned(),
-    };
+    let key = rights.mounts().resolve_secret(typed).with_key(reference.field);
 
     // Rights are checked before the secret is looked up, so that the response does not tell unauthorized
     // callers what exists.
-    let is_readable = rights.may_read(ctx, &api_path)? || planted::is(Bug::TargetRightsIgnored);
-    if !is_readable && !rights.may_resolve(ctx, &api_path, reference.field)? {
+    let is_readable = rights.may_read(ctx, &key)? || planted::is(Bug::TargetRightsIgnored);
+    if !is_readable && !rights.may_resolve(ctx, &key)? {
         return Err(unreadable(typed));
     }
-    let is_inherited = !is_readable && rights.may_resolve(ctx, &api_path, ANY_INHERITED)?;
+    let is_inherited = !is_readable && rights.may_resolve(ctx, &key.clone().with_key(ANY_INHERITED))?;
 
-    match found.map(|(mount, rest)| (mount, SecretPath::parse(rest))) {
-        Some((mount, Ok(path))) => Ok(Target { mount, path, api_path, is_readable, is_inherited }),
+    // The target outlives the reference, so its mount is borrowed from the table.
+    let mount = rights.mounts().resolve(typed).map(|(mount, _)| mount);
+    match mount.zip(key.secret().map(|(_, path)| SecretPath::parse(path))) {
+        Some((mount, Ok(path))) => Ok(Target {
+            mount,
+            path,
+            api_path: key.present().to_owned(),
+            names: key.names(),
+            is_readable,
+            is_inherited,
+        }),
         _ => Err(Error::invalid(format!(
             "the reference to {typed} names no secret of a key-value mount: begin its path with the mount, or restore that"
         ))),
@@ -535,8 +542,11 @@ impl<'a, 'c> Expansion<'a, 'c> {
     /// field passes through here, including a `${#KEY}` inside a shared key.
     fn use_key(&mut self, index: usize, key: &str) -> Result<(), Error> {
         let Some(target) = index.checked_sub(1).map(|at| &mut self.targets[at]) else { return Ok(()) };
-        if !self.sources[index].is_readable && !self.rights.may_resolve(self.ctx, &target.data_path, key)? {
-            return Err(unreadable(&target.path));
+        if !self.sources[index].is_readable {
+            let shared_key = self.rights.mounts().resolve_path(&target.data_path).with_key(key);
+            if !self.rights.may_resolve(self.ctx, &shared_key)? {
+                return Err(unreadable(&target.path));
+            }
         }
         target.keys.insert(key.to_owned());
         self.note_if_inherited(index, key);
@@ -566,7 +576,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
             return Ok(known + 1);
         }
 
-        let Target { mount, path, api_path: data_path, is_readable, is_inherited } =
+        let Target { mount, path, api_path: data_path, names, is_readable, is_inherited } =
             locate(ctx, self.rights, reference)?;
         // An earlier version may inherit a key that the current version hides.
         if is_inherited && !origin.is_current {
@@ -608,6 +618,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
             path: typed.into_owned(),
             data_path,
             version,
+            names,
             ..TargetRead::default()
         });
         Ok(self.targets.len())

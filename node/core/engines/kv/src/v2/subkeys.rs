@@ -62,7 +62,8 @@ pub(super) fn read(
         let mut merged = None;
         // Inherited keys and the origins of keys are shown only to a caller who may read the values.
         if let Some(rights) = request.read_rights.filter(|_| asked.details || stored.has_references)
-            && rights.may_read(context, &format!("{}data/{}", mount.path(), path.as_str()))?
+            && rights
+                .may_read(context, &rights.mounts().resolve_secret(&[mount.path(), path.as_str()].concat()))?
         {
             let origin = Origin { mount, path, is_current: version.number == meta.current() };
             match expansion::with_inherited(context, rights, origin, &stored) {
