@@ -5,10 +5,13 @@
 
 use std::sync::LazyLock;
 
-use memchr::memmem::Finder;
+use memchr::memmem::{self, Finder};
 
 /// The name of a kind of credential, its prefix, and a check of the bytes after the prefix.
 type Format = (&'static str, &'static str, fn(&[u8]) -> bool);
+
+pub const SECRET_ID: &str = "secret ID";
+const UUID_BYTES: usize = 36;
 
 const FORMATS: &[Format] = &[
     ("token", "s.", has_checksum),
@@ -26,8 +29,9 @@ const FORMATS: &[Format] = &[
     ("key file for Google's API", "\"akia", |rest| {
         rest.get(16..).is_some_and(|domain| domain.starts_with(b"@conclave.invalid\""))
     }),
-    ("secret ID", "ecret", is_secret_id),
-    ("secret ID", "ECRET", is_secret_id),
+    (SECRET_ID, "ecret", is_secret_id),
+    (SECRET_ID, "ECRET", is_secret_id),
+    (SECRET_ID, "printf %s ", is_saved_as_secret_id),
 ];
 
 static FINDERS: LazyLock<Vec<Finder<'static>>> =
@@ -100,9 +104,31 @@ fn is_secret_id(rest: &[u8]) -> bool {
     }
 
     let [b'i' | b'I', b'd' | b'D', rest @ ..] = next_word(rest) else { return false };
-    next_word(rest).get(..36).is_some_and(|id| {
-        id.split(|byte| *byte == b'-').map(<[u8]>::len).eq([8, 4, 4, 4, 12])
-            && id.iter().all(|byte| byte.is_ascii_hexdigit() || *byte == b'-')
-            && id[24..].iter().any(|byte| *byte != id[24])
-    })
+    next_word(rest).get(..UUID_BYTES).is_some_and(is_random_uuid)
+}
+
+/// Whether `rest` completes the line by which `project service add` saves a secret ID in a file.
+fn is_saved_as_secret_id(rest: &[u8]) -> bool {
+    let Some((id, after)) = rest.split_at_checked(UUID_BYTES) else { return false };
+    let Some(file) = after.strip_prefix(b" > ") else { return false };
+    let file = file.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+    is_random_uuid(id) && memmem::find(file, b"secret-id").is_some()
+}
+
+/// Whether a file holds only a UUID, and its name says that this is a secret. The files of role IDs, machine IDs
+/// and the like have other names.
+pub fn is_file_of_secret_id(path: &str, content: &[u8]) -> bool {
+    if !is_random_uuid(content.trim_ascii()) {
+        return false;
+    }
+    let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
+    ["secret", "credential"].iter().any(|word| name.contains(word))
+}
+
+/// Whether `id` is a UUID. One whose last group repeats a single digit is taken for a placeholder.
+fn is_random_uuid(id: &[u8]) -> bool {
+    id.len() == UUID_BYTES
+        && id.split(|byte| *byte == b'-').map(<[u8]>::len).eq([8, 4, 4, 4, 12])
+        && id.iter().all(|byte| byte.is_ascii_hexdigit() || *byte == b'-')
+        && id[24..].iter().any(|byte| *byte != id[24])
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use memchr::{memchr_iter, memmem};
 
 use crate::decoding::line_at;
+use crate::formats;
 use crate::index::NEEDLE_BYTES_MAX;
 use crate::matcher::{Encoding, Matcher, What};
 
@@ -169,6 +170,9 @@ impl Window {
         matcher.key_names.search(&self.source.name, &self.text, |at, number| {
             hits.insert((at, What::KeyName(number), Encoding::Plain));
         });
+        if formats::is_file_of_secret_id(&self.source.name, &self.text) {
+            hits.insert((0, What::Credential(formats::SECRET_ID), Encoding::Plain));
+        }
 
         let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
         found.is_truncated |= is_truncated;

@@ -201,7 +201,7 @@ def drift_is_repaired() -> None:
         follow_doctor("project-drift", MOUNT="secret")
     with access_changes():
         run("delete auth/approle/role/project.shop.prod.web")
-        SERVICES["web"]["secret_id"] = re.findall(r"(\S+) > secret-id", follow_doctor("project-drift"))[0]
+        SERVICES["web"]["secret_id"] = re.findall(r"(\S+) > \S+secret-id", follow_doctor("project-drift"))[0]
         start_service("web")
 
 

@@ -10,6 +10,8 @@ use serde_json::json;
 use crate::project::{Project, Service, ServiceMethod, check_literal};
 
 const SECRET_DEFAULT: &str = "app";
+/// The folder for the files of secret IDs. It is outside any checkout, so that no commit takes a credential.
+const CREDENTIALS_FOLDER: &str = "~/.config/conclave/services";
 /// The ways to give a pod its secrets: the tool, a title, and the manifest.
 const MANIFESTS: [(&str, &str, &str); 6] = [
     ("run", "In the pod's spec, with conclave in the image", include_str!("manifests/run.yaml")),
@@ -77,7 +79,7 @@ impl Instructions<'_> {
     pub fn all(&self) -> Vec<ServiceInstruction> {
         let mut blocks = match self.service.method {
             ServiceMethod::AppRole => vec![
-                ("run", "Once, where the service runs", self.secret_file()),
+                ("run", "Once, where the service runs", self.save_secret_id()),
                 ("run", "Start the service", self.start()),
             ],
             ServiceMethod::Kubernetes => {
@@ -104,8 +106,19 @@ impl Instructions<'_> {
             .collect()
     }
 
+    /// Returns the path of the secret ID's file, for a shell. The name of a role needs no quotes.
     fn secret_file(&self) -> String {
-        format!("(umask 077; printf %s {} > secret-id)", self.secret_id.unwrap_or("SECRET_ID"))
+        format!("{CREDENTIALS_FOLDER}/{}.secret-id", self.project.service_role(self.service))
+    }
+
+    /// Returns the lines that save the secret ID. Git ignores the folder, since some homes are repositories too.
+    fn save_secret_id(&self) -> String {
+        format!(
+            "(umask 077; mkdir -p {CREDENTIALS_FOLDER}; echo '*' > {CREDENTIALS_FOLDER}/.gitignore\n \
+             printf %s {} > {})",
+            self.secret_id.unwrap_or("SECRET_ID"),
+            self.secret_file()
+        )
     }
 
     fn start(&self) -> String {
@@ -116,10 +129,12 @@ impl Instructions<'_> {
         format!(
             "export CONCLAVE_ADDR={}\n\
              # For a cluster with its own certificate authority: export CONCLAVE_CACERT=FILE\n\
-             CONCLAVE_ROLE_ID={} CONCLAVE_SECRET_ID_FILE=secret-id{login_path} \\\n  \
+             CONCLAVE_ROLE_ID={}{login_path} \\\n  \
+             CONCLAVE_SECRET_ID_FILE={} \\\n  \
              conclave run -- YOUR_COMMAND",
             quoted(self.address),
             quoted(self.role_id),
+            self.secret_file(),
         )
     }
 
@@ -146,7 +161,9 @@ impl Instructions<'_> {
     fn write(&self) -> String {
         let role = self.project.service_role(self.service);
         let proof = match self.service.method {
-            ServiceMethod::AppRole => Some(format!("role_id={} secret_id=@secret-id", quoted(self.role_id))),
+            ServiceMethod::AppRole => {
+                Some(format!("role_id={} secret_id=- < {}", quoted(self.role_id), self.secret_file()))
+            }
             ServiceMethod::Kubernetes | ServiceMethod::GitLab => {
                 Some(format!("role={role} jwt=@\"$CONCLAVE_JWT_FILE\""))
             }
