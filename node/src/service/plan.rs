@@ -4,6 +4,7 @@
 pub(super) mod access_review;
 mod advice;
 mod gate;
+mod lockouts;
 mod logins;
 mod moved;
 mod objects;
@@ -607,7 +608,7 @@ impl Decision<'_> {
         self.track_grants(ctx, caller, table, &mut outcome)?;
         self.warn_of_lock_out(ctx, caller, table, &mut outcome)?;
         self.follow_names(ctx, caller, table, &mut outcome)?;
-        self.warn_of_broken_references(ctx, caller, table, &mut outcome)?;
+        self.warn_of_locked_out_services(ctx, caller, table, &mut outcome)?;
         self.warn(ctx, caller, table, body, &mut outcome)?;
         self.completed(ctx, permit, caller, outcome)
     }

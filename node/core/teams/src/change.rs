@@ -80,12 +80,16 @@ pub fn handle(
         Some(rows) => rows.clone(),
         None => unshared::diff(ctx, table, place, &proposal, false)?,
     };
+    if asked.dry_run {
+        let is_in_rows = |caution: &&String| changes.iter().any(|row| row.warnings.contains(caution));
+        effects.warnings.extend(effects.verdict.cautions.iter().filter(|one| !is_in_rows(one)).cloned());
+    }
     let result = ChangeResult {
         outcome: outcome.to_owned(),
         needs_approval,
         changes,
         updated: effects.updated,
-        lockouts: effects.lockouts,
+        lockouts: effects.verdict.reasons(),
         request: opened,
     };
 

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use conclave_access::policy::Right;
+use conclave_access::policy::{Acl, Right};
 use conclave_api::teams::{PreviewName, PreviewRequest};
 use conclave_kernel::credential::Maker;
+use conclave_kernel::finding::Finding;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, format};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
 use conclave_kv::folder::Folder;
 use conclave_kv::inheritance;
 use conclave_proto::log::Txn;
@@ -20,7 +21,7 @@ use crate::draft::Draft;
 use crate::grant;
 use crate::project::held::ServiceLogin;
 use crate::project::settings::{self, PREVIEW_REMOVAL};
-use crate::project::{self, Environment, Preview, Project, Role, api, checked_name, index, member};
+use crate::project::{self, Environment, Preview, Project, Role, api, checked_name, index, member, startup};
 
 /// Maximum number of previews in one project.
 const PREVIEWS_MAX: usize = 32;
@@ -57,7 +58,8 @@ pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>
 
     let folder = project.folder(name);
     let preview = find(actor, &project, name)?;
-    let parent = project.parent(preview).filter(|_| project.expiry_ms(preview) > Some(ctx.now_ms)).cloned();
+    let is_being_removed = is_due(ctx, actor.mounts, &project, preview)?;
+    let parent = project.parent(preview).filter(|_| !is_being_removed).cloned();
     let parent = parent
         .ok_or_else(|| Error::invalid(format!("{folder} is being removed: create it again in a moment")))?;
     if from.is_some_and(|from| from != parent) {
@@ -201,11 +203,22 @@ fn inherit(
 pub fn remove(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (_, project) = begin(ctx, actor, body)?;
     let name = PreviewName::parse(body)?.name;
-    find(actor, &project, &name)?;
+    let preview = find(actor, &project, &name)?;
 
     let mut txn = Txn::default();
     if plan_removal(ctx, &mut txn, actor.caller.requester(""), project.fixed_name(), &name)? {
-        return Ok(Plan { txn, reply: Reply::no_content() });
+        let mut reply = Reply::no_content();
+        let dependents = startup::dependents(ctx, actor.mounts, &project, preview)?;
+        if !dependents.is_empty() {
+            let path = format!("{}{}", project.mount, project.folder(&name));
+            reply.warnings.push(format!(
+                "This locks out the services of {}: their secrets refer to {path}. Change those references. \
+                 To list them: conclave kv references -recursive {path}",
+                list_dependents(&project, &dependents)
+            ));
+            reply.show_warnings();
+        }
+        return Ok(Plan { txn, reply });
     }
     // The server continues with the next step by itself. The client gets this response only if the request
     // runs out of time.
@@ -218,22 +231,96 @@ pub fn remove(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let mut outcome = Ok(None);
     for fixed_name in index::with_expired_previews(ctx)? {
-        outcome = plan_expiry(ctx, &fixed_name).map(Some);
-        if outcome.is_ok() {
-            break;
+        match plan_expiry(ctx, &fixed_name) {
+            Ok(None) => {}
+            Ok(step) => return Ok(step),
+            Err(error) => outcome = Err(error),
         }
     }
     outcome
 }
 
-fn plan_expiry(ctx: &mut Context<'_>, fixed_name: &str) -> Result<Txn, Error> {
+/// Plans a step for one of the project's expired previews. Returns `None` if all of them must wait.
+fn plan_expiry(ctx: &mut Context<'_>, fixed_name: &str) -> Result<Option<Txn>, Error> {
     let mut txn = Txn::default();
     let project = Project::require_fixed(ctx, &mut txn, fixed_name)?;
-    let has_expired = |one: &&Environment| project.expiry_ms(one).is_some_and(|at_ms| at_ms <= ctx.now_ms);
-    let preview = project.environments.iter().find(has_expired).ok_or(Error::NotFound)?;
-    let author = Requester { display_name: PREVIEW_REMOVAL, ..Requester::default() };
-    plan_removal(ctx, &mut txn, author, fixed_name, &preview.name)?;
-    Ok(txn)
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    for preview in &project.environments {
+        if is_due(ctx, &table, &project, preview)? {
+            let author = Requester { display_name: PREVIEW_REMOVAL, ..Requester::default() };
+            plan_removal(ctx, &mut txn, author, fixed_name, &preview.name)?;
+            return Ok(Some(txn));
+        }
+    }
+    Ok(None)
+}
+
+fn has_expired(ctx: &Context<'_>, project: &Project, environment: &Environment) -> bool {
+    project.expiry_ms(environment).is_some_and(|at_ms| at_ms <= ctx.now_ms)
+}
+
+/// Whether an environment is a preview that has expired, and whose removal need not wait for any service. A
+/// preview that has lost its parent never waits, because it could pass on the values of production.
+fn is_due(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    one: &Environment,
+) -> Result<bool, Error> {
+    if !has_expired(ctx, project, one) {
+        return Ok(false);
+    }
+    Ok(project.parent(one).is_none() || startup::dependents(ctx, table, project, one)?.is_empty())
+}
+
+/// Lists the environments that depend on a preview of `project`. Other projects are not named, because the
+/// caller may have no right to know them.
+fn list_dependents(project: &Project, dependents: &[(Project, Environment)]) -> String {
+    let own = dependents.iter().filter(|(other, _)| other.id == project.id);
+    let mut names = Vec::from_iter(own.map(|(_, environment)| project.folder(&environment.name)));
+    if names.len() < dependents.len() {
+        names.push("another project".to_owned());
+    }
+    names.join(", ")
+}
+
+/// Returns a finding for each expired preview of a project whose removal waits for services.
+pub(crate) fn waiting(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
+    for preview in project.environments.iter().filter(|one| has_expired(ctx, project, one)) {
+        let dependents = startup::dependents(ctx, table, project, preview)?;
+        if dependents.is_empty() {
+            continue;
+        }
+
+        let folder = project.folder(&preview.name);
+        let problem = format!(
+            "The preview {folder} has expired, and is kept because the services of {} need its secrets",
+            list_dependents(project, &dependents)
+        );
+        let finding =
+            Finding::new("preview-in-use", problem, "Change the references to it. It is then removed");
+        findings.push(
+            finding.with_command(format!("conclave kv references -recursive {}{folder}", project.mount)),
+        );
+    }
+    Ok(findings)
+}
+
+/// Returns `doctor`'s findings about waiting previews, in the projects that the caller may read.
+pub fn findings(ctx: &Context<'_>, acl: &Acl, table: &MountTable) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
+    for fixed_name in index::with_expired_previews(ctx)? {
+        let Some(project) = Project::find_fixed(ctx, &fixed_name)?.map(|found| found.value) else { continue };
+        if acl.could(&Right::new(Operation::Read, project.path())) {
+            findings.extend(waiting(ctx, table, &project)?);
+        }
+    }
+    Ok(findings)
 }
 
 /// Plans one step of a preview's removal: first the roles and tokens of its services, then its secrets, and

@@ -2,9 +2,8 @@
 
 use conclave_access::token::Identified;
 use conclave_kernel::backend::read_rights::ReadRights;
-use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, ResolvedPath};
-use conclave_kv::references::{self, Rights};
-use conclave_teams::project::unshared;
+use conclave_kernel::{Context, Error, Mount, MountTable, ResolvedPath};
+use conclave_kv::references::Rights;
 
 use super::Decision;
 
@@ -40,33 +39,5 @@ impl ReadRights for Reader<'_> {
 
     fn note_read(&self, ctx: &Context<'_>, mount: &Mount, path: &str) {
         self.decision.cluster.last_reads.note(mount.uuid(), path, ctx.now_ms);
-    }
-}
-
-impl Decision<'_> {
-    /// Warns of references that a change leaves broken or unshared. Runs only for clients that ask for all
-    /// warnings, and for new references, so that the other writes of programs do not pay for the search.
-    pub(super) fn warn_of_broken_references(
-        &self,
-        ctx: &mut Context<'_>,
-        caller: &Identified,
-        table: &MountTable,
-        outcome: &mut PlanOutcome,
-    ) -> Result<(), Error> {
-        if let PlanOutcome::Ready(plan) = outcome
-            && (self.call.headers.all_warnings || references::adds_target(&plan.txn))
-            && !plan.txn.is_empty()
-        {
-            let rights = Rights { caller: self.caller(ctx, caller, table)?, table };
-            let broken = references::warning(ctx, &rights, &plan.txn).map(Vec::from_iter);
-            for found in [broken, unshared::warnings(ctx, &rights, &plan.txn)] {
-                match found {
-                    // A damaged secret must not hold up the change of another.
-                    Err(Error::Corrupt(_)) => {}
-                    warnings => plan.reply.warnings.extend(warnings?),
-                }
-            }
-        }
-        Ok(())
     }
 }

@@ -27,8 +27,9 @@ const LONG_BYTES_MIN: usize = 8;
 #[derive(Clone, Copy)]
 struct Options<'a> {
     shows_all: bool,
-    /// The rights with which references are resolved. If `None`, secrets are compared as they are written.
-    expands: Option<&'a Rights<'a>>,
+    /// Whether references are resolved. If not, keys are compared as they are written.
+    expands: bool,
+    rights: &'a Rights<'a>,
 }
 
 /// One side of a comparison: a secret and one of its readable versions, or `None` if this side has none.
@@ -48,7 +49,7 @@ pub fn handle(
     let mut warnings = Vec::new();
     let mut incomplete = false;
     let rights = Rights { caller, table };
-    let options = Options { shows_all: false, expands: request.expand.then_some(&rights) };
+    let options = Options { shows_all: false, expands: request.expand, rights: &rights };
 
     if let Some(key) = &request.key {
         if request.recursive || request.expand || right.is_some() {
@@ -200,14 +201,20 @@ fn compare(
     let read = |side: Side<'_, '_>| {
         side.map(|(secret, number)| secret.value(ctx, &secret.details()?, number)).transpose()
     };
-    let Options { shows_all, expands } = options;
+    let Options { shows_all, expands, rights } = options;
     let written = [read(sides[0])?, read(sides[1])?];
-    let expanded = expands.map(|rights| expand(ctx, rights, sides, written.clone())).transpose()?.flatten();
+    let expanded = if expands { expand(ctx, rights, sides, written.clone())? } else { None };
     let is_expanded = expanded.is_some();
     let values = expanded.unwrap_or(written);
 
-    let parse = |at: usize| {
-        values[at].as_ref().map_or(Ok(WipedValue(Value::Null)), |value| WipedValue::parse(&value.json))
+    // Two secrets are compared with the keys that they inherit. Two versions of one secret are not, because its
+    // parent's keys are no part of its history.
+    let paths = sides.map(|side| side.map(|(secret, _)| secret.shown()));
+    let merges = paths[0] != paths[1] && values.iter().flatten().any(|value| value.has_references);
+    let parse = |at: usize| match (sides[at], &values[at]) {
+        (Some(side), Some(value)) if merges => with_inherited(ctx, rights, side, value),
+        (_, Some(value)) => WipedValue::parse(&value.json),
+        (_, None) => Ok(WipedValue(Value::Null)),
     };
     let old = parse(0)?;
     let new = parse(1)?;
@@ -228,7 +235,7 @@ fn compare(
     // From the same fields, the clouds' clients can get text on one side and bytes on the other.
     let forms = values[0].as_ref().zip(values[1].as_ref()).map(|(old, new)| [old.shape(), new.shape()]);
     let forms = forms.filter(|[old, new]| has_same_fields && old != new);
-    let unexpanded = expands.is_some() && !is_expanded;
+    let unexpanded = expands && !is_expanded;
     let is_same =
         !unexpanded && has_same_fields && forms.is_none() && sides[0].is_some() == sides[1].is_some();
     if is_same && !(shows_all && sides[0].is_some()) {
@@ -254,6 +261,21 @@ fn compare(
         }
     });
     Ok(())
+}
+
+/// Returns a value's fields as they are written, with those that it inherits if the caller can read its parent.
+fn with_inherited(
+    ctx: &Context<'_>,
+    rights: &Rights<'_>,
+    (secret, number): (&Secret<'_>, u64),
+    value: &value::Value,
+) -> Result<WipedValue, Error> {
+    let is_current = secret.readable_version(ctx.now_ms) == Some(number);
+    let origin = Origin { mount: secret.mount, path: &secret.path, is_current };
+    match expansion::with_inherited(ctx, rights, origin, value) {
+        Err(Error::Invalid(_) | Error::Refused(_)) => WipedValue::parse(&value.json),
+        merged => merged,
+    }
 }
 
 /// Expands the references on both sides. Returns `None` if a reference is broken, or the caller may not

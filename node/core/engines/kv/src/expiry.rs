@@ -9,6 +9,7 @@ use conclave_kernel::shell::quoted;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, Mount};
 use conclave_keys::expiry::{expiry, may_expire};
+use conclave_proto::key_name;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -121,7 +122,10 @@ fn earliest(value: &Value) -> Option<(&'static str, i64)> {
 }
 
 fn finding(ctx: &Context<'_>, secret: &Secret<'_>, label: &str, (kind, end_s): Date) -> Option<Finding> {
-    let name = secret.shown() + &label[LABEL.len()..].replacen('.', "#", 1);
+    let name = match label.split_once('.') {
+        Some((_, field)) => format!("{}#{}", secret.shown(), key_name::shown(field)),
+        None => secret.shown(),
+    };
     let end_ms = end_s.map(|end_s| u64::try_from(end_s).unwrap_or(0).saturating_mul(1_000));
     let (code, problem) = match end_ms {
         None => {

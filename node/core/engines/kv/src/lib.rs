@@ -17,6 +17,7 @@ pub mod last_read;
 #[cfg(test)]
 mod listing_tests;
 pub mod proposal;
+pub mod reading;
 mod record_types;
 mod records;
 pub mod reference_syntax;
@@ -38,6 +39,7 @@ mod v1;
 mod v2;
 mod whole;
 mod wiped;
+mod write_back;
 pub mod written;
 
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use conclave_kernel::Error;
+use conclave_proto::key_name;
 use conclave_proto::path::SecretPath;
 pub use conclave_proto::reference::{Piece, Reference, escape, next_opening, pieces};
 use serde_json::{Map, Value as Json};
@@ -112,8 +113,26 @@ pub(crate) fn targets(fields: &Json) -> Result<Option<BTreeSet<&str>>, Error> {
 pub(crate) fn text_warning(fields: &Map<String, Json>) -> Option<String> {
     let (name, _) = fields.iter().find(|(_, value)| seems_to_refer(value))?;
     Some(format!(
-        "The field {name:?} looks like a reference, but readers get it as text. To give them its target's value, write it with -references"
+        "The field {} looks like a reference, but readers get it as text. To give them its target's value, write it with -references",
+        key_name::quoted(name)
     ))
+}
+
+/// Returns a warning if a field of `written` has `${NAME}`, and the secret has a key of that name. In a `.env`
+/// file that is a reference, but here it is text. Used for fields whose writer has asked for references.
+pub(crate) fn variable_warning(
+    written: &Map<String, Json>,
+    has_key: impl Fn(&str) -> bool,
+) -> Option<String> {
+    written.iter().find_map(|(field, value)| {
+        let names = value.as_str()?.split("${").skip(1).filter_map(|rest| rest.split_once(['}', ':']));
+        let name = names.map(|(name, _)| name).find(|name| has_key(name))?;
+        Some(format!(
+            "The field {0} has ${{{1}}}, which readers get as text. To give them that key's value, write ${{#{1}}}",
+            key_name::quoted(field),
+            key_name::shown(name)
+        ))
+    })
 }
 
 /// Whether a value contains text that looks like a reference. The recursion is bounded by the depth that a
@@ -139,7 +158,8 @@ fn seems_to_refer(value: &Json) -> bool {
 /// repeat it.
 fn malformed(field: &str) -> Error {
     Error::invalid(format!(
-        "the field {field:?} has a malformed reference: write ${{MOUNT/PATH#FIELD}}, or $${{ to keep it as text"
+        "the field {} has a malformed reference: write ${{MOUNT/PATH#FIELD}}, or $${{ to keep it as text",
+        key_name::quoted(field)
     ))
 }
 

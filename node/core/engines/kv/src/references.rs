@@ -1,5 +1,5 @@
-//! Answers questions about references between secrets: what refers to a secret, which secrets its change
-//! reaches, and what a change would break.
+//! Answers questions about references between secrets: what refers to a secret, what it refers to, and which
+//! events its change causes.
 //!
 //! `v2/expansion.rs` expands and checks references, and `v2/referrers.rs` keeps their index.
 
@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use conclave_access::policy::{Access, Acl, Caller};
-use conclave_access::review::preview::Preview;
 use conclave_api::kv::{ReferencesRequest, Referrer, SecretReferences};
 use conclave_kernel::backend::read_rights::{ReadRights, TargetRead};
 use conclave_kernel::crypto::Kind;
@@ -29,10 +28,6 @@ use crate::wiped::WipedValue;
 
 /// Maximum number of referrers that get an event of their own for one change.
 const EVENTS_MAX: usize = 5_000;
-/// Maximum number of referrers that are checked for a warning.
-const TRIED_MAX: usize = 1_000;
-/// Maximum number of referrers that a warning names.
-const NAMED_MAX: usize = 10;
 /// Maximum number of findings for one mount.
 const FINDINGS_MAX: usize = 100;
 
@@ -95,22 +90,6 @@ impl<'t> Referrers<'t> {
                     })
                 })?;
             }
-        }
-        Ok(())
-    }
-
-    /// Adds to `seen` the secrets that refer to those in it, directly or through others, until it has `limit`
-    /// secrets.
-    fn extend(&self, ctx: &Context<'_>, seen: &mut BTreeSet<String>, limit: usize) -> Result<(), Error> {
-        let mut open = Vec::from_iter(seen.clone());
-        while let Some(target) = open.pop() {
-            self.each(ctx, (&target, false), |referrer, _| {
-                if seen.len() == limit {
-                    return Ok(Break(()));
-                }
-                open.extend(seen.insert(referrer.shown()).then(|| referrer.shown()));
-                Ok(Continue(()))
-            })?;
         }
         Ok(())
     }
@@ -268,62 +247,6 @@ pub fn events<'t>(
     Ok(Some(events))
 }
 
-/// Returns a warning that names the secrets that refer to something that `txn` changes, and that cannot be
-/// read after it.
-pub fn warning(
-    ctx: &mut Context<'_>,
-    &Rights { caller, table }: &Rights<'_>,
-    txn: &Txn,
-) -> Result<Option<String>, Error> {
-    // Collect the secrets that `txn` changes, and the mounts that it disables or moves.
-    let preview = Preview::new(ctx.view, &txn.writes, None);
-    let mut changed = Vec::new();
-    let mut new_table = None;
-    for write in &txn.writes {
-        let is = |kind: Kind| kind.matches(&write.key);
-        if is(Kind::Mounts) {
-            let after = new_table.insert(MountTable::load(&preview, ctx.barrier)?);
-            let gone = table.iter().filter(|mount| mount.is_kv() && after.find(mount.path()).is_none());
-            changed.extend(gone.map(|mount| (mount.path().to_owned(), true)));
-        } else if is(Kind::KvMeta) || is(Kind::KvV1) {
-            changed.extend(typed_at(ctx, table, &write.key)?.map(|typed| (typed, false)));
-        }
-    }
-    if changed.is_empty() {
-        return Ok(None);
-    }
-
-    // Try to read each of their referrers on the state after `txn`, with root's rights.
-    let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
-    let root = Rights { caller: &Acl::root().into(), table: new_table.as_ref().unwrap_or(table) };
-    let index = Referrers::load(ctx, root.table)?;
-    let mut tried = BTreeSet::new();
-    let mut named = BTreeSet::new();
-    let mut count = 0;
-    for (target, is_recursive) in &changed {
-        index.each(ctx, (target, *is_recursive), |referrer, _| {
-            if tried.len() == TRIED_MAX {
-                return Ok(Break(()));
-            }
-            if tried.insert(referrer.shown()) && try_secret(ctx, &root, &referrer)?.is_none() {
-                count += 1;
-                named.extend(may_know(caller, (&referrer).into()).then(|| referrer.shown()));
-            }
-            Ok(Continue(()))
-        })?;
-    }
-
-    let mut names: Vec<_> = named.into_iter().take(NAMED_MAX).collect();
-    names.extend((count > names.len()).then(|| format!("{} not named here", count - names.len())));
-    names.extend((tried.len() == TRIED_MAX).then(|| "perhaps more".to_owned()));
-    Ok((count > 0).then(|| {
-        format!(
-            "Secrets that refer to this cannot be read now: {}. Undo the change, or correct their references",
-            names.join(", ")
-        )
-    }))
-}
-
 fn has_targets(secret: &Secret<'_>) -> bool {
     secret.meta.as_ref().is_some_and(|meta| meta.targets(meta.current()).next().is_some())
 }
@@ -331,39 +254,6 @@ fn has_targets(secret: &Secret<'_>) -> bool {
 /// Whether `txn` gives a secret a target that it did not have. This decrypts no record.
 pub fn adds_target(txn: &Txn) -> bool {
     txn.writes.iter().any(|write| write.value.is_some() && Kind::KvReference.matches(&write.key))
-}
-
-/// Returns the secrets with targets that `txn` writes, and the secrets that refer to them, up to `TRIED_MAX`
-/// in all. `ctx` must have the state after `txn`.
-pub fn written_referrers(
-    ctx: &Context<'_>,
-    table: &MountTable,
-    txn: &Txn,
-) -> Result<BTreeSet<String>, Error> {
-    let mut seen = BTreeSet::new();
-    for write in txn.writes.iter().filter(|write| Kind::KvMeta.matches(&write.key)) {
-        if let Some(typed) = typed_at(ctx, table, &write.key)?
-            && seen.len() < TRIED_MAX
-            && find(ctx, table, &typed)?.is_some_and(|found| has_targets(&found))
-        {
-            seen.insert(typed);
-        }
-    }
-
-    if !seen.is_empty() {
-        Referrers::load(ctx, table)?.extend(ctx, &mut seen, TRIED_MAX)?;
-    }
-    Ok(seen)
-}
-
-/// Returns `secrets` together with all secrets that refer to them, directly or through others.
-pub fn with_referrers(
-    ctx: &Context<'_>,
-    table: &MountTable,
-    mut secrets: BTreeSet<String>,
-) -> Result<BTreeSet<String>, Error> {
-    Referrers::load(ctx, table)?.extend(ctx, &mut secrets, usize::MAX)?;
-    Ok(secrets)
 }
 
 /// Calls `visit` with each secret at or below `typed` that has targets.
@@ -381,14 +271,6 @@ pub fn each_with_targets(
         Ok(Continue(()))
     });
     visited.map(drop)
-}
-
-/// Returns the path, as `kv get` takes it, of the secret whose record is stored at `key`.
-fn typed_at(ctx: &Context<'_>, table: &MountTable, key: &[u8]) -> Result<Option<String>, Error> {
-    let Some(record) = ctx.view.get(key)? else { return Ok(None) };
-    let sealed_path = ctx.barrier.open(key, &record.sealed)?.path;
-    let (uuid, path) = sealed_path.split_once('/').unwrap_or_default();
-    Ok(table.iter().find(|mount| mount.uuid() == uuid).map(|mount| [mount.path(), path].concat()))
 }
 
 /// Checks that the caller may use the targets of all versions of a copied secret, and the targets of those

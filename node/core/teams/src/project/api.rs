@@ -105,7 +105,8 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
 
     let is_cut = member::roster(ctx, &project)?.is_cut;
     let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
-    Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::of(&shown) })
+    let waiting = crate::preview::waiting(ctx, mounts, &project)?.into_iter().map(|finding| finding.problem);
+    Ok(Reply { warnings: waiting.chain(warning).collect(), ..Reply::of(&shown) })
 }
 
 pub fn write(

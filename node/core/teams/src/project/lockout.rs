@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use conclave_access::review::preview::Preview;
-use conclave_core::undo::on_view;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_kv::proposal::Proposal;
 use conclave_kv::references::{self, Rights};
@@ -12,7 +10,8 @@ use conclave_proto::log::Txn;
 
 use super::record::{Environment, Project, Shared};
 use super::share;
-use super::unshared::{Home, NAMED_MAX, Readers, command};
+use super::startup::Verdict;
+use super::unshared::{Home, NAMED_MAX, command};
 use crate::actor::Actor;
 
 #[derive(Default)]
@@ -20,7 +19,7 @@ pub struct Effects {
     /// The secrets and shares that follow a renamed key.
     pub updated: Vec<String>,
     pub warnings: Vec<String>,
-    pub lockouts: Vec<String>,
+    pub verdict: Verdict,
 }
 
 impl Effects {
@@ -37,7 +36,7 @@ impl Effects {
         let folder = format!("{}{}", owner.mount, owner.folder(environment));
         let followed = proposal.follow_renames(ctx, rights, actor.caller.requester(""), &folder, txn)?;
         let mut effects = Self { updated: Vec::from_iter(followed.updated), ..Self::default() };
-        if let Some(names) = names(ctx, rights, owner, &followed.skipped)? {
+        if let Some(names) = names(ctx, rights, Some(owner), &followed.skipped)? {
             effects
                 .warnings
                 .push(format!("The old name stays in {names}: change it there, or ask a maintainer to"));
@@ -54,17 +53,20 @@ impl Effects {
             }
         }
 
-        let written = proposal.writes().into_iter().map(|write| write.path).collect();
-        effects.lockouts = find(ctx, rights, owner, written, txn)?;
+        effects.verdict = Verdict::of(ctx, rights, Some(owner), txn)?;
         Ok(effects)
     }
 
-    /// Refuses the change if it locks out services, unless it is forced.
-    pub fn check(self, is_forced: bool) -> Result<Self, Error> {
-        if self.lockouts.is_empty() || is_forced {
-            return Ok(self);
+    /// Refuses the change if it locks out services, unless it is forced. Otherwise adds the verdict to the
+    /// warnings.
+    pub fn check(mut self, is_forced: bool) -> Result<Self, Error> {
+        let reasons = self.verdict.reasons();
+        if !reasons.is_empty() && !is_forced {
+            return Err(refusal(&[self.warnings, reasons].concat()));
         }
-        Err(refusal(&[self.warnings, self.lockouts].concat()))
+
+        self.warnings.extend(self.verdict.warnings());
+        Ok(self)
     }
 }
 
@@ -75,55 +77,6 @@ pub(super) fn refusal(reasons: &[String]) -> Error {
         "this would lock out services, so nothing is changed. To do it anyway, add -force.\n{}",
         reasons.join("\n")
     ))
-}
-
-/// Returns the reasons why secrets that services could read before `txn` cannot be read after it.
-fn find(
-    ctx: &mut Context<'_>,
-    rights: &Rights<'_>,
-    owner: &Project,
-    written: BTreeSet<String>,
-    txn: &Txn,
-) -> Result<Vec<String>, Error> {
-    let table = rights.table;
-    let preview = Preview::new(ctx.view, &txn.writes, None);
-    let mut reasons = BTreeSet::new();
-    let mut broken = BTreeSet::new();
-    let mut unshared = BTreeSet::new();
-    for secret in references::with_referrers(ctx, table, written)? {
-        let before = match references::targets(ctx, table, &secret) {
-            // A secret that is already unreadable must not hold up the change of another secret.
-            Ok(None) | Err(Error::Corrupt(_)) => continue,
-            targets => targets?.unwrap_or_default(),
-        };
-        let Some(targets) = references::targets(&on_view(ctx, &preview), table, &secret)? else {
-            broken.insert(secret);
-            continue;
-        };
-
-        // The references still resolve. Check whether the services may read all their targets.
-        let Some(Home { project, environment }) = Home::find(ctx, table, &secret)? else { continue };
-        if targets.is_empty() || !has_services(&project, &environment) {
-            continue;
-        }
-        let known = Readers::load(ctx, table, &project, &environment)?.lacking(&secret, &before);
-        let after = &on_view(ctx, &preview);
-        let lacking = Readers::load(after, table, &project, &environment)?.lacking(&secret, &targets);
-        for one in lacking.difference(&known) {
-            if reasons.len() < NAMED_MAX && one.is_known(after, rights)? {
-                reasons.insert(one.warning(after, table)?);
-            } else {
-                unshared.insert(secret.clone());
-            }
-        }
-    }
-
-    let broken = names(ctx, rights, owner, &broken)?
-        .map(|names| format!("This breaks references in {names}: change those references first"));
-    let unshared = names(ctx, rights, owner, &unshared)?.map(|names| {
-        format!("Keys that are not shared with their environment would be needed to read {names}")
-    });
-    Ok(broken.into_iter().chain(unshared).chain(reasons).collect())
 }
 
 /// Returns one warning for each of the `lost` shares that the environment's services need. This is for
@@ -179,13 +132,13 @@ pub(super) fn has_services(project: &Project, environment: &Environment) -> bool
 
 /// Lists `secrets` for a message. Secrets that the caller may not know are only counted. But the members of
 /// `owner` know which environments it shares with, so those environments are named.
-fn names(
+pub(super) fn names(
     ctx: &Context<'_>,
     rights: &Rights<'_>,
-    owner: &Project,
+    owner: Option<&Project>,
     secrets: &BTreeSet<String>,
 ) -> Result<Option<String>, Error> {
-    let folder = format!("{}{}/", owner.mount, owner.name);
+    let folder = owner.map(|owner| format!("{}{}/", owner.mount, owner.name));
     let mut names = Vec::new();
     for secret in secrets {
         if names.len() == NAMED_MAX {
@@ -193,8 +146,9 @@ fn names(
         }
         if references::is_known(ctx, rights, secret)? {
             names.push(secret.clone());
-        } else if let Some(Home { project, environment }) = Home::find(ctx, rights.table, secret)?
-            && environment.shared.iter().any(|one| one.shown().starts_with(&folder))
+        } else if let Some(folder) = &folder
+            && let Some(Home { project, environment }) = Home::find(ctx, rights.table, secret)?
+            && environment.shared.iter().any(|one| one.shown().starts_with(folder))
         {
             names.push(format!("a secret of {}", project.folder(&environment.name)));
         }

@@ -26,9 +26,11 @@ pub(crate) mod settings;
 pub mod share;
 mod share_record;
 pub mod sponsor;
+pub mod startup;
 pub mod team;
 #[cfg(test)]
 mod tests;
+pub mod undeliverable;
 pub mod unshared;
 
 pub(crate) use self::generated::{begin, put, put_narrower, put_renamed};

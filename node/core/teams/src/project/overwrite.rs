@@ -6,6 +6,7 @@ use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error};
 use conclave_kv::key_names::KeyNames;
 use conclave_kv::references::Rights;
+use conclave_proto::key_name;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
@@ -63,8 +64,10 @@ fn dropped(mut keys: Vec<String>, body: &Map<String, Value>) -> Option<String> {
 
     let fields = write.checked_data().ok()?;
     keys.retain(|key| fields.get(key).is_none());
-    let mut named: Vec<_> =
-        keys.iter().take(NAMED_MAX).map(|key| if key == "*" { "all inherited keys" } else { key }).collect();
-    named.extend((keys.len() > NAMED_MAX).then_some("and more"));
+    let name = |key: &String| if key == "*" { "all inherited keys".to_owned() } else { key_name::shown(key) };
+    let mut named: Vec<_> = keys.iter().take(NAMED_MAX).map(name).collect();
+    if keys.len() > NAMED_MAX {
+        named.push("and more".to_owned());
+    }
     (!named.is_empty()).then(|| named.join(", "))
 }

@@ -63,6 +63,12 @@ pub fn set_environments(
     project: &mut Project,
     names: &[String],
 ) -> Result<(), Error> {
+    let wrong_list = || Error::invalid(format!("name 1 to {ENVIRONMENTS_MAX} environments, each once"));
+    // The length comes first, because each new name costs a search for its secrets. The list may have previews too.
+    if names.len() > ENVIRONMENTS_MAX + project.environments.len() {
+        return Err(wrong_list());
+    }
+
     let mut all = Vec::new();
     for name in names {
         match project.environment(name) {
@@ -74,7 +80,7 @@ pub fn set_environments(
         }
     }
     if all.is_empty() || all.len() > ENVIRONMENTS_MAX || BTreeSet::from_iter(names).len() < names.len() {
-        return Err(Error::invalid(format!("name 1 to {ENVIRONMENTS_MAX} environments, each once")));
+        return Err(wrong_list());
     }
 
     all.extend(project.environments.drain(..).filter(|one| one.preview.is_some()));

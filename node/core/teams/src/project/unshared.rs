@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::policy::{Acl, Caller, Right, Subject};
-use conclave_access::review::preview::Preview;
 use conclave_api::teams::ChangeRow;
-use conclave_core::undo::on_view;
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::mount::is_at_or_below;
@@ -18,7 +16,6 @@ use conclave_kv::proposal::Proposal;
 use conclave_kv::reference_syntax::ALL_KEYS;
 use conclave_kv::references::{self, Rights};
 use conclave_kv::unguarded::{self, is_unguarded};
-use conclave_proto::log::Txn;
 
 use super::audience::Audiences;
 use super::record::{Environment, Project};
@@ -191,25 +188,6 @@ fn typed_folder((project, environment): Place<'_>) -> String {
 
 pub(super) fn command(folder: &str, target: &str) -> String {
     format!("conclave project share {folder} {}", quoted(target))
-}
-
-/// Returns warnings about unshared references after any write: in the secrets that `txn` writes, and in the
-/// secrets that refer to them.
-pub fn warnings(ctx: &mut Context<'_>, rights: &Rights<'_>, txn: &Txn) -> Result<Vec<String>, Error> {
-    let preview = Preview::new(ctx.view, &txn.writes, None);
-    let mut tally = Tally::default();
-    let ctx = &on_view(ctx, &preview);
-    for secret in references::written_referrers(ctx, rights.table, txn)? {
-        if let Some(Home { project, environment }) = Home::find(ctx, rights.table, &secret)? {
-            tally.add(ctx, rights, (&project, &environment), &secret)?;
-        }
-    }
-
-    let unnamed = tally.count - tally.named.len();
-    let rest = (unnamed > 0).then(|| {
-        format!("References that are not named here lock out a project's services until 'conclave project share' gives them the target: {unnamed}. 'conclave doctor' finds them")
-    });
-    tally.named.iter().map(|one| one.warning(ctx, rights.table)).chain(rest.map(Ok)).collect()
 }
 
 /// Returns the rows of a proposal for an environment, each with its `warnings`.

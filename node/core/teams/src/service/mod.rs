@@ -28,6 +28,7 @@ use serde_json::{Map, Value, json};
 use self::admission::Admission;
 pub use self::admission::finding;
 use self::instructions::Instructions;
+pub(crate) use self::instructions::main_secret;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
 use crate::project::{self, Project, Service, ServiceMethod, checked_name, confinement};
@@ -257,7 +258,7 @@ impl ServiceRequest<'_> {
             service,
             login_mount: mount.own_path().trim_end_matches('/'),
             address: &instructions::address(cluster)?,
-            secret: &instructions::main_secret(ctx, self.actor.mounts, project, &service.environment)?,
+            secret: &main_secret(ctx, self.actor.mounts, project, &service.environment)?,
             role_id: role_id.as_deref().unwrap_or_default(),
             secret_id: secret_id.as_deref().map(String::as_str),
         };
@@ -283,7 +284,7 @@ pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Er
     };
     let Service { environment, .. } = project.services.iter().find(is_caller).ok_or(Error::NotFound)?;
 
-    let path = project.mount.clone() + &instructions::main_secret(ctx, actor.mounts, &project, environment)?;
+    let path = project.mount.clone() + &main_secret(ctx, actor.mounts, &project, environment)?;
     let own = project.environment(environment)?;
     let previews = project.environments.iter().filter(|one| project.parent(one) == Some(own));
     let other_names = own.aliases.former_names.iter().chain(previews.map(|one| &one.name));

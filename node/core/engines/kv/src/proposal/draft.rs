@@ -10,6 +10,7 @@ use conclave_kernel::fields::unless_null;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, Operation, format, stored};
+use conclave_proto::key_name::{self, quoted};
 use conclave_schema::{Deferred, Invalid, Request};
 use prost::Message as _;
 use serde::Deserialize as _;
@@ -27,6 +28,7 @@ use crate::v2::expansion::{self, Origin};
 use crate::v2::value::Value;
 use crate::v2::{envelope, rotation, value_authors, whole};
 use crate::wiped::WipedValue;
+use crate::write_back::{self, WriteBack};
 
 const SECRETS_MAX: usize = 100;
 /// Maximum size of all new keys and values together, because a proposal is stored in one record.
@@ -48,6 +50,8 @@ struct Change<'a> {
     from_version: Deferred<Option<u64>>,
     #[api(with = unless_null)]
     references: Deferred<Option<bool>>,
+    #[api(with = unless_null)]
+    replace_references: Deferred<Option<bool>>,
     set: Deferred<Option<&'a Map<String, Json>>>,
     #[api(kind = Texts, with = key_list)]
     remove: Deferred<Option<BTreeSet<String>>>,
@@ -82,6 +86,7 @@ impl Drafter<'_> {
 
         let mut edits = Vec::new();
         let mut named = BTreeSet::new();
+        let mut warnings = Vec::new();
         let mut bytes = 0;
         let mut add = |change: &Map<String, Json>| {
             let edit = self.edit(ctx, change)?;
@@ -91,6 +96,8 @@ impl Drafter<'_> {
             if edit.has_effect() {
                 bytes += edit.fields.len();
                 edits.push(edit);
+            } else {
+                warnings.extend(edit.warnings);
             }
             if edits.len() > SECRETS_MAX || bytes > BYTES_MAX { Err(too_large()) } else { Ok(()) }
         };
@@ -110,6 +117,7 @@ impl Drafter<'_> {
             mount: mount.path().to_owned(),
             mount_uuid: mount.uuid().to_owned(),
             edits,
+            warnings,
             ..Proposal::default()
         })
     }
@@ -191,10 +199,11 @@ impl Drafter<'_> {
         };
         let origin = Origin { mount, path: &path, is_current: true };
         let effective = || self.effective(ctx, origin, &old, is_compared);
+        let reader = &WriteBack { ctx, rights: &Rights { caller: self.caller, table: self.table }, origin };
 
         match action {
-            Action::Patch => edit.set(&old, &effective()?, change)?,
-            Action::Put => edit.set(&old, &old, change)?,
+            Action::Patch => edit.set(reader, &old, &effective()?, change)?,
+            Action::Put => edit.set(reader, &old, &old, change)?,
             Action::Rename => {
                 edit.rename(&old, &effective()?, change)?;
                 edit.warnings.extend(whole::is_rotated(ctx, mount, &path)?.then(|| ROTATED.to_owned()));
@@ -367,20 +376,22 @@ impl Edit {
         require_keys(&self.path, [&from], &entries(&present))?;
         if old.fields(false)?.0.get(&from).is_none() {
             return Err(Error::invalid(format!(
-                "{} inherits {from:?}: rename the key in its parent",
-                self.path
+                "{} inherits {}: rename the key in its parent",
+                self.path,
+                quoted(&from)
             )));
         }
         if present.0.get(&to).is_some() {
             return Err(Error::invalid(format!(
-                "{} has a key {to:?} already: remove it, or choose another name",
-                self.path
+                "{} has a key {} already: remove it, or choose another name",
+                self.path,
+                quoted(&to)
             )));
         }
 
         self.removed = vec![from];
         self.added = vec![to];
-        Ok(())
+        self.check_new_names()
     }
 
     fn roll_back(&mut self, old: &Value, earlier: &Value, change: &Change<'_>) -> Result<(), Error> {
@@ -406,7 +417,13 @@ impl Edit {
 
     /// Fills the edit from the fields `set` and `remove` of a patch or put. `effective` is `old` with the
     /// keys that it inherits.
-    fn set(&mut self, old: &Value, effective: &Value, change: &Change<'_>) -> Result<(), Error> {
+    fn set(
+        &mut self,
+        reader: &WriteBack<'_, '_>,
+        old: &Value,
+        effective: &Value,
+        change: &Change<'_>,
+    ) -> Result<(), Error> {
         let removed = change.remove.get()?.unwrap_or_default();
         let none = Map::new();
         let set = change.set.get()?.unwrap_or(&none);
@@ -414,18 +431,20 @@ impl Edit {
             return Err(Error::invalid(format!("name the keys to set or to remove in {}", self.path)));
         }
         if let Some(name) = removed.iter().find(|key| set.contains_key(*key)) {
-            return Err(Error::invalid(format!("the key {name:?} is both set and removed")));
+            return Err(Error::invalid(format!("the key {} is both set and removed", quoted(name))));
         }
 
         let own = old.fields(false)?;
         let parent = reference_syntax::parent(&own.0).filter(|_| old.has_references && self.is_compared);
         let is_ordinary = |key: &&String| parent.is_none() || *key != ALL_KEYS;
-        require_keys(&self.path, removed.iter().filter(is_ordinary), &entries(&effective.fields(false)?))?;
+        let present = effective.fields(false)?;
+        require_keys(&self.path, removed.iter().filter(is_ordinary), &entries(&present))?;
         if let Some(parent) = parent
             && let Some(name) = removed.iter().filter(is_ordinary).find(|key| own.0.get(key).is_some())
         {
             self.warnings.push(format!(
-                "If {parent} has {name:?}, its value applies again. To hide that too, remove the key again"
+                "If {parent} has {}, its value applies again. To hide that too, remove the key again",
+                quoted(name)
             ));
         }
 
@@ -435,7 +454,11 @@ impl Edit {
         if asked.is_none() && !has_references {
             self.warnings.extend(reference_syntax::text_warning(set));
         }
-        let new = Value::from_fields(JsonText::of(set).into_bytes()).with_references(has_references);
+        if has_references {
+            let has_key = |key: &str| set.contains_key(key) || present.0.get(key).is_some();
+            self.warnings.extend(reference_syntax::variable_warning(set, has_key));
+        }
+        let mut new = Value::from_fields(JsonText::of(set).into_bytes()).with_references(has_references);
         if envelope::is_envelope(&old.json) && !envelope::is_envelope(&new.json) {
             return Err(Error::invalid(format!(
                 "{} is encrypted by its client, and these values are not: send an encrypted value, or delete the secret first",
@@ -443,9 +466,29 @@ impl Edit {
             )));
         }
 
-        self.compare(old, &new, |key| is_put || removed.contains(key))?;
+        // A key whose value is only written back is left out, so that it keeps its reference.
+        let removes = |key: &str| removed.contains(key) || (is_put && !set.contains_key(key));
+        let replaces_references = change.replace_references.get()? == Some(true);
+        if self.is_compared && old.has_references && !replaces_references {
+            let kept = reader.unchanged_keys(old, &new.fields(true)?.0, removes)?;
+            self.warnings.extend(write_back::kept_warning(&kept));
+            new = only(&new, &set.keys().filter(|key| !kept.contains(*key)).cloned().collect())?;
+        }
+
+        self.compare(old, &new, removes)?;
         // An inherited key can be removed too, although the secret does not have it itself.
         self.removed.extend(removed.into_iter().filter(|key| own.0.get(key).is_none()));
+        self.check_new_names()
+    }
+
+    /// Refuses a new key whose name is too long. Keys that exist can still be changed, renamed and removed.
+    fn check_new_names(&self) -> Result<(), Error> {
+        if self.added.iter().any(|key| key.len() > key_name::BYTES_MAX) {
+            return Err(Error::invalid(format!(
+                "the name of a key has at most {} bytes: choose a shorter one",
+                key_name::BYTES_MAX
+            )));
+        }
         Ok(())
     }
 
@@ -455,6 +498,9 @@ impl Edit {
         let has_references = old.has_references || new.has_references;
         let old = old.fields(has_references)?;
         let new = new.fields(has_references)?;
+        if self.is_compared && has_references {
+            self.warnings.extend(write_back::replaced_warning(&old.0, &new.0));
+        }
         let old = entries(&old);
         let mut new = entries(&new);
 
@@ -491,7 +537,7 @@ fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
         .unwrap_or_default();
 
     let own: &[&str] = match action {
-        Action::Patch | Action::Put => &["set", "remove", "references"],
+        Action::Patch | Action::Put => &["set", "remove", "references", "replace_references"],
         Action::Promote => &["keys", "from_version"],
         Action::Rename => &["key", "to"],
         Action::Rollback => &["version", "keys"],
@@ -520,7 +566,7 @@ fn require_keys<'k>(
     present: &BTreeMap<&str, &Json>,
 ) -> Result<(), Error> {
     match keys.into_iter().find(|key| !present.contains_key(key.as_str())) {
-        Some(name) => Err(Error::invalid(format!("{path} has no key {name:?}"))),
+        Some(name) => Err(Error::invalid(format!("{path} has no key {}", quoted(name)))),
         None => Ok(()),
     }
 }

@@ -19,6 +19,7 @@ use conclave_kernel::backend::read_rights::{self, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply};
+use conclave_proto::key_name;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -48,6 +49,9 @@ pub struct Proposal {
     /// The secrets that were rewritten to follow a renamed key.
     #[serde(skip)]
     followers: Vec<TargetRead>,
+    /// The warnings of the edits that were left out because they change nothing.
+    #[serde(skip)]
+    warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,7 +189,7 @@ impl Proposal {
 
     /// Returns warnings for the author, where the result may not be what they expect.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.edits.iter().flat_map(|edit| edit.warnings.clone())
+        self.edits.iter().flat_map(|edit| &edit.warnings).chain(&self.warnings).cloned()
     }
 
     /// Updates the proposal's paths if a project or an environment was renamed after it was stored.
@@ -444,7 +448,10 @@ impl Proposal {
         let mut written = Vec::new();
         for edit in &mut self.edits {
             if let Some(keys) = edit.conflicts(ctx, mount)? {
-                let key = keys.first().map(|key| format!("the key {key:?} of ")).unwrap_or_default();
+                let key = keys
+                    .first()
+                    .map(|key| format!("the key {} of ", key_name::quoted(key)))
+                    .unwrap_or_default();
                 return Err(Error::invalid(format!(
                     "{key}{}{} has changed since this was proposed, so nothing is written: propose the change again",
                     self.mount, edit.path

@@ -1,12 +1,14 @@
 //! References on a state in memory.
 
 use conclave_access::policy::testing::acl;
+use conclave_access::review::preview::Preview;
 use conclave_core::testing::engines::Harness;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Plan, Query, Request};
 use serde_json::json;
 
 use super::*;
+use crate::reading::{Reach, Reading};
 use crate::{ENGINES, transfer};
 
 struct Store {
@@ -52,11 +54,17 @@ impl Store {
         found.into_iter().map(|(_, event)| event.data_path).collect()
     }
 
-    fn warning_of(&mut self, line: &str) -> String {
-        let (table, txn) = (self.harness.table(), self.harness.plan(line).unwrap().txn);
-        warning(&mut self.harness.context(), &Rights { caller: &self.caller, table: &table }, &txn)
-            .unwrap()
-            .unwrap_or_default()
+    /// Returns the secrets that the request would leave broken.
+    fn broken_by(&mut self, line: &str) -> Vec<String> {
+        let (before, txn) = (self.harness.table(), self.harness.plan(line).unwrap().txn);
+        let mut ctx = self.harness.context();
+        let preview = Preview::new(ctx.view, &txn.writes, None);
+        let after = MountTable::load(&preview, ctx.barrier).unwrap();
+        let reach = Reach::of(&mut ctx, [&before, &after], &txn).unwrap();
+
+        let ctx = Context { view: &preview, rng: &mut *ctx.rng, ..ctx };
+        let is_broken = |secret: &String| matches!(Reading::of(&ctx, &after, secret), Ok(Reading::Broken));
+        reach.secrets.into_keys().filter(is_broken).collect()
     }
 }
 
@@ -180,13 +188,11 @@ fn the_index_and_the_flag_follow_the_versions() {
 }
 
 #[test]
-fn a_change_warns_of_what_it_breaks_and_names_only_what_the_caller_may_know() {
+fn a_change_reaches_the_secrets_that_it_breaks() {
     let mut store = Store::new();
     for line in ["DELETE v2/data/db", "DELETE v2/metadata/db", r#"POST v2/data/db {"data":{}}"#] {
-        assert!(store.warning_of(line).contains("v2/app"), "{line}");
+        assert_eq!(store.broken_by(line), ["v2/app"], "{line}");
     }
-    assert!(store.warning_of(r#"POST sys/remount {"from":"v2","to":"new"}"#).contains("new/app"));
-    assert_eq!(store.warning_of(r#"POST v2/data/db {"data":{"password":"new"}}"#), "");
-    store.caller = acl(&[r#"path "v2/data/db" { capabilities = ["read"] }"#]).into();
-    assert!(store.warning_of("DELETE v2/data/db").contains("now: 1 not named"));
+    assert_eq!(store.broken_by(r#"POST sys/remount {"from":"v2","to":"new"}"#), ["new/app"]);
+    assert!(store.broken_by(r#"POST v2/data/db {"data":{"password":"new"}}"#).is_empty());
 }

@@ -204,6 +204,9 @@ pub(crate) fn write_from(
     if asked.is_none() {
         warnings.extend(data.as_object().and_then(reference_syntax::text_warning));
     }
+    if let (Some(true), Some(fields)) = (asked, data.as_object()) {
+        warnings.extend(reference_syntax::variable_warning(fields, |key| fields.contains_key(key)));
+    }
     if let Some(meta) = meta.filter(|meta| asked.is_none() && meta.has_references(meta.current())) {
         warnings.push(format!(
             "Version {0} has references, and the new one has none: it no longer follows their targets. To undo that, \

@@ -13,6 +13,7 @@ use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::read_rights::{self, ReadRights, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, MountTable, Reply, format};
+use conclave_proto::key_name;
 use conclave_proto::path::SecretPath;
 use conclave_proto::path_names::PathNames;
 use conclave_proto::wire::RECORD_BYTES_MAX;
@@ -440,7 +441,9 @@ impl<'a, 'c> Expansion<'a, 'c> {
                     out.push_json(name);
                     out.push(b":");
                     self.write_json(member, out).map_err(|error| match error {
-                        Error::Invalid(problem) => Error::invalid(format!("{problem} (in the key {name:?})")),
+                        Error::Invalid(problem) => {
+                            Error::invalid(format!("{problem} (in the key {})", key_name::quoted(name)))
+                        }
                         other => other,
                     })?;
                 }
@@ -658,7 +661,7 @@ fn conceal(source: &Source, reference: Reference<'_>, error: Error) -> Error {
 /// Returns the error for a broken reference. It is not a 404, which clients take for a secret that they may
 /// create, and not a 500, for which caches serve the old value.
 fn broken(reference: Reference<'_>, problem: &str) -> Error {
-    Error::invalid(format!("the reference {} {problem}", reference.shown()))
+    Error::invalid(format!("the reference {} {problem}", key_name::shown(&reference.shown())))
 }
 
 fn too_much(limit: usize, unit: &str) -> Error {

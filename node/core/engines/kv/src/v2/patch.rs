@@ -2,16 +2,20 @@
 //! next one. Numbers keep their digits, because they are merged as text and never converted to floating
 //! point.
 
+use std::collections::BTreeSet;
+
 use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
+use super::expansion::Origin;
 use super::meta::{Meta, VersionJson};
 use super::{Slot, data, envelope, event, expansion, value};
-use crate::reference_syntax::{escape, text_warning};
+use crate::reference_syntax::{escape, text_warning, variable_warning};
 use crate::wiped::{WipedValue, wipe};
+use crate::write_back::{self, WriteBack};
 
 pub(super) fn patch(
     context: &mut Context<'_>,
@@ -31,10 +35,19 @@ pub(super) fn patch(
 
     let earlier = data::read_value(context, &slot, current.number)?;
     let asked = write.options.references.get()?;
-    let mut value = earlier.patched(patch, asked)?;
+    let mut changes = WipedValue(patch.clone());
+    let mut warnings = Vec::new();
+    if let Some(rights) = request.read_rights.filter(|_| earlier.has_references || asked == Some(true))
+        && rights
+            .may_read(context, &rights.mounts().resolve_secret(&[mount.path(), path.as_str()].concat()))?
+    {
+        let reader = WriteBack { ctx: &*context, rights, origin: Origin { mount, path, is_current: true } };
+        warnings = keep_references(&reader, &earlier, &mut changes.0, asked)?;
+    }
+    let mut value = earlier.patched(&changes.0, asked)?;
     expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
 
-    let mut warnings = Vec::from_iter(envelope::patch_warning(patch, &value.json));
+    warnings.extend(envelope::patch_warning(patch, &value.json));
     if asked.is_none() && !earlier.has_references {
         warnings.extend(patch.as_object().and_then(text_warning));
     }
@@ -47,6 +60,32 @@ pub(super) fn patch(
     plan.reply.warnings = data::body_warnings(request);
     plan.reply.warnings.extend(warnings.into_iter().chain(warning));
     Ok(plan)
+}
+
+/// Takes the keys out of a patch that would only replace a reference by its value, and returns warnings about the
+/// patch's references. A client that sets the option `references` knows what it replaces, so its patch stays whole.
+fn keep_references(
+    reader: &WriteBack<'_, '_>,
+    earlier: &value::Value,
+    patch: &mut Value,
+    asked: Option<bool>,
+) -> Result<Vec<String>, Error> {
+    let kept = match asked {
+        None => reader.unchanged_keys(earlier, patch, |key| patch.get(key).is_some_and(Value::is_null))?,
+        Some(_) => BTreeSet::new(),
+    };
+    let mut warnings = Vec::from_iter(write_back::kept_warning(&kept));
+    let Some(fields) = patch.as_object_mut() else { return Ok(warnings) };
+    for key in &kept {
+        fields.remove(key).iter_mut().for_each(wipe);
+    }
+
+    let old = earlier.fields(true)?;
+    if asked != Some(false) {
+        warnings.extend(variable_warning(fields, |key| fields.contains_key(key) || old.0.get(key).is_some()));
+    }
+    warnings.extend(write_back::replaced_warning(&old.0, patch));
+    Ok(warnings)
 }
 
 impl value::Value {
