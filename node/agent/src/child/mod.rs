@@ -10,6 +10,7 @@ use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use conclave_proto::{key_name, variable};
 use conclave_scan::mask::Patterns;
 use conclave_toolkit::failure::Failure;
 use futures::FutureExt as _;
@@ -26,35 +27,43 @@ const PAGE_BYTES_MAX: usize = 64 * 1024;
 /// Refuses names and values that no environment can hold, so that a running command is not stopped for a
 /// restart that must fail. Error messages quote no value.
 pub fn check(variables: &[(String, String)]) -> Result<(), Failure> {
+    match unfit(variables, |_| true).into_iter().next() {
+        Some((_, problem)) => Err(Failure::refused(format!("{problem}. The agent can write it to a file"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the names of the variables that an environment cannot hold, each with a message that quotes no value.
+/// If all of them together are too large, the largest that are not required count as unfit.
+pub fn unfit(variables: &[(String, String)], is_required: impl Fn(&str) -> bool) -> Vec<(String, String)> {
     // These are Linux's limits, from execve(2). The block size of `/proc` equals the page size.
     let page = rustix::fs::statvfs("/proc").ok().and_then(|found| usize::try_from(found.f_bsize).ok());
     let one_max = 32 * page.unwrap_or(PAGE_BYTES_MAX).min(PAGE_BYTES_MAX);
     let stack = getrlimit(Resource::Stack).current.and_then(|bytes| usize::try_from(bytes).ok());
-    let (all_max, mut total) = ((stack.unwrap_or(usize::MAX) / 4).clamp(one_max, 6 << 20), 0);
+    let all_max = (stack.unwrap_or(usize::MAX) / 4).clamp(one_max, 6 << 20);
 
-    for (name, value) in variables {
-        if name.is_empty() || name.contains(['=', '\0']) {
-            return Err(Failure::refused(
-                "a field cannot be an environment variable: its name is empty, or has a '='",
-            ));
-        }
-
-        let size = name.len() + value.len() + "=\0".len();
-        total += size;
-        let reason = if value.contains('\0') {
-            "has a NUL character".to_owned()
-        } else if size > one_max {
-            format!("is larger than {} KiB", one_max / 1024)
-        } else if total > all_max {
-            format!("brings all of them to more than {} KiB", all_max / 1024)
-        } else {
-            continue;
+    let mut by_rank = Vec::from_iter(variables);
+    by_rank.sort_by_key(|(name, value)| (!is_required(name), variable::size(name, value)));
+    let mut total = 0;
+    let mut unfit = Vec::new();
+    for (name, value) in by_rank {
+        let size = variable::size(name, value);
+        let reason = match variable::check(name, value, one_max) {
+            Err(reason) => reason.to_string(),
+            Ok(()) if total + size > all_max => {
+                format!("it brings all of them to more than {} KiB", all_max / 1024)
+            }
+            Ok(()) => {
+                total += size;
+                continue;
+            }
         };
-        return Err(Failure::refused(format!(
-            "{name:?} cannot be an environment variable: it {reason}. The agent can write it to a file"
-        )));
+        unfit.push((
+            name.clone(),
+            format!("{} cannot be an environment variable: {reason}", key_name::quoted(name)),
+        ));
     }
-    Ok(())
+    unfit
 }
 
 static WAS_STARTED: AtomicBool = AtomicBool::new(false);

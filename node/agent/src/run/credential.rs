@@ -73,7 +73,7 @@ impl Credential {
     /// Logs in once, for a command that ends at once and so renews nothing.
     pub async fn log_in(&self, client: &Client) -> Result<Secret<String>, Failure> {
         let body = self.body().map_err(Failure::usage)?;
-        token_of(&client.send(Request::post(format!("{}/login", self.mount), body)).await?)
+        token_of(&client.send(Request::post(format!("{}/login", self.mount), body).unwrapped()).await?)
     }
 
     fn body(&self) -> Result<Value, String> {

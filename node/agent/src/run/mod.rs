@@ -1,6 +1,7 @@
 //! `conclave run`: runs a command with fields of secrets as environment variables, also while the cluster is unreachable.
 
 mod credential;
+mod fitting;
 mod notices;
 mod overrides;
 mod project_lookup;
@@ -24,11 +25,12 @@ use conclave_toolkit::json::{lenient, variable_text};
 use serde_json::{Map, Value};
 
 pub use self::credential::Credential;
+use self::fitting::Fitting;
 pub use self::project_lookup::ProjectLookup;
 pub use self::session::{Identity, OWN_ENVIRONMENT, RunSession};
 use self::values::Values;
 use crate::cache::{Purpose, look_up};
-use crate::child::{self, Child};
+use crate::child::Child;
 
 /// SIGTERM.
 const STOP_SIGNAL: i32 = 15;
@@ -90,7 +92,8 @@ pub async fn run_command(
     let (fields, is_from_the_cluster) = values.first().await?;
     let own = overrides.cloned().unwrap_or_default();
     let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), &own);
-    let mut current = variables(&fields)?;
+    let mut fitting = Fitting::new(template.as_ref());
+    let mut current = fitting.fit(variables(&fields)?, &[])?;
     notices::name_replaced(&current);
     name_defaults(&fields, template.as_ref(), &own);
 
@@ -134,7 +137,7 @@ pub async fn run_command(
             let updates = values.updates();
             tokio::select! {
                 code = child.wait() => std::process::exit(code),
-                changed = changed_variables(&mut values, &current, variables) => break changed,
+                changed = changed_variables(&mut values, &current, &mut fitting, variables) => break changed,
                 (next, its_values) = switch::next_session(&session, &paths, overrides) => {
                     values = its_values;
                     std::mem::replace(&mut session, next).forget();
@@ -168,13 +171,15 @@ async fn is_root(client: &Client) -> bool {
 async fn changed_variables(
     values: &mut Values,
     current: &[(String, String)],
+    fitting: &mut Fitting<'_>,
     variables: impl Fn(&Map<String, Value>) -> Result<Vec<(String, String)>, Failure>,
 ) -> Vec<(String, String)> {
     let mut last_warning = None;
     loop {
         values.changed().await;
         tokio::time::sleep(CHANGES_SETTLE).await;
-        match values.current().map_err(Failure::from).and_then(|fields| variables(&fields)) {
+        let fields = values.current().map_err(Failure::from);
+        match fields.and_then(|fields| fitting.fit(variables(&fields)?, current)) {
             Ok(changed) if values.differ(&changed, current) => return changed,
             Ok(_) => last_warning = None,
             Err(failure) => {
@@ -234,7 +239,6 @@ fn variables(
             missing.join(", ")
         )));
     }
-    child::check(&variables)?;
     Ok(variables)
 }
 
@@ -293,14 +297,5 @@ mod tests {
         assert_eq!(named("NOT_THERE=\"\"\n").unwrap(), [("NOT_THERE".to_owned(), String::new())]);
         let failure = named("DB_URL=\nNOT_THERE_A=\nNOT_THERE_B=\n").unwrap_err().to_string();
         assert!(failure.starts_with("no value for NOT_THERE_A, NOT_THERE_B:"), "{failure}");
-    }
-
-    #[test]
-    fn what_cannot_be_a_variable_is_refused_without_its_value() {
-        let long = json!({ "a": "canary".repeat(400_000) });
-        for fields in [long, json!({"a": "canary\u{0}"}), json!({"a=b": "canary"}), json!({"": "canary"})] {
-            let failure = variables(fields.as_object().unwrap(), None, &Map::new()).unwrap_err().to_string();
-            assert!(!failure.contains("canary"), "{failure}");
-        }
     }
 }
