@@ -99,6 +99,11 @@ fn shares_promotions_conflicts_and_history_go_by_key() {
 }
 
 #[test]
+fn no_change_stops_a_service_by_surprise() {
+    Basic.run_on_one_node(&["team_lockouts.py"]);
+}
+
+#[test]
 fn every_suggested_command_parses() {
     Basic.run_alone("advice_parses.py");
 }

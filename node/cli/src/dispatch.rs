@@ -31,6 +31,10 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         return Err(Failure::usage("namespaces are not supported: omit -namespace"));
     }
 
+    if needs_no_token(&command) {
+        session.forgo_service_login();
+    }
+
     match command {
         Command::Server { .. } => Err(Failure::usage("flags of the server must follow the word \"server\"")),
         Command::Dev(dev) => {
@@ -101,6 +105,28 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Scan(args) => crate::scan::run(args, session).await,
         Command::Watch(watch) => watch::run(watch, session).await,
         Command::PathHelp(path) => logical::path_help(path, &session.client()?).await,
+    }
+}
+
+/// Whether the command asks the cluster, and works without a token.
+fn needs_no_token(command: &Command) -> bool {
+    use operator::Operator as O;
+    match command {
+        Command::Status | Command::Unwrap(_) => true,
+        Command::Read(logical::Read { path, .. }) | Command::Write(logical::Write { path, .. }) => {
+            logical::is_open(path)
+        }
+        Command::Operator(operator) => matches!(
+            operator,
+            O::Init(_)
+                | O::Unseal(_)
+                | O::CheckShare(_)
+                | O::Status
+                | O::GenerateRoot(_)
+                | O::Rekey(_)
+                | O::RecoverRoot(_)
+        ),
+        _ => false,
     }
 }
 

@@ -115,11 +115,13 @@ fn fail(failure: Failure) -> ExitCode {
     ExitCode::from(failure.code())
 }
 
+fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| Failure::local(format!("cannot start: {error}")))
+}
+
 fn evaluate(command: Command, session: &Session, local: &Local) -> Result<Report, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::local(format!("cannot start: {error}")))?;
+    let runtime = runtime()?;
     match session.flags().previews() {
         true => runtime.block_on(preview::run(command, session, local)),
         false => runtime.block_on(dispatch::run(command, session, local)),

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
+use conclave_agent::Credential;
 use conclave_client::{Builder, Client, Environment, Method, Outgoing, Secret, Staleness};
 use conclave_toolkit::failure::{Failure, with_flags};
 use conclave_toolkit::project_file::{self, Cluster, Nearest};
@@ -21,6 +22,9 @@ const WRAP_TTL_VARIABLES: [&str; 3] = ["CONCLAVE_WRAP_TTL", "VAULT_WRAP_TTL", "B
 
 /// Variables for an MFA code, in order of precedence.
 const MFA_VARIABLES: [&str; 3] = ["CONCLAVE_MFA", "VAULT_MFA", "BAO_MFA"];
+
+const CREDENTIAL_UNUSED: &str = "this command uses your token, and not the service's credential in the environment. \
+    To act as the service, run it without a token";
 
 /// Flags that every command takes.
 #[derive(Args, Clone)]
@@ -128,6 +132,8 @@ pub struct Session {
     /// The first request that a preview has kept from being sent: see `preview.rs`.
     held_back: Arc<OnceLock<Outgoing>>,
     project_files: OnceLock<Result<Nearest, String>>,
+    /// The token of this command's requests, once it is known.
+    request_token: OnceLock<Option<Secret<String>>>,
 }
 
 impl Session {
@@ -147,7 +153,14 @@ impl Session {
         };
 
         let field = global.field.take().filter(|_| !global.previews());
-        Ok(Self { format, field, global, held_back: Arc::default(), project_files: OnceLock::new() })
+        Ok(Self {
+            format,
+            field,
+            global,
+            held_back: Arc::default(),
+            project_files: OnceLock::new(),
+            request_token: OnceLock::new(),
+        })
     }
 
     pub fn flags(&self) -> &Global {
@@ -174,13 +187,13 @@ impl Session {
 
     /// A client with the settings from the flags, and from the environment for all others.
     pub fn client(&self) -> Result<Client, Failure> {
-        self.client_with(self.token()?)
+        self.client_with(self.request_token()?)
     }
 
     /// Returns a client that accepts a node's fallback to stale answers. Use it only for commands that show
     /// one answer with its warnings: other commands would pass a stale answer off as current.
     pub fn client_allowing_stale(&self) -> Result<Client, Failure> {
-        self.lenient_client(self.token()?)
+        self.lenient_client(self.request_token()?)
     }
 
     /// The current token: from the environment, or else from the last login.
@@ -188,6 +201,45 @@ impl Session {
         match Environment::read()?.token {
             Some(token) => Ok(Some(token)),
             None => token_file::read(self.token_path()?.as_deref()),
+        }
+    }
+
+    /// Returns the token for the command's requests. Without a current token, the first call logs in with the
+    /// service's credential in the environment, if there is one.
+    fn request_token(&self) -> Result<Option<Secret<String>>, Failure> {
+        if let Some(token) = self.request_token.get() {
+            return Ok(token.clone());
+        }
+
+        let token = match (self.token()?, Credential::of_process()) {
+            (token, _) if self.global.previews() => token,
+            (Some(token), Ok(Some(_))) => {
+                eprintln!("Warning: {CREDENTIAL_UNUSED}");
+                Some(token)
+            }
+            (Some(token), _) => Some(token),
+            (None, credential) => credential?.map(|credential| self.log_in(&credential)).transpose()?,
+        };
+        Ok(self.request_token.get_or_init(|| token).clone())
+    }
+
+    /// Logs in as a service. Clients are made synchronously within the command's runtime, which cannot be
+    /// entered twice, so the login runs on a thread with a runtime of its own.
+    fn log_in(&self, credential: &Credential) -> Result<Secret<String>, Failure> {
+        let client = self.client_with(None)?;
+        let log_in = move || crate::runtime()?.block_on(credential.log_in(&client));
+        let outcome = std::thread::scope(|scope| scope.spawn(log_in).join());
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(|failure| {
+            failure.with_hint("This was the login with the service's credential in the environment")
+        })
+    }
+
+    /// Keeps the command from logging in with a service's credential. Such a login would fail at a sealed
+    /// cluster, or use up a secret ID that the command itself sends.
+    pub fn forgo_service_login(&self) {
+        // If the token cannot be read, the command reports that when it needs the token.
+        if let Ok(token) = self.token() {
+            self.request_token.get_or_init(|| token);
         }
     }
 
@@ -262,7 +314,7 @@ impl Session {
     /// As [`Session::client`], but for the one member at `address`, which the cluster has reported.
     pub fn client_at(&self, address: &str) -> Result<Client, Failure> {
         let environment =
-            self.with_project_cluster(Environment { token: self.token()?, ..Environment::read()? })?;
+            self.with_project_cluster(Environment { token: self.request_token()?, ..Environment::read()? })?;
         let global = Global { address: vec![address.to_owned()], ..self.global.clone() };
         Ok(self
             .holding_back(self.build(Self::new(global, false)?.builder()?, environment)?)
@@ -281,7 +333,7 @@ impl Session {
     pub fn sending_client(&self) -> Result<Client, Failure> {
         self.build(
             self.builder()?.rounds_max(1),
-            self.with_project_cluster(Environment { token: self.token()?, ..Environment::read()? })?,
+            self.with_project_cluster(Environment { token: self.request_token()?, ..Environment::read()? })?,
         )
     }
 

@@ -19,7 +19,7 @@ use crate::terminal::quoted;
 #[derive(Args)]
 pub struct Read {
     /// A path of the API, such as sys/mounts
-    path: String,
+    pub path: String,
     /// Query parameters, as key=value
     #[arg(value_name = "PARAMETER")]
     parameters: Vec<String>,
@@ -28,7 +28,7 @@ pub struct Read {
 #[derive(Args)]
 pub struct Write {
     /// A path of the API, such as sys/mounts
-    path: String,
+    pub path: String,
     /// Write without data
     #[arg(long, short)]
     force: bool,
@@ -78,6 +78,13 @@ pub struct List {
     /// Also show the details of each name, if the server returns any
     #[arg(long)]
     detailed: bool,
+}
+
+/// Whether a path is a login, or one of those that a script uses before anybody can log in.
+pub fn is_open(path: &str) -> bool {
+    let path = trimmed(path);
+    let is_login = path.starts_with("auth/") && path.split('/').any(|segment| segment == "login");
+    is_login || ["sys/health", "sys/init", "sys/leader", "sys/seal-status", "sys/unseal"].contains(&path)
 }
 
 pub async fn read(args: Read, client: &Client) -> Result<Report, Failure> {

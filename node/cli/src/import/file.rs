@@ -1,6 +1,7 @@
 //! `conclave import FILE`: adds the keys of a file to an environment or a secret, and keeps its other keys.
 
 use clap::Args;
+use conclave_api::teams::EditRequest;
 use conclave_client::{Client, Request, is_encrypted};
 use conclave_proto::reference::escape;
 use conclave_toolkit::failure::Failure;
@@ -13,7 +14,7 @@ use crate::command::common::change;
 use crate::command::key::change::{Change, ChangeFlags};
 use crate::command::key::scope::{ScopeFlags, encrypted};
 use crate::command::key::write::set_values;
-use crate::command::kv::references::{has_references, marked, read_raw};
+use crate::command::kv::references::{has_references, keep_unchanged, marked, read_raw};
 use crate::command::kv::{object, versioned_body, written};
 use crate::output::Report;
 use crate::session::Session;
@@ -41,7 +42,8 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
         let EnvironmentFlags { env, secret, change } = args.environment;
         let change = Change { flags: change, dry_run: args.dry_run };
         let scope = ScopeFlags { project: args.project, env, secret };
-        scope.enter(session, async |scope| set_values(scope, values, references, change).await).await?
+        let options = EditRequest { references: Some(references), ..EditRequest::default() };
+        scope.enter(session, async |scope| set_values(scope, values, options, change).await).await?
     };
     notes.into_iter().for_each(|note| report.warn(note));
     Ok(report)
@@ -116,6 +118,8 @@ async fn merge_into(
         (false, true) => merged.values_mut().for_each(escape),
         _ => {}
     }
+    let warnings =
+        if had_references { keep_unchanged(client, &path, &merged, &mut values).await? } else { Vec::new() };
     merged.extend(values);
 
     match location.version() {
@@ -126,7 +130,9 @@ async fn merge_into(
         Version::Two => {
             let body = marked(versioned_body(merged, Some(version)), had_references || references);
             let answer = change::send(client, Request::put(&path, body)).await?;
-            Ok(written(&path, &answer))
+            let mut report = written(&path, &answer);
+            warnings.into_iter().for_each(|warning| report.warn(warning));
+            Ok(report)
         }
     }
 }

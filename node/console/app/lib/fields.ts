@@ -2,6 +2,7 @@
 
 import { isDisputed } from "./env-dialects.ts";
 import { isObject, type Json, type JsonObject, parse, plain, repeatedName, stringify, typeOf } from "./json.ts";
+import { visibleText } from "./key-name.ts";
 import { fromFlatYaml } from "./yaml.ts";
 
 /** A map, since a field may be named `__proto__` or `constructor`. */
@@ -19,7 +20,6 @@ const ENV_SKIPPED = /(?:\s+|#[^\n]*)*/y;
 const ENV_ENTRY =
   /(?:export[ \t]+)?([^\s=#"']+)[ \t]*=(?:[ \t]*(?:"((?:[^"\\]|\\[^])*)"|('[^']*'|`[^`]*`))[ \t]*(?:#[^\n]*)?|(?![ \t]*["'])([^\n]*))(?=\n|$)/y;
 const SPACE_AT_AN_END = /^[^\S\r\n]|[^\S\r\n]$/;
-const INVISIBLE = /[\u00a0\u00ad\u200b\u200e\u200f\u2060\ufeff]/;
 /** The start of what the server takes for a reference, in a version that asks for them. */
 const OPENING = /\$\{(#|[^{}$#:%\s/]*\/)/g;
 const REFERENCE = new RegExp(`(?<!\\$)${OPENING.source}`);
@@ -191,7 +191,8 @@ export function notesOn({ name, before, after }: Change, expands = false): strin
   if (before !== undefined && typeOf(before) !== typeOf(after)) notes.push(`Was ${typeOf(before)}, and is now ${typeOf(after)}.`);
   if (SPACE_AT_AN_END.test(name)) notes.push("Its name begins or ends with a space.");
   if (before === undefined && name.includes("=")) notes.push("Its name has a “=”. Names are never hidden.");
-  if (INVISIBLE.test(name + plain(after))) notes.push("Has an invisible character.");
+  if (visibleText(name + plain(after)) !== name + plain(after)) notes.push("Has an invisible character.");
+  if (expands && before !== undefined && hasReference(before) && !hasReference(after)) notes.push("Replaces a reference by a value.");
   if (typeof after !== "string") return notes;
   if (SPACE_AT_AN_END.test(after)) notes.push("Its value begins or ends with a space.");
   if (after.includes("•••")) notes.push("Has bullets, as the copy of a hidden value would.");

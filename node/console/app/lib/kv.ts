@@ -18,6 +18,7 @@ export type Snapshot = { fields: Fields; version: number | undefined; references
 /** `version` is the new one, if the engine has versions. */
 export type Written = { version: number | undefined; warnings: string[] };
 
+const ANCESTORS_MAX = 8;
 const FIRST_PAGE = 1000;
 const LATER_PAGES = 50_000;
 
@@ -56,6 +57,17 @@ async function readVersion(place: Place, query: Query): Promise<Snapshot> {
 export const readSecret = (place: Place, version?: number): Promise<Snapshot> => readVersion(place, { version });
 /** As it was written. */
 export const readRaw = (place: Place, version?: number): Promise<Snapshot> => readVersion(place, { version, raw: true });
+
+/** As it was written, with the keys that it inherits. A parent that is gone, or may not be read, adds none. Never write this back. */
+export async function readWithInherited(place: Place, version?: number, depth = 0): Promise<Fields> {
+  const { fields, references } = await readRaw(place, version);
+  const inheritance = references && depth < ANCESTORS_MAX ? fields.get("*") : undefined;
+  const parent = typeof inheritance === "string" && findPlace(/^\$\{(.+)#\*\}$/.exec(inheritance)?.[1] ?? "");
+  if (!parent) return fields;
+  const inherited = await readWithInherited(parent, undefined, depth + 1).catch(unless(null, "missing", "denied"));
+  // A null hides an inherited key.
+  return new Map([...new Map([...(inherited ?? []), ...fields])].filter(([, value]) => value !== null));
+}
 
 /** What a write would replace, as it was written. That has no fields if the secret is new, or its newest version deleted. */
 export async function readNewest(place: Place): Promise<Snapshot> {

@@ -98,7 +98,9 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
     // The editor shows stored references and escapes as they are written, so such a value keeps its meaning.
     const isLiteral = !plain([...start.values()]).includes("${");
     const remove = exists && !fields.has(name) ? [name] : [];
-    setBatch({ environment, changes: [{ secret, set: Object.fromEntries(fields), remove, ...(isLiteral && { references: false }) }] });
+    const change = { secret, set: Object.fromEntries(fields), remove, ...(isLiteral && { references: false }) };
+    // The user has seen the reference or the inheritance, so a value replaces it even if the two are equal.
+    setBatch({ environment, changes: [isLiteral && !held.inherited.has(name) ? change : { ...change, replace_references: true }] });
   };
   const take = (from: string) => setBatch({ environment, from, changes: [{ secret, action: "promote", keys: [name] }] });
   if (batch)

@@ -8,7 +8,8 @@ import type { Answer } from "../lib/api.ts";
 import { type Fields, hasReference } from "../lib/fields.ts";
 import { counted, messageOf } from "../lib/format.ts";
 import { parse, stringify } from "../lib/json.ts";
-import { placeOf, readRaw } from "../lib/kv.ts";
+import { shownName } from "../lib/key-name.ts";
+import { placeOf, readWithInherited } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad } from "../lib/load.ts";
 import type { Project } from "../lib/projects.ts";
@@ -25,7 +26,7 @@ import { Form } from "../ui/form.tsx";
 import { post, projectPath } from "./api.ts";
 import { Named } from "./parts.tsx";
 
-type Edit = Proposed & { keys?: string[]; from_version?: number | null; key?: string; to?: string };
+type Edit = Proposed & { keys?: string[]; from_version?: number | null; key?: string; to?: string; replace_references?: true };
 /** With `from` and without `changes`, all of that environment is promoted. */
 export type Batch = { environment: string; from?: string; changes?: Edit[] };
 type Result = Omit<ChangeResult, "changes" | "request"> & { changes: ChangedSecret[]; request: Request | null };
@@ -38,7 +39,7 @@ const changeOf = (batch: Batch, row: ChangedSecret) => batch.changes?.find(({ se
 
 async function fieldsAt(path: string | null, version: number | null): Promise<Fields | undefined> {
   if (!path || !version) return undefined;
-  return (await ifAllowed(placeOf(path).api("data"), "read", () => readRaw(placeOf(path), version)))?.fields;
+  return (await ifAllowed(placeOf(path).api("data"), "read", () => readWithInherited(placeOf(path), version))) ?? undefined;
 }
 
 /** The source's values as the target gets them. */
@@ -70,7 +71,7 @@ function SecretDiff({ batch, row, isShown, picking }: { batch: Batch; row: Chang
       {row.unguarded_targets.length > 0 && (
         <Notice tone="warn">The secret will refer to {row.unguarded_targets.join(", ")}, whose changes need no approval.</Notice>
       )}
-      {empty.length > 0 && <Notice tone="warn">The new value is empty: {empty.join(", ")}</Notice>}
+      {empty.length > 0 && <Notice tone="warn">The new value is empty: {empty.map(shownName).join(", ")}</Notice>}
       {referrers.data}
       {!row.compared && row.changed.length > 0 && (
         <small>You may not read the current values, so every key that you set counts as changed.</small>

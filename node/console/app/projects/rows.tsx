@@ -3,6 +3,7 @@
 import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { secretLink } from "../lib/kv.ts";
+import { KeyName } from "../secrets/changes.tsx";
 import type { Details } from "./api.ts";
 import { Cell } from "./cell.tsx";
 import { KeyMenu } from "./key-actions.tsx";
@@ -23,7 +24,7 @@ function KeyRow(key: Key) {
       <th scope="row">
         <div class="key">
           <div>
-            <code>{key.name}</code>
+            <KeyName of={key.name} />
             {note && <small>{note}</small>}
           </div>
           <KeyMenu {...key} />

@@ -1,6 +1,7 @@
 //! The keys that a change adds, replaces or removes in one secret: for its author's review, and for its approver.
 
 import type { Fields } from "../lib/fields.ts";
+import { shownName, visibleText } from "../lib/key-name.ts";
 import { ChangeEntry } from "../secrets/changes.tsx";
 import { Badge } from "../ui/basics.tsx";
 import type { ChangedSecret } from "./api.ts";
@@ -15,12 +16,12 @@ function Promoted({ from, to }: { from: string; to: string }) {
   if (from === to)
     return (
       <small>
-        Still refers to <code>{to}</code>
+        Still refers to <code>{visibleText(to)}</code>
       </small>
     );
   return (
     <small>
-      Refers to <code>{to}</code> instead of <code>{from}</code>
+      Refers to <code>{visibleText(to)}</code> instead of <code>{visibleText(from)}</code>
     </small>
   );
 }
@@ -31,8 +32,8 @@ export function Entries({ row, before, after, isShown, pick }: Props) {
       <ul>
         <li>
           <div>
-            <code>
-              {row.removed[0]} → {row.added[0]}
+            <code class="key-name">
+              {shownName(row.removed[0] ?? "")} → {shownName(row.added[0] ?? "")}
             </code>
             <Badge tone="warn">renamed</Badge>
           </div>

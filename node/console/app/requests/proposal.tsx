@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import type { ProposedValues } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
-import { findPlace, placeOf, readRaw, secretLink } from "../lib/kv.ts";
+import { findPlace, placeOf, readWithInherited, secretLink } from "../lib/kv.ts";
 import { useRights } from "../lib/load.ts";
 import { Badge, Button, Card, Notice, Warnings } from "../ui/basics.tsx";
 import { type ChangedSecret, type Request, requestPath } from "./api.ts";
@@ -14,7 +14,7 @@ async function fetchSides({ id, state, changes = [] }: Request, mayRead: boolean
   const proposed = state === "pending" ? (await read<ProposedValues>(`${requestPath(id)}/values`)).values : {};
   const sides = async (one: ChangedSecret) => {
     const at = async (version: number) =>
-      mayRead ? (await readRaw(placeOf(one.path), version).catch(unless(null, "missing")))?.fields : undefined;
+      mayRead ? readWithInherited(placeOf(one.path), version).catch(unless(undefined, "missing")) : undefined;
     const old = (one.action === "destroy" && one.version) || one.base_version;
     const stored = one.written_version ?? (one.action === "rollback" && one.version);
     return {

@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { type Change, notesOn } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain, stringify } from "../lib/json.ts";
+import { shownName, visibleText } from "../lib/key-name.ts";
 import { Badge, Check, type Children, Masked, tell, Warnings } from "../ui/basics.tsx";
 import { Outcome, show } from "../ui/dialog.tsx";
 
@@ -17,6 +18,8 @@ export function report(done: string, warnings: string[]): void {
     </Outcome>,
   );
 }
+
+export const KeyName = ({ of }: { of: string }) => <code class="key-name">{shownName(of)}</code>;
 
 export function Value({ of, isShown }: { of: Json; isShown: boolean }) {
   if (!isShown) return <Masked />;
@@ -41,16 +44,20 @@ export function ChangeEntry({ kind, change, isShown, expands, pick, children }: 
   // The number 1 and the text "1" would look the same.
   const isRetyped = before !== undefined && after !== undefined && plain(before) === plain(after);
   const shown = (value: Json | undefined) =>
-    value === undefined ? <em class="muted">cannot be read</em> : <Value of={isRetyped ? stringify(value) : value} isShown />;
+    value === undefined ? (
+      <em class="muted">cannot be read</em>
+    ) : (
+      <Value of={visibleText(isRetyped ? stringify(value) : plain(value))} isShown />
+    );
   return (
     <li>
       <div>
         {pick ? (
           <Check {...pick}>
-            <code>{name}</code>
+            <KeyName of={name} />
           </Check>
         ) : (
-          <code>{name}</code>
+          <KeyName of={name} />
         )}
         <Badge tone={TONES[kind]}>{kind}</Badge>
       </div>

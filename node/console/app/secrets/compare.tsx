@@ -3,7 +3,7 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { findPlace, listIfPossible, namedByRules, parentOf, placeOf, readRaw, secretLink, stores } from "../lib/kv.ts";
+import { findPlace, listIfPossible, namedByRules, parentOf, placeOf, readWithInherited, secretLink, stores } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { environmentOf } from "../lib/projects.ts";
@@ -12,7 +12,7 @@ import { Await, Badge, Button, Card, Check, Empty, PRIVATE, type Tone, Warnings 
 import { prompt } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { transferTo } from "./actions.tsx";
-import { Value } from "./changes.tsx";
+import { KeyName, Value } from "./changes.tsx";
 import { type Compared, compareFolders, isReadable, pathIn, type Standing } from "./matrix.ts";
 
 const TONES: Record<Standing, Tone> = {
@@ -87,7 +87,7 @@ function Rows({ row, folders, hidesSame }: { row: Compared; folders: string[]; h
     return changed.subscribe((path) => path && unreported.includes(path) && setValues(null));
   }, [written]);
   const source = paths[row.cells.findIndex(isReadable)] ?? "";
-  const fieldsAt = async (path: string, at: number) => (isReadable(row.cells[at]) ? (await readRaw(placeOf(path))).fields : null);
+  const fieldsAt = async (path: string, at: number) => (isReadable(row.cells[at]) ? readWithInherited(placeOf(path)) : null);
   const toggle = async () => setValues(values ? null : await Promise.all(paths.map(fieldsAt)));
   // Values of production are not offered for a place that developers read.
   const fits = (to: string) => !environmentOf(to)?.environment.approve_changes && (isProduction(to) || !isProduction(source));
@@ -137,7 +137,7 @@ function Rows({ row, folders, hidesSame }: { row: Compared; folders: string[]; h
         .map(({ name, cells }) => (
           <tr key={name} class="field">
             <th scope="row">
-              <code>{name}</code>
+              <KeyName of={name} />
             </th>
             {cells.map((cell, at) => {
               const value = values?.[at]?.get(name);

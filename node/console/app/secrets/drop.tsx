@@ -15,10 +15,10 @@ export function warnOfDialects(texts: string[]): void {
   if (names.length > 0) complain(new Error(disputeWarning(names)));
 }
 
-export function Import({ take }: { take: (fields: Fields, fileNames: string[]) => void }) {
+export function Import({ take }: { take: (fields: Fields, fileNames: string[]) => unknown }) {
   const read = async (files: File[]) => {
     const names = files.map((file) => file.name);
-    take(await fromFiles(files), names);
+    await take(await fromFiles(files), names);
     warnOfDialects(await Promise.all(files.filter(isEnvFile).map(textOf)));
   };
   return <ChooseFiles take={read}>Import</ChooseFiles>;

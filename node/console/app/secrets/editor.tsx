@@ -6,6 +6,8 @@ import { read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { changes, type Fields, fromPasted, hasReference, isClientEncrypted, randomPassword } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
+import { plain } from "../lib/json.ts";
+import { shownName } from "../lib/key-name.ts";
 import {
   encryptedRefusal,
   isListed,
@@ -13,6 +15,7 @@ import {
   placeOf,
   readNames,
   readNewest,
+  readSecret,
   secretLink,
   type Snapshot,
   type Written,
@@ -206,6 +209,16 @@ function Expansion({ draft, checked: isOn, onChange }: { draft: Draft; checked: 
   );
 }
 
+/** The imported keys that would only replace a reference or an inherited key of `own` by its present value. */
+async function unchangedReferences(place: Place, own: Fields, imported: Fields): Promise<string[]> {
+  const present = await readSecret(place).catch(unless(null, "broken_reference", "reference_denied", "reference_limit", "missing"));
+  return [...imported].flatMap(([key, value]) => {
+    const [written, expanded] = [own.get(key), present?.fields.get(key)];
+    const followsAnother = written === undefined || hasReference(written);
+    return followsAnother && expanded !== undefined && plain(expanded) === plain(value) ? key : [];
+  });
+}
+
 export function Editor({ place, start, isBlind = false, proposes = false, adds, newest, versions }: Props) {
   const isNew = place.path.endsWith("/");
   const [given] = useState(() => ({ ...handed }));
@@ -246,9 +259,12 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
     go(secretLink(edit?.place.path ?? place.path), true);
     report(version ? `Saved as version ${version}` : "Saved", warnings);
   };
-  const take = (fields: Fields, fileNames: string[]) => {
-    change(draftOf(new Map([...fieldsOf(draft), ...fields]), draft.mode));
-    tell(`Took ${counted(fields.size, "field")} from ${fileNames.join(", ")}`);
+  const take = async (fields: Fields, fileNames: string[]) => {
+    const own = fieldsOf(draft);
+    const kept = base.references && !isBlind ? await unchangedReferences(place, own, fields) : [];
+    change(draftOf(new Map([...own, ...[...fields].filter(([key]) => !kept.includes(key))]), draft.mode));
+    const note = kept.length > 0 ? `. Unchanged values keep their references: ${kept.map(shownName).join(", ")}` : "";
+    tell(`Took ${counted(fields.size, "field")} from ${fileNames.join(", ")}${note}`);
   };
   const switchTo = (mode: Mode) => action.run(() => setDraft(draftOf(fieldsOf(draft), mode)));
   return (

@@ -21,7 +21,7 @@ import { type Grounds, propose, reasonInputs, type Target } from "../requests/as
 import { Button, Check, Masked, Notice } from "../ui/basics.tsx";
 import { Dialog } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
-import { Changes, report, Value } from "./changes.tsx";
+import { Changes, KeyName, report, Value } from "./changes.tsx";
 import { EnvironmentBand } from "./environment.tsx";
 import { referrerWarning } from "./references.tsx";
 
@@ -140,7 +140,7 @@ function Conflicts({
       {names.map((name) => (
         <fieldset key={name} class="conflict">
           <legend>
-            You have both changed <code>{name}</code>
+            You have both changed <KeyName of={name} />
           </legend>
           {option(name, "mine", "Use mine")}
           {option(name, "theirs", "Keep theirs")}

@@ -14,7 +14,7 @@ import { me } from "../lib/session.ts";
 import { copy, download } from "../lib/transfer.ts";
 import { Await, Button, Card, Check, complain, CopyButton, Empty, Menu } from "../ui/basics.tsx";
 import { share } from "./actions.tsx";
-import { report, Value } from "./changes.tsx";
+import { KeyName, report, Value } from "./changes.tsx";
 import { isOnRequest } from "./environment.tsx";
 
 /** `missing` is shown if a read finds no secret. It is given only where nothing has told yet that there is one. */
@@ -45,7 +45,7 @@ function Row({ name, value, mayRead, isBinary, toggle, fetch }: RowProps) {
   };
   return (
     <li>
-      <code>{name}</code>
+      <KeyName of={name} />
       <Value of={value ?? null} isShown={isShown} />
       {mayRead && (
         <div class="actions">

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use conclave_api::kv::{SecretDiff, SecretDifference, VersionedSecret};
 use conclave_client::Request;
+use conclave_proto::key_name;
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::variable_text;
@@ -14,7 +15,6 @@ use super::scope::{Scope, ScopeFlags};
 use crate::command::common::pages::{cell, time_cell};
 use crate::output::{Report, table};
 use crate::session::Session;
-use crate::terminal::printable;
 
 #[derive(Args)]
 pub struct Get {
@@ -45,7 +45,7 @@ pub async fn keys(flags: ScopeFlags, session: &Session) -> Result<Report, Failur
             return Err(scope.no_secret());
         }
         let keys: BTreeSet<_> = layout.keys().collect();
-        let lines: String = keys.iter().map(|key| printable(key) + "\n").collect();
+        let lines: String = keys.iter().map(|key| key_name::visible(key) + "\n").collect();
         Ok(Report::new(lines, &json!(keys)))
     };
     flags.enter(session, list).await
@@ -129,7 +129,7 @@ async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<R
         });
         let request = scope.read("data", secret).query("version", &version).query("raw", "true");
         if show_values && let Some(value) = field(scope, request, key).await? {
-            change = printable(&format!("{change}: {value}"));
+            change = key_name::visible(&format!("{change}: {value}"));
             item["value"] = value;
         }
         rows.push([version, time_cell(&written.written_time), cell(&written.written_by), change]);

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use clap::Args;
 use conclave_api::teams::EditRequest;
-use conclave_proto::reference::{Piece, pieces};
+use conclave_proto::key_name;
+use conclave_proto::reference::{Piece, next_opening, pieces};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
@@ -25,6 +26,9 @@ pub struct Set {
     /// Readers get the value of each ${#KEY} and ${MOUNT/PATH#KEY}; use single quotes in a shell
     #[arg(long)]
     references: bool,
+    /// Replace a reference also by the value that it has now [default: such a key stays as it is]
+    #[arg(long)]
+    replace_references: bool,
     #[command(flatten)]
     scope: ScopeFlags,
     #[command(flatten)]
@@ -68,7 +72,7 @@ pub struct KeyRename {
 }
 
 pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
-    let Set { pairs, references, scope, change } = args;
+    let Set { pairs, references, replace_references, scope, change } = args;
     if pairs.iter().filter_map(|pair| pair.split('=').next()).any(|key| key.contains(char::is_whitespace)) {
         return Err(Failure::usage("the name of a key cannot have spaces: write KEY=VALUE"));
     }
@@ -83,19 +87,36 @@ pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
     if references {
         references::require_some(&values)?;
     }
-    let warning =
-        values.iter().find(|(_, value)| !references && looks_like_reference(value)).map(|(name, _)| {
-            format!(
-                "{name:?} looks like a reference, but readers get it as text. To expand it, add -references"
-            )
-        });
+    let warning = reference_warning(&values, references);
 
+    let options = EditRequest {
+        references: Some(references),
+        replace_references: replace_references.then_some(true),
+        ..EditRequest::default()
+    };
     let mut report =
-        scope.enter(session, async |scope| set_values(scope, values, references, change).await).await?;
+        scope.enter(session, async |scope| set_values(scope, values, options, change).await).await?;
     if let Some(warning) = warning {
         report.warn(warning);
     }
     Ok(report)
+}
+
+/// Returns a warning if the values do not agree with the flag `-references`.
+fn reference_warning(values: &Map<String, Value>, has_flag: bool) -> Option<String> {
+    if has_flag {
+        let has_any = values.values().filter_map(Value::as_str).any(|text| next_opening(text).is_some());
+        return (!has_any).then(|| {
+            "-references is given, and all values stay text: a reference is ${#KEY} or ${MOUNT/PATH#KEY}"
+                .to_owned()
+        });
+    }
+
+    let (name, _) = values.iter().find(|(_, value)| looks_like_reference(value))?;
+    Some(format!(
+        "{} looks like a reference, but readers get it as text. To expand it, add -references",
+        key_name::quoted(name)
+    ))
 }
 
 /// Whether a value seems to contain a reference. A value of several lines does not count, since it may be a
@@ -122,12 +143,11 @@ fn literal_values(pairs: &[String]) -> Result<Map<String, Value>, Failure> {
     Ok(pairs.into_iter().map(|(key, value)| (key, value.into())).collect())
 }
 
-/// Sets each key in the secret that it belongs to. Without `references` the values are text, also in a secret
-/// whose other keys have references.
+/// Sets each key in the secret that it belongs to. `options` says how the edits treat references.
 pub async fn set_values(
     scope: &Scope,
     values: Map<String, Value>,
-    references: bool,
+    options: EditRequest<'_>,
     change: Change,
 ) -> Result<Report, Failure> {
     let layout = scope.layout().await?;
@@ -138,7 +158,8 @@ pub async fn set_values(
 
     let edits = by_secret.iter().map(|(secret, set)| EditRequest {
         set: Some(set),
-        references: Some(references),
+        references: options.references,
+        replace_references: options.replace_references,
         ..edit("patch", secret)
     });
     change.apply(scope, edits.collect()).await

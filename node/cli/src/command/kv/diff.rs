@@ -5,6 +5,7 @@
 use clap::Args;
 use conclave_api::kv::{ChangedFields, ComparedSecret, SecretDiffRequest, SecretDifference};
 use conclave_client::{Client, Method, Request};
+use conclave_proto::key_name;
 use conclave_proto::wire::WARNING_NOT_COMPARED;
 use conclave_schema::Response;
 use conclave_toolkit::failure::{CODE_REFUSED, Failure};
@@ -14,7 +15,7 @@ use serde_json::Value;
 use super::{SecretPath, object};
 use crate::command::common::pages::{Pages, cell};
 use crate::output::Report;
-use crate::terminal::{Progress, printable};
+use crate::terminal::Progress;
 
 #[derive(Args)]
 pub struct Diff {
@@ -118,7 +119,7 @@ pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
         let values: Vec<_> =
             values.filter_map(|(sign, side)| Some((sign, object(side).get(name)?))).collect();
         if values.is_empty() {
-            text.push_str(&format!("{sign} {}\n", printable(name)));
+            text.push_str(&format!("{sign} {}\n", key_name::shown(name)));
         }
 
         // A value gets its side's sign only if both values are known. Otherwise a changed field would look
@@ -126,7 +127,8 @@ pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
         let has_both = values.len() == 2;
         for (side, value) in values {
             let sign = if has_both { side } else { sign };
-            text.push_str(&(printable(&format!("{sign} {name}: {value}")) + "\n"));
+            let value = key_name::visible(&value.to_string());
+            text.push_str(&format!("{sign} {}: {value}\n", key_name::shown(name)));
         }
     }
     text

@@ -8,7 +8,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::Kind;
 use serde_json::{Map, Value};
 
-use super::references::{check_taken, marked, may_have, read_raw, require_some};
+use super::references::{check_taken, keep_unchanged, marked, may_have, read_raw, require_some};
 use super::{SecretPath, derived_body, object, version_of, versioned_body, written};
 use crate::command::common::change;
 use crate::input;
@@ -86,7 +86,7 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
 
 async fn read_and_write(
     path: &str,
-    changes: Map<String, Value>,
+    mut changes: Map<String, Value>,
     cas: Option<u64>,
     adds_references: bool,
     client: &Client,
@@ -105,10 +105,14 @@ async fn read_and_write(
         )));
     }
 
+    let warnings =
+        if had_references { keep_unchanged(client, path, &fields, &mut changes).await? } else { Vec::new() };
     let body = derived_body(merge(fields, changes), cas.unwrap_or(version), version);
     let answer =
         change::send(client, Request::put(path, marked(body, adds_references || had_references))).await?;
-    Ok(check_taken(&answer, adds_references, written(path, &answer)))
+    let mut report = check_taken(&answer, adds_references, written(path, &answer));
+    warnings.into_iter().for_each(|warning| report.warn(warning));
+    Ok(report)
 }
 
 /// Applies a merge patch (RFC 7386): null removes, objects are merged, and all other values replace.

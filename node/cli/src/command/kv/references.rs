@@ -3,9 +3,12 @@
 use clap::Args;
 use conclave_api::kv::{SecretReferences, SecretVersion, VersionedSecret};
 use conclave_client::{Answer, Client, Error, ErrorCode, Request};
+use conclave_proto::key_name;
+use conclave_proto::reference::{Piece, Reference, escape, pieces};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::lenient;
+use conclave_toolkit::json::{lenient, variable_text};
+use conclave_toolkit::mount::{Kind, Location};
 use serde_json::{Map, Value};
 
 use super::SecretPath;
@@ -14,6 +17,10 @@ use crate::command::common::referrers;
 use crate::output::Report;
 use crate::terminal::printable;
 
+/// The key by which a secret inherits, and the field that its reference names.
+const ALL_KEYS: &str = "*";
+/// The most ancestors that a secret can inherit from.
+const ANCESTORS_MAX: usize = 8;
 /// The server's largest page.
 const ROWS_MAX: &str = "50000";
 
@@ -55,6 +62,89 @@ pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error
         Ok(answer) if !has_references(answer.data()) => Ok(answer),
         Err(error) if !is_about_references(&error) => Err(error),
         _ => client.send(request.query("raw", "true")).await,
+    }
+}
+
+/// Takes the keys out of `changes` that would only replace a reference or an inherited key by its present value.
+/// Returns warnings that name them, and the references that are replaced. `stored` has the fields of the secret at
+/// the API path `path`. It and `changes` are written as in a version with references.
+pub async fn keep_unchanged(
+    client: &Client,
+    path: &str,
+    stored: &Map<String, Value>,
+    changes: &mut Map<String, Value>,
+) -> Result<Vec<String>, Failure> {
+    let mut expanded = match client.send(Request::get(path)).await {
+        Ok(answer) => answer.data()["data"].clone(),
+        Err(error) if is_about_references(&error) => Value::Null,
+        Err(error) => return Err(Failure::at(path, error)),
+    };
+    escape(&mut expanded);
+
+    let mut kept = Vec::new();
+    let mut replaced = Vec::new();
+    for (key, value) in changes.iter().filter(|(_, value)| !value.is_null() && !is_reference(value)) {
+        let had_reference = stored.get(key).is_some_and(is_reference);
+        let is_unchanged = expanded.get(key).is_some_and(|read| variable_text(read) == variable_text(value));
+        if is_unchanged && (had_reference || !stored.contains_key(key)) {
+            kept.push(key.clone());
+        } else if had_reference {
+            replaced.push(key.clone());
+        }
+    }
+    changes.retain(|key, _| !kept.contains(key));
+
+    let mut warnings = Vec::new();
+    if !kept.is_empty() {
+        warnings.push(format!(
+            "Unchanged values keep their references, or stay inherited: {}",
+            key_name::list(kept)
+        ));
+    }
+    if !replaced.is_empty() {
+        warnings.push(format!(
+            "A value replaces the reference in {}, and will not follow its target",
+            key_name::list(replaced)
+        ));
+    }
+    Ok(warnings)
+}
+
+/// Whether a field of a version with references contains one.
+fn is_reference(value: &Value) -> bool {
+    pieces(&variable_text(value)).any(|piece| matches!(piece, Piece::Reference(_)))
+}
+
+/// Returns the fields of a version that was read raw, together with the keys that it inherits. An ancestor that
+/// is gone, or that the caller may not read, adds no keys.
+pub async fn with_inherited(client: &Client, answer: &Answer) -> Result<Map<String, Value>, Failure> {
+    let mut fields = VersionedSecret::from_json(answer.data())?.data.unwrap_or_default();
+    let Some(mut parent) = parent_of(answer) else { return Ok(fields) };
+
+    for _ in 0..ANCESTORS_MAX {
+        let path = Location::find(client, None, &parent).await?.path(Kind::Data);
+        let ancestor = match client.send(Request::get(&path).query("raw", "true")).await {
+            Err(error) if error.is_missing() || error.is_denied() => break,
+            read => read.map_err(|error| Failure::at(&path, error))?,
+        };
+        for (key, value) in lenient::<VersionedSecret>(ancestor.data()).data.unwrap_or_default() {
+            fields.entry(key).or_insert(value);
+        }
+        let Some(next) = parent_of(&ancestor) else { break };
+        parent = next;
+    }
+
+    // A null hides an inherited key.
+    fields.retain(|_, value| !value.is_null());
+    Ok(fields)
+}
+
+/// Returns the path of the secret that a version inherits from.
+fn parent_of(raw: &Answer) -> Option<String> {
+    let text = raw.data()["data"][ALL_KEYS].as_str().filter(|_| has_references(raw.data()))?;
+    match pieces(text).next()? {
+        Piece::Reference(Reference { path, field: ALL_KEYS }) => Some(path.to_owned()),
+        _ => None,
     }
 }
 

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
-use conclave_api::kv::{ProposedValues, VersionedSecret};
+use conclave_api::kv::{ProposedEdit, ProposedValues};
 use conclave_api::teams::{Approval, ChangeRequest, ChangeResult, ChangeRow, EditRequest, ProjectList};
 use conclave_client::{Answer, Client, Request};
+use conclave_proto::key_name;
 use conclave_schema::{Encode, Response};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
@@ -16,7 +17,7 @@ use serde_json::Value;
 
 use super::api;
 use crate::command::common::pages::{cell, counted};
-use crate::command::kv::diff;
+use crate::command::kv::{diff, references};
 use crate::command::trimmed;
 use crate::input;
 use crate::output::Report;
@@ -231,11 +232,10 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
 }
 
 fn overwrite_warning(ChangeRow { edit, .. }: &ChangeRow) -> Option<String> {
-    let keys: Vec<_> = edit.changed.iter().map(|key| printable(key)).collect();
-    (!keys.is_empty()).then(|| {
+    (!edit.changed.is_empty()).then(|| {
         format!(
             "This overwrote {} in {}. Version {} has the earlier values. With -missing, a promotion only adds keys",
-            keys.join(", "),
+            key_name::list(&edit.changed),
             cell(&edit.path),
             edit.base_version
         )
@@ -342,7 +342,9 @@ pub async fn diff(
                 _ if edit.written_version.is_some() => {
                     read(client, &edit.path, edit.written_version, false).await?
                 }
-                (None, Some(source)) => read(client, source, edit.from_version, false).await?,
+                (None, Some(source)) => {
+                    as_promoted(read(client, source, edit.from_version, false).await?, edit)
+                }
                 (None, None) => read(client, &edit.path, edit.version, false).await?,
             };
         }
@@ -351,8 +353,20 @@ pub async fn diff(
     Ok(parts.join("\n"))
 }
 
-/// Reads the keys of a version as they were written. Returns null if the version is gone, or if it may not be
-/// read and `is_optional` is set.
+/// Returns the source's fields as the target gets them: a promotion redirects references to its own environment.
+fn as_promoted(mut fields: Value, edit: &ProposedEdit) -> Value {
+    for one in &edit.promoted_references {
+        let Some(Value::String(text)) = fields.get_mut(&one.key) else { continue };
+        // The extra `$` of an escape keeps a reference as text.
+        let [from, to] = [&one.from, &one.to].map(|target| format!("${{{target}}}"));
+        let escaped = format!("${from}");
+        *text = text.split(&escaped).map(|part| part.replace(&from, &to)).collect::<Vec<_>>().join(&escaped);
+    }
+    fields
+}
+
+/// Reads the keys of a version as they were written, with those that it inherits. Returns null if the version is
+/// gone, or if it may not be read and `is_optional` is set.
 async fn read(
     client: &Client,
     path: &str,
@@ -362,7 +376,7 @@ async fn read(
     let Some(version @ 1..) = version else { return Ok(Value::Null) };
     let path = Location::find(client, None, path).await?.path(Kind::Data);
     match client.send(Request::get(&path).query("version", version.to_string()).query("raw", "true")).await {
-        Ok(answer) => Ok(VersionedSecret::from_json(answer.data())?.data.into()),
+        Ok(answer) => Ok(references::with_inherited(client, &answer).await?.into()),
         Err(error) if error.is_missing() => Ok(Value::Null),
         Err(error) if error.is_denied() && is_optional => Ok(Value::Null),
         Err(error) => Err(Failure::at(&path, error)),
@@ -395,12 +409,14 @@ fn heading(row: &ChangeRow) -> String {
         (edit.stale, "CHANGED SINCE: this cannot be approved"),
     ];
     notes.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
-    notes.extend((!edit.conflicts.is_empty()).then(|| format!("conflicts: {}", cell(&edit.conflicts))));
+    notes.extend(
+        (!edit.conflicts.is_empty()).then(|| format!("conflicts: {}", key_name::list(&edit.conflicts))),
+    );
 
     let promoted = edit
         .promoted_references
         .iter()
-        .map(|one| format!("  {} refers to {}\n", cell(&one.key), cell(&one.to)));
+        .map(|one| format!("  {} refers to {}\n", key_name::shown(&one.key), key_name::visible(&one.to)));
     let unguarded = edit.unguarded_targets.iter();
     let warnings: Vec<_> = unguarded
         .map(|path| format!("! It will follow {}, whose changes need no approval\n", cell(path)))
