@@ -172,7 +172,7 @@ fn observe_leases(cluster: &Cluster) -> Result<(), conclave_kernel::Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
     let barrier = &unsealed.barrier;
     cluster.view(|view| {
-        let table = MountTable::load(view, barrier)?;
+        let table = MountTable::load_shared(view, barrier)?;
         gauge!(LEASES)
             .set(conclave_kernel::lease::record::count(view, barrier, "")?.unwrap_or_default() as f64);
         let (quotas, _) = LeaseQuotas::load(view, barrier)?;

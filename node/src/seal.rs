@@ -102,7 +102,7 @@ pub struct Caches {
 
 impl Caches {
     fn new(budget: CacheBudget) -> Self {
-        let tokens = TokenCaches::new(budget.decoded_entries());
+        let tokens = TokenCaches::new(budget.decoded_entries(), budget.rights_bytes());
         Self {
             tokens: PerCpu::new(|| tokens.sharing_rights()),
             mounts: ArcSwapOption::default(),

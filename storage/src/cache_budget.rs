@@ -3,10 +3,11 @@
 //! | part | share |
 //! |---|---|
 //! | RocksDB's blocks | 4/16 |
-//! | RocksDB's memtables, with those that are being flushed | 4/16 |
+//! | RocksDB's memtables, with those that are being flushed | 2/16, and at least 4 MiB |
 //! | encrypted records | 4/16 |
-//! | decoded records, such as tokens and policies | 3/16 |
+//! | decoded records, such as tokens | 1/16 |
 //! | changes that are kept for watchers | 1/16 |
+//! | compiled policies, entities and groups | the rest, and at most 4/16 |
 
 const MIB: usize = 1024 * 1024;
 /// Maximum size of one memtable. It is small, because writing to a skip list that exceeds the CPU cache costs
@@ -15,7 +16,7 @@ const MIB: usize = 1024 * 1024;
 pub const MEMTABLE_BYTES_MAX: usize = 8 * MIB;
 /// The estimated total size of one entry in each of the caches of decoded records. Those caches are limited
 /// by their number of entries, not by bytes.
-const DECODED_BYTES: usize = 5_000;
+const DECODED_BYTES: usize = 1_650;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheBudget {
@@ -55,7 +56,12 @@ impl CacheBudget {
 
     /// The capacity of each cache of decoded records.
     pub fn decoded_entries(self) -> usize {
-        self.bytes / 16 * 3 / DECODED_BYTES
+        self.bytes / 16 / DECODED_BYTES
+    }
+
+    /// The memory for compiled policies, entities and groups.
+    pub fn rights_bytes(self) -> usize {
+        (self.bytes / 16 * 6 - 4 * self.memtable_bytes()).min(self.bytes / 4)
     }
 
     /// The size of one memtable. Log and state together write to three memtables of this size, and two of
@@ -83,7 +89,10 @@ mod tests {
             let budget = CacheBudget::new(mib).unwrap();
             let rocksdb = budget.block_bytes() + 4 * budget.memtable_bytes();
             let records = budget.record_bytes() + budget.decoded_entries() * DECODED_BYTES;
-            assert!(rocksdb + records + budget.change_feed_bytes() <= mib * MIB, "{mib} MiB");
+            assert!(
+                rocksdb + records + budget.rights_bytes() + budget.change_feed_bytes() <= mib * MIB,
+                "{mib} MiB"
+            );
         }
         assert_eq!(CacheBudget::new(CacheBudget::MIB_MIN - 1), None);
     }

@@ -245,6 +245,11 @@ impl<'a> StateView<'a> {
         Self { state, snapshot: Some(state.db().snapshot()), since, time_ms }
     }
 
+    /// Whether all reads so far have seen one state. A view without a snapshot loses that with the next write.
+    pub fn is_consistent(&self) -> bool {
+        self.snapshot.is_some() || self.since.is_some_and(|since| self.state.record_cache().is_current(since))
+    }
+
     /// Watches all records whose keys begin with `prefix`, starting from this view. `None`: the
     /// state has changed since.
     pub fn watch(&self, prefix: &[u8]) -> Option<Arc<PrefixWatch>> {

@@ -45,7 +45,7 @@ pub fn decide(
 
     // The work of a mount in the trash is parked until the mount comes back.
     if let (Item::Record { mount_uuid, .. }, None) = (&entry.item, changed) {
-        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
         if table.is_trashed(mount_uuid) {
             let mut txn = Txn::default();
             txn.require(MountTable::record_key(ctx.barrier), table.revision());

@@ -102,6 +102,7 @@ impl Gate<'_> {
         let table = MountTable::load(after, ctx.barrier)?;
         let baseline = Baseline::of(&on_view(ctx, before), self.review)?;
         let mut report = baseline.gains(
+            before,
             &on_view(ctx, after),
             Review { mounts: &table, ..self.review },
             // New users, roles and groups are the purpose of an import.

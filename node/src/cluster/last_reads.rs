@@ -84,7 +84,9 @@ impl Cluster {
         self.refresh_keys()?;
         let unsealed = self.seal.unsealed().ok_or(Failure::Sealed)?;
         let txn = run_blocking(|| {
-            self.plan(&unsealed, |ctx| plan_note(ctx, &MountTable::load(ctx.view, ctx.barrier)?, reads))
+            self.plan(&unsealed, |ctx| {
+                plan_note(ctx, &*MountTable::load_shared(ctx.view, ctx.barrier)?, reads)
+            })
         })?;
         Ok(txn.is_empty() || matches!(self.propose_with_retries(txn).await?, Outcome::Applied { .. }))
     }

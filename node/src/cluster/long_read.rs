@@ -68,6 +68,10 @@ impl View for StepLimitedView<'_> {
         self.view.format()
     }
 
+    fn is_consistent(&self) -> bool {
+        self.view.is_consistent()
+    }
+
     fn clock_jump(&self) -> ClockJump {
         self.view.clock_jump()
     }

@@ -57,6 +57,10 @@ impl View for Replica<'_> {
         self.format
     }
 
+    fn is_consistent(&self) -> bool {
+        self.view.is_consistent()
+    }
+
     fn clock_jump(&self) -> ClockJump {
         let ahead_ms = self.clock.excessive_jump_ms(self.view.time_ms());
         // Only a promotion reads at its own time without a leader. It asks for the rights that held in the

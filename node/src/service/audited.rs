@@ -99,6 +99,8 @@ pub struct Trace {
     open: bool,
     /// Whether the path is below an auth mount, where a request that needs no token is a login.
     below_auth: bool,
+    /// Whether the response's record has its data.
+    records_data: bool,
     /// The salts, taken before the request runs, because the request may seal the node.
     salts: Option<Arc<Salts>>,
     seen: Mutex<Option<AuditContext>>,
@@ -121,6 +123,7 @@ impl Service {
             devices,
             arrived_ns: wall_clock_ns(),
             open: lookup.as_ref().is_ok_and(|route| route.open),
+            records_data: lookup.as_ref().map_or(true, |route| route.records_data),
             below_auth: lookup.as_ref().is_ok_and(|route| route.is_login_method()),
             seen: Mutex::default(),
             records: OnceLock::new(),
@@ -309,7 +312,7 @@ impl Service {
         let Some(devices) = self.node.audit().devices() else { return true };
         let salts = self.salts(&devices);
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
-        let (now, response) = (wall_clock_ns(), Response::of(answer));
+        let (now, response) = (wall_clock_ns(), Response::of(answer, true));
 
         let left = self.offer(&devices, asked.path, Some(answer), |device| {
             let record = asked.write(salt(device));
@@ -455,7 +458,7 @@ impl AuditGuard<'_> {
         };
 
         let left = {
-            let response = Response::of(&answer);
+            let response = Response::of(&answer, self.trace.records_data);
             let records = self.service.last_records(self.call, self.trace, &response);
             self.service.offer(&self.trace.devices, &self.call.path, Some(&answer), records)
         };
@@ -468,7 +471,7 @@ impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
             let answer = Answer::failure(&Failure::Unknown);
-            let response = Response::of(&answer);
+            let response = Response::of(&answer, self.trace.records_data);
             let records = self.service.last_records(self.call, self.trace, &response);
             let _nobody_waits = self.service.offer(&self.trace.devices, &self.call.path, None, records);
         }

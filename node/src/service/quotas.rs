@@ -22,7 +22,7 @@ pub fn mounted(table: &MountTable, path: &str) -> Option<QuotaMount> {
 pub fn login_method(cluster: &Cluster, call: &Call) -> Option<Method> {
     let unsealed = cluster.seal.unsealed()?;
     cluster.optimistic_now(|view, _| {
-        let table = MountTable::load(view, &unsealed.barrier).ok()?;
+        let table = MountTable::load_shared(view, &unsealed.barrier).ok()?;
         let (mount, rest) = table.resolve(&call.path)?;
         METHODS.of(mount).filter(|method| method.is_login(rest)).map(|method| method.kind())
     })
@@ -37,7 +37,7 @@ pub fn role_of_login(cluster: &Cluster, call: &Call) -> Option<String> {
     let results = call.results.lock().clone();
 
     let role = |ctx: &mut Context<'_>| {
-        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
         let Some((mount, rest)) = table.resolve(&call.path) else { return Ok::<_, Error>(None) };
         match METHODS.of(mount).filter(|method| method.is_login(rest)) {
             Some(method) => method.subject_of(ctx, mount, &call.to_request(rest, body, &results)),

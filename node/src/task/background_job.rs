@@ -103,7 +103,7 @@ fn piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
 
 /// Deletes the records that disabled mounts left behind and rewrites upgraded ones.
 fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
-    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
     if let Some(txn) = conclave_core::mount::purged::next_batch(ctx, ENGINES, METHODS, &table)? {
         return Ok(Some(txn));
     }

@@ -84,7 +84,7 @@ async fn examine_health(
         return found;
     };
     let plan = |ctx: &mut Context<'_>| {
-        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+        let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
         all.extend(examine_work(ctx, &mounts, cluster.backup.as_ref())?);
         all.extend(failing_rotations(ctx, ENGINES, &mounts)?);
         found.extend(all.iter().map(identity));
@@ -105,7 +105,7 @@ async fn examine_jobs(job: &Job, service: &Arc<Service>, cluster: &Cluster) {
 async fn examine_contents(job: &Job, cluster: &Cluster) -> Duration {
     let mut took = Duration::ZERO;
     let plan = |ctx: &mut Context<'_>| {
-        let mounts = MountTable::load(ctx.view, ctx.barrier)?;
+        let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
         let began = Instant::now();
         let found = doctor::of_contents(ctx, &Acl::root(), &Acl::root().into(), &mounts);
         took = began.elapsed();

@@ -31,7 +31,7 @@ static SUBJECT: LazyLock<Subject> = LazyLock::new(|| {
             metadata: metadata([("star", "a*"), ("up", "../{{x}}/")]),
             aliases: vec![Alias { mount_accessor: "auth_1".into(), name: "*".into(), ..Alias::default() }],
         }),
-        groups: vec![Group { id: "g,1".into(), name: "ops".into(), metadata: BTreeMap::new() }],
+        groups: vec![Group { id: "g,1".into(), name: "ops".into(), metadata: BTreeMap::new() }.into()],
     }
 });
 

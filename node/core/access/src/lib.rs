@@ -3,6 +3,7 @@
 pub mod certificate_status;
 pub mod identity;
 pub mod login;
+mod memory;
 pub mod method;
 pub mod mfa;
 pub mod old_names;

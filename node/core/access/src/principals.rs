@@ -61,7 +61,8 @@ pub fn follow(
     is_undo: bool,
 ) -> Result<Vec<String>, Error> {
     let touches = |kind: Kind| txn.writes.iter().any(|write| kind.matches(&write.key));
-    let may_rename = [Kind::Mounts, Kind::CloudApis, Kind::EntityName].into_iter().any(touches);
+    let may_move_regions = touches(Kind::Mounts) || touches(Kind::CloudApis);
+    let may_rename = may_move_regions || touches(Kind::EntityName);
     if !may_rename && !touches(Kind::TokenRole) && !Method::ALL.map(subject_kind).into_iter().any(touches) {
         return Ok(Vec::new());
     }
@@ -69,7 +70,8 @@ pub fn follow(
     // Compare the names that are held before and after the transaction.
     let Context { view, barrier, now_ms, agreed_ms, .. } = *ctx;
     let preview = Preview::new(view, &txn.writes, None);
-    let (before, regions_before) = (held(ctx, &txn.writes)?, may_rename.then(|| regions(ctx)).transpose()?);
+    let (before, regions_before) =
+        (held(ctx, &txn.writes)?, may_move_regions.then(|| regions(ctx)).transpose()?);
     let later = Context { view: &preview, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
     let after = held(&later, &txn.writes)?;
     let (mut released, mut is_renamed) = (Vec::new(), false);
@@ -84,7 +86,7 @@ pub fn follow(
 
     // Warn about statements that match something now, but will not after the transaction.
     let mut warnings = Vec::new();
-    let regions_differ = may_rename.then(|| regions(&later)).transpose()? != regions_before;
+    let regions_differ = may_move_regions.then(|| regions(&later)).transpose()? != regions_before;
     if is_renamed || regions_differ {
         let (matched, mounts_after) = (matches(&later)?, MountTable::load(&preview, barrier)?);
         // Nothing is left to protect in a mount that was disabled.
@@ -235,7 +237,7 @@ fn by_uuid<'m>(mounts: &'m MountTable, uuid: &str) -> Option<&'m Mount> {
 fn holder_exists(ctx: &Context<'_>, holder: &str) -> Result<bool, Error> {
     Ok(holder == CLUSTER
         || ResolvedEntity::load(ctx.view, ctx.barrier, holder)?.is_some()
-        || by_uuid(&MountTable::load(ctx.view, ctx.barrier)?, holder).is_some())
+        || by_uuid(&*MountTable::load_shared(ctx.view, ctx.barrier)?, holder).is_some())
 }
 
 /// Returns the cluster's account ID, and the region of each mount by the mount's UUID.

@@ -47,6 +47,13 @@ pub trait View {
         Ok(record.map(|Record { revision, expires_at_ms, .. }| Stamp { revision, expires_at_ms }))
     }
 
+    /// Whether everything that was read so far is of one state. Ask this before caching a result under the
+    /// revision of one record if it was also made from others. A view that wraps another view must delegate
+    /// this method if requests are decided on it.
+    fn is_consistent(&self) -> bool {
+        true
+    }
+
     /// Returns the storage format that every member is known to read. A view that wraps another view must
     /// delegate this method.
     fn format(&self) -> u32 {

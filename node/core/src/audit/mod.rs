@@ -39,3 +39,4 @@ pub use retention::{RETENTION, Retention};
 pub use shorten::shortened;
 pub use table::{DeviceTable, Enabled, devices, devices_key, in_use, plan_disable, plan_enable};
 pub use verify::{Finding, LinePosition, Verdict, Verifier};
+pub use write::OMITTED;

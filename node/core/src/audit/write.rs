@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::hash::Salt;
 
 /// Replaces data that is omitted.
-pub(super) const OMITTED: &[u8] = b"{\"omitted\":true}";
+pub const OMITTED: &[u8] = b"{\"omitted\":true}";
 
 /// Appends an object whose members `write` appends. Each member must begin with a comma, and the first comma
 /// becomes the opening brace.

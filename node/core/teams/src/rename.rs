@@ -168,10 +168,13 @@ fn compare_access(
 
     // Pair each possible request at an old path with the same request at the new path.
     let mut requests = Vec::<MovedRequest>::new();
+    let paths_of = |prefix: &str, names: [&str; 2]| names.map(|name| format!("{prefix}{name}"));
+    let all_paths: Vec<_> = places.iter().flat_map(|(prefix, names)| paths_of(prefix, *names)).collect();
+    let named = access::named_suffixes(ctx, &all_paths)?;
     for (prefix, names) in places {
-        let paths = names.map(|name| format!("{prefix}{name}"));
+        let paths = paths_of(&prefix, names);
         let mut suffixes = BTreeSet::from(["/*".to_owned()]);
-        suffixes.extend(access::named_suffixes(ctx, &paths)?);
+        suffixes.extend(paths.iter().filter_map(|path| named.get(path)).flatten().cloned());
         // Statements and templates can also name individual secrets.
         if prefix.ends_with("/data/") {
             suffixes

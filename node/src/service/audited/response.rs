@@ -18,8 +18,9 @@ pub(super) struct Response<'a> {
 }
 
 impl<'a> Response<'a> {
-    pub(super) fn of(answer: &'a Answer) -> Self {
-        let (contents, errors) = match &answer.body {
+    /// Extracts the data for the record. Unless `with_data` is set, the answer's own data is marked as omitted.
+    pub(super) fn of(answer: &'a Answer, with_data: bool) -> Self {
+        let (mut contents, errors) = match &answer.body {
             Body::Reply(reply, shape) => (Contents::of_reply(reply, *shape), None),
             Body::Failure(failure) => (Contents::default(), Some(failure.messages())),
             Body::Whole(_) if answer.content_type != JSON => (Contents::default(), None),
@@ -31,6 +32,10 @@ impl<'a> Response<'a> {
             // changes behind events have audit records of their own.
             Body::Stream(_) | Body::Events(_) => (Contents::default(), None),
         };
+
+        if !with_data && contents.data.is_some() {
+            contents.data = Some(audit::OMITTED);
+        }
 
         // A path with nothing at it is not a refusal: its answer has no error message.
         let refusal = errors.filter(|errors| !errors.is_empty()).map(|errors| errors.join("; "));

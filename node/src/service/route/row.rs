@@ -59,6 +59,9 @@ pub struct Route {
     /// Whether requests are written to the audit log. Polls of a node's state need no token, and would only
     /// fill the log.
     pub recorded: bool,
+    /// Whether the audit record has the data of a successful response. Data that holds no secret, grows with the
+    /// company and is polled would push everything else out of the log.
+    pub records_data: bool,
     /// Whether a request reads very many records. If so, it is decided away from the threads that answer, on
     /// a view that does not change.
     pub scans: bool,
@@ -265,6 +268,7 @@ impl Unhandled {
             sudo: false,
             lower_case: false,
             recorded: true,
+            records_data: true,
             scans: false,
             label,
             format,
@@ -332,6 +336,10 @@ impl Route {
 
     pub(super) const fn unrecorded(self) -> Self {
         Self { recorded: false, ..self }
+    }
+
+    pub(super) const fn without_recorded_data(self) -> Self {
+        Self { records_data: false, ..self }
     }
 
     pub(super) const fn scanning(self) -> Self {

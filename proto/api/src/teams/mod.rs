@@ -18,9 +18,9 @@ pub use self::invitation::{
 };
 pub use self::project::{
     ListedMember, OutgoingShare, PreviewName, PreviewRequest, ProjectDetails, ProjectEnvironment,
-    ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectPreview, ProjectRequest,
-    ProjectSummary, ProposedShare, ReleaseNameRequest, RenameRequest, ShareGrounds, ShareRequest,
-    SharedPaths, UnshareRequest,
+    ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectPreview, ProjectQuery,
+    ProjectRequest, ProjectSummary, ProposedShare, ReleaseNameRequest, RenameRequest, ShareGrounds,
+    ShareRequest, SharedPaths, UnshareRequest,
 };
 pub use self::service::{
     AddServiceRequest, ClusterAddress, ProjectService, RetireRequest, ServiceCredential, ServiceCredentials,

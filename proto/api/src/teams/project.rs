@@ -96,6 +96,13 @@ pub struct PreviewRequest {
     pub extend_only: bool,
 }
 
+#[derive(Request)]
+pub struct ProjectQuery {
+    /// Return only the project's summary, which is much faster if it has many members.
+    #[api(default = false)]
+    pub summary: bool,
+}
+
 #[derive(Response)]
 pub struct ProjectList {
     #[api(flatten)]

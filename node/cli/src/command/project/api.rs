@@ -54,6 +54,11 @@ impl fmt::Display for Environment {
     }
 }
 
+/// Returns the request for a project's summary. Earlier releases ignore the parameter, and send the details too.
+pub fn summary_request(project: &str) -> Request {
+    Request::get(format!("{API}/{project}")).query("summary", "true")
+}
+
 pub async fn send(client: &Client, request: Request) -> Result<Answer, Failure> {
     client.send(request).await.map_err(with_roles)
 }

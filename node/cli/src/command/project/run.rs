@@ -15,7 +15,7 @@ use conclave_toolkit::project_file::{self, Project};
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 
-use super::api::{self, API};
+use super::api::{self, API, summary_request};
 use super::setup::{self, has_name};
 use crate::command::key::scope::service;
 use crate::session::Session;
@@ -210,7 +210,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
     }
 
     if code == ErrorCode::NotFound {
-        let summary = ask::<ProjectSummary>(client, &format!("{API}/{name}")).await;
+        let summary = ask::<ProjectSummary>(client, summary_request(name)).await;
         let environments = summary.map(|summary| summary.environments).unwrap_or_default();
         let all: Vec<_> = environments.iter().map(|one| one.name.as_str()).collect();
         return failure.with_hint(&if all.is_empty() || all.contains(&environment) {
@@ -227,7 +227,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
     }
 
     if code == ErrorCode::AccessRequired {
-        let list = ask::<ApprovalList>(client, &format!("{API}/{name}/requests")).await;
+        let list = ask::<ApprovalList>(client, Request::get(format!("{API}/{name}/requests"))).await;
         let mut own =
             list.iter().flat_map(|list| &list.requests).filter(|row| row.is_mine).map(|row| &row.request);
         let pending =
@@ -239,7 +239,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
             .with_hint(&format!("To see who can give it: conclave access show {}", printable(id)));
         }
     } else if code.kind() == ErrorKind::Denied
-        && let Some(own) = ask(client, OWN_ENVIRONMENT).await
+        && let Some(own) = ask(client, Request::get(OWN_ENVIRONMENT)).await
         && let Some(advice) = wrong_environment(&own, environment)
     {
         return failure.with_hint(&advice);
@@ -247,8 +247,8 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
     failure
 }
 
-async fn ask<T: Response>(client: &Client, path: &str) -> Option<T> {
-    let answer = tokio::time::timeout(HINT_TIMEOUT, client.send(Request::get(path))).await;
+async fn ask<T: Response>(client: &Client, request: Request) -> Option<T> {
+    let answer = tokio::time::timeout(HINT_TIMEOUT, client.send(request)).await;
     T::from_json(answer.ok()?.ok()?.data()).ok()
 }
 
@@ -271,7 +271,7 @@ async fn misnamed_overrides(
         return None;
     }
 
-    let summary = ask::<ProjectSummary>(client, &format!("{API}/{project}")).await?;
+    let summary = ask::<ProjectSummary>(client, summary_request(project)).await?;
     let used = summary.environments.iter().find(|one| has_name(&one.name, &one.former_names, environment))?;
     let other = others.iter().find(|name| has_name(&used.name, &used.former_names, name))?;
     let path = |name: &str| quoted(&file.with_file_name(OVERRIDES.replace('*', name)).to_string_lossy());

@@ -15,7 +15,7 @@ use conclave_toolkit::project_file::{
 use conclave_toolkit::text_file;
 use serde_json::json;
 
-use super::api::{self, API};
+use super::api;
 use super::run::OVERRIDES;
 use crate::command::trimmed;
 use crate::output::Report;
@@ -126,13 +126,12 @@ pub fn has_name(present: &str, former: &[String], wanted: &str) -> bool {
 
 /// Returns the project as a new project file would describe it.
 pub async fn defaults(client: &Client, name: &str, environment: Option<&str>) -> Result<Project, Failure> {
-    let answer =
-        client.send(Request::get(format!("{API}/{name}"))).await.map_err(|error| match error.kind() {
-            Some(ErrorKind::Missing) => {
-                Failure::refused(format!("there is no project {name}: 'conclave project list' shows yours"))
-            }
-            _ => api::with_roles(error),
-        })?;
+    let answer = client.send(api::summary_request(name)).await.map_err(|error| match error.kind() {
+        Some(ErrorKind::Missing) => {
+            Failure::refused(format!("there is no project {name}: 'conclave project list' shows yours"))
+        }
+        _ => api::with_roles(error),
+    })?;
     complete(client, &ProjectSummary::from_json(answer.data())?, environment, None).await
 }
 

@@ -54,7 +54,7 @@ pub use offboard::{plan_disable, plan_refuse_tokens};
 pub use offboarded::{Offboarded, OffboardedList};
 pub use record::{Alias, Entity, Group, GroupKind};
 pub use record_types::RECORD_TYPES;
-pub use resolved_entity::{EntityCache, ResolvedEntity};
+pub use resolved_entity::{EntityCache, ResolvedEntity, Resolver};
 pub use response::{AliasIds, AliasResponse, IdAndName, ListedAlias, ListedEntity, ListedGroup};
 pub(crate) use store::put_entity;
 pub use store::{

@@ -26,7 +26,7 @@ pub struct World {
 
 impl World {
     pub fn new() -> Self {
-        Self { state: MemoryView::default(), barrier: barrier(), cache: EntityCache::new(100), seed: 1 }
+        Self { state: MemoryView::default(), barrier: barrier(), cache: EntityCache::new(1 << 20), seed: 1 }
     }
 
     fn mounts(&self) -> AuthMounts {

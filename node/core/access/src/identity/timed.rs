@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::record::Entity;
 use super::store;
-use crate::policy::Named;
 
 /// Maximum number of timed accesses that one entity has at once.
 const TIMED_MAX: usize = 32;
@@ -29,11 +28,6 @@ pub struct TimedAccess {
 }
 
 impl TimedAccess {
-    /// Returns the policy with an expiry no later than the end of this access.
-    pub(crate) fn limit(&self, named: Named) -> Named {
-        Named { expires_ms: Some(named.expires_ms.unwrap_or(u64::MAX).min(self.ends_ms)), ..named }
-    }
-
     /// Adjusts the end for a pending clock jump, during which policies expire by the jumped clocks. Access
     /// that was granted since the jump has its end in the cluster's time, so that end is moved ahead by the
     /// jump.

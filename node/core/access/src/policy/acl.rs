@@ -4,28 +4,35 @@
 //! the first of these criteria that differs picks the winner: its first wildcard comes later; it has no `*`
 //! at the end; it has fewer `+`; it is longer; its bytes are greater.
 //!
-//! A pattern's *head* is its literal text before the first wildcard. Patterns are stored by head, in byte
-//! order. The heads that a path begins with are visited from the longest to the shortest, each linking to the
-//! next. The same pattern in several policies becomes one rule that unites them.
+//! A pattern's *head* is its literal text before the first wildcard. Grants are found by their heads, and the
+//! heads that a path begins with are visited from the longest to the shortest. The same pattern in several
+//! policies becomes one grant that unites them.
+//!
+//! An ACL has two parts. Most rules are in a [`RuleIndex`], which all callers with the same policies share. The
+//! rules that depend on the caller or on the time are the ACL's own.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use conclave_kernel::{Error, Operation};
 
 use super::access::Access;
-use super::capability::{Capabilities, Capability};
-use super::constraint::Constraints;
+use super::capability::Capabilities;
+use super::compiled::CompiledPolicy;
+pub use super::grant::{Grant, Source};
+use super::grant::{Position, UnitedGrant, key_of, unite};
 use super::iam::Attached;
 use super::name::ROOT;
 use super::own_routes::OwnRoute;
-use super::parse::{Policy, Rule};
-use super::pattern::{self, Pattern};
+use super::parse::Policy;
+use super::pattern;
+use super::rule_index::RuleIndex;
 use super::template::Subject;
+use crate::memory::Meter;
 
 /// Maximum number of policies of one caller.
 pub const POLICIES_MAX: usize = 1_000;
-/// Maximum number of rules of one caller, over all policies.
+/// Maximum number of rules of one caller, over all policies: see [`Named::counted_rules`].
 pub const CALLER_RULES_MAX: usize = 50_000;
 
 /// A parsed policy with its name and expiry: the input of compilation.
@@ -37,76 +44,24 @@ pub struct Named {
     pub expires_ms: Option<u64>,
 }
 
+/// A policy that a caller has until a time, in Unix milliseconds of the cluster's time.
+pub(crate) type TimedPolicy = (Arc<CompiledPolicy>, u64);
+
 /// The rights of a caller.
 #[derive(Debug, Default)]
 pub struct Acl {
     is_root: bool,
-    grants: Vec<Grant>,
-    /// Indexes into `grants`, by the paths of patterns without wildcards.
-    exact: HashMap<Box<str>, u32>,
-    /// The heads of the patterns with wildcards, in byte order.
-    heads: Vec<Head>,
+    pub(crate) index: Arc<RuleIndex>,
+    /// The grants for each key at which a rule depends on the caller or on the time. They include the index's
+    /// grants for that key.
+    pub(super) own: BTreeMap<u32, Vec<UnitedGrant>>,
+    /// The lengths of the heads of all patterns with wildcards, in ascending order.
+    head_lengths: Vec<usize>,
     /// The rules that have no effect because a template has no value, for explanations.
     void: Vec<Source>,
     /// The policies in IAM's language.
     attached: Vec<Attached>,
     expires_ms: Option<u64>,
-}
-
-/// The literal beginning of patterns with wildcards.
-#[derive(Debug)]
-struct Head {
-    text: Box<str>,
-    /// The index of the longest other head that this one begins with.
-    shorter: Option<u32>,
-    /// Indexes of the grants whose patterns have this head, by descending priority.
-    grants: Vec<u32>,
-}
-
-/// The rights that all policies together grant for one pattern.
-#[derive(Debug)]
-pub struct Grant {
-    pub pattern: Pattern,
-    pub capabilities: Capabilities,
-    pub constraints: Constraints,
-    pub sources: Vec<Source>,
-    /// The paths to which the grant is confined: see [`Policy::only_paths`].
-    pub only_paths: Option<Arc<[Pattern]>>,
-}
-
-/// A rule of a policy.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Source {
-    pub policy: Arc<str>,
-    /// The rule's path as written, with its templates.
-    pub path: String,
-    /// The line of the rule; 0: it is not known.
-    pub line: u32,
-    pub capabilities: Capabilities,
-    pub comment: Option<String>,
-}
-
-impl Grant {
-    /// Whether `is_meant` holds for any pattern to which the grant is confined. True for a grant that is not
-    /// confined.
-    pub(super) fn extends_to(&self, is_meant: impl Fn(&Pattern) -> bool) -> bool {
-        self.only_paths.as_ref().is_none_or(|only| only.iter().any(is_meant))
-    }
-
-    fn add_rights(&mut self, capabilities: Capabilities, constraints: &Constraints) {
-        self.capabilities = self.capabilities.united(capabilities);
-        if self.capabilities.denies() {
-            self.constraints = Constraints::default();
-        } else {
-            self.constraints.merge(constraints);
-        }
-    }
-
-    /// Whether this grant decides about a path that `other` matches too.
-    pub(crate) fn outranks(&self, other: &Self) -> bool {
-        let rank = |pattern: &Pattern| (pattern.is_exact(), pattern.head().len(), priority(pattern));
-        rank(&self.pattern) > rank(&other.pattern)
-    }
 }
 
 impl Acl {
@@ -122,23 +77,46 @@ impl Acl {
     /// [`Error::Invalid`]: `root` is combined with others, or there are more policies or rules than
     /// one caller may have.
     pub fn compile(policies: &[Named], subject: &Subject, now_ms: u64) -> Result<Self, Error> {
-        let is_root = policies.iter().any(|named| *named.name == *ROOT);
-        if is_root {
-            return if policies.len() == 1 {
+        let meter = Meter::default();
+        let compiled = policies.iter().map(|named| Arc::new(CompiledPolicy::new(named, &meter))).collect();
+        Self::new(Arc::new(RuleIndex::new(compiled, &meter)), &[], subject, now_ms)
+    }
+
+    /// Like [`Acl::compile`], from policies that are compiled already.
+    pub(crate) fn new(
+        index: Arc<RuleIndex>,
+        timed: &[TimedPolicy],
+        subject: &Subject,
+        now_ms: u64,
+    ) -> Result<Self, Error> {
+        let until = |policy: &CompiledPolicy, ends_ms: u64| policy.expires_ms.unwrap_or(ends_ms).min(ends_ms);
+        let mut held: Vec<_> = index.policies.iter().map(|policy| (policy, policy.expires_ms)).collect();
+        held.extend(timed.iter().map(|(policy, ends_ms)| (policy, Some(until(policy, *ends_ms)))));
+
+        if held.iter().any(|(policy, _)| *policy.name == *ROOT) {
+            return if held.len() == 1 {
                 Ok(Self::root())
             } else {
                 Err(Error::invalid("the root policy cannot be combined with other policies"))
             };
         }
-        if policies.len() > POLICIES_MAX {
-            return Err(Error::invalid(format!("a caller has at most {POLICIES_MAX} policies")));
-        }
+        let in_force = held.iter().filter(|(_, expires_ms)| expires_ms.is_none_or(|at_ms| now_ms < at_ms));
+        check_size(held.len(), in_force.map(|(policy, _)| policy.counted_rules).sum())?;
 
-        let mut compiler = Compiler { acl: Self::default(), known: HashMap::new(), rules: 0 };
-        for named in policies {
-            compiler.add(named, subject, now_ms)?;
+        let mut compiler = Compiler { acl: Self::default(), grants: Vec::new(), subject, now_ms };
+        for (number, (policy, expires_ms)) in held.into_iter().enumerate() {
+            compiler.add(number, policy, expires_ms);
         }
-        Ok(compiler.finish())
+        Ok(compiler.finish(index))
+    }
+
+    /// Estimates the memory of the ACL, without what it shares with others.
+    pub(crate) fn own_bytes(&self) -> usize {
+        size_of::<Self>()
+            + size_of_val(&*self.head_lengths)
+            + size_of_val(&*self.attached)
+            + self.own.values().flatten().map(UnitedGrant::bytes).sum::<usize>()
+            + self.void.iter().map(Source::bytes).sum::<usize>()
     }
 
     pub fn is_root(&self) -> bool {
@@ -151,9 +129,87 @@ impl Acl {
         self.expires_ms
     }
 
-    /// All grants, one for each pattern, in arbitrary order.
-    pub fn grants(&self) -> &[Grant] {
-        &self.grants
+    /// Returns all grants, one for each pattern, in the order of the policies and their rules. The grants stay
+    /// in memory with the ACL, so prefer [`Acl::grants_near`] or [`Acl::each_grant`] for a request's caller.
+    pub fn grants(&self) -> impl Iterator<Item = &Grant> {
+        let mut all: Vec<_> = self.keys().flat_map(|key| self.united(key)).collect();
+        all.sort_unstable_by_key(|one| one.position);
+        all.into_iter().map(|one| &one.grant)
+    }
+
+    pub fn has_grants(&self) -> bool {
+        self.keys().next().is_some()
+    }
+
+    /// Calls `visit` with each grant, and keeps none in memory. Grants for the same pattern come in the order
+    /// of their policies.
+    pub fn each_grant(&self, mut visit: impl FnMut(&Grant)) {
+        for key in self.keys() {
+            let shared;
+            let united = if let Some(own) = self.own.get(&key) {
+                own
+            } else {
+                shared = unite(self.index.separate(key));
+                &shared
+            };
+            let mut ordered: Vec<_> = united.iter().collect();
+            ordered.sort_unstable_by_key(|one| one.position);
+            ordered.into_iter().for_each(|one| visit(&one.grant));
+        }
+    }
+
+    /// Returns the grants that may match a path which begins with one of `prefixes`, and perhaps a few others.
+    pub fn grants_near<'p>(
+        &self,
+        prefixes: impl IntoIterator<Item = &'p str>,
+    ) -> impl Iterator<Item = &Grant> {
+        // A prefix that begins with another one adds nothing. Without such prefixes, only the neighbours of a
+        // head in byte order can begin with it, or it with them.
+        let mut prefixes: Vec<&str> = prefixes.into_iter().collect();
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(*shorter));
+        let is_near = move |head: &str| {
+            let (before, after) = prefixes.split_at(prefixes.partition_point(|prefix| *prefix < head));
+            before.last().is_some_and(|prefix| head.starts_with(*prefix))
+                || after.first().is_some_and(|prefix| prefix.starts_with(head))
+        };
+
+        self.grants_where(move |head, _| is_near(head))
+    }
+
+    /// Returns the grants that deny.
+    pub fn denials(&self) -> impl Iterator<Item = &Grant> {
+        let near = self.grants_where(|_, capabilities| capabilities.denies());
+        near.filter(|grant| grant.capabilities.denies())
+    }
+
+    /// Returns all grants at the keys where a rule's head and capabilities are wanted. Other grants are not
+    /// united.
+    fn grants_where(&self, is_wanted: impl Fn(&str, Capabilities) -> bool) -> impl Iterator<Item = &Grant> {
+        let own = self.own.values().flatten();
+        let own = own.map(|one| (key_of(&one.head), &*one.head, one.grant.capabilities));
+        let fixed = self.index.lasting_policies().flat_map(|policy| &policy.fixed);
+        let fixed = fixed.map(|one| (one.key, one.head(), one.capabilities));
+
+        let mut seen = BTreeSet::new();
+        fixed
+            .chain(own)
+            .filter(move |&(key, head, capabilities)| is_wanted(head, capabilities) && seen.insert(key))
+            .flat_map(move |(key, ..)| self.united(key))
+            .map(|one| &one.grant)
+    }
+
+    /// Returns each key that has grants, once.
+    fn keys(&self) -> impl Iterator<Item = u32> {
+        self.own.keys().copied().chain(self.index.keys().filter(move |key| !self.own.contains_key(key)))
+    }
+
+    /// Returns the grants with this key, by descending priority.
+    pub(super) fn united(&self, key: u32) -> &[UnitedGrant] {
+        match self.own.get(&key) {
+            Some(own) => own,
+            None => self.index.united(key),
+        }
     }
 
     /// Rules that grant nothing to this caller, because a template in them has no value that could be used.
@@ -251,7 +307,8 @@ impl Acl {
     }
 
     fn exact(&self, path: &str) -> Option<&Grant> {
-        self.exact.get(path).map(|&at| &self.grants[at as usize])
+        let mut candidates = self.united(key_of(path)).iter();
+        candidates.find(|one| *one.head == *path && one.grant.pattern.is_exact()).map(|one| &one.grant)
     }
 
     fn wild(&self, path: &str) -> Option<&Grant> {
@@ -260,17 +317,12 @@ impl Acl {
 
     /// Returns all rules with wildcards that match `path`, by descending priority.
     pub fn matching<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Grant> {
-        // In byte order a path comes after each of its prefixes, and every text in between has that prefix
-        // too. So all heads that the path begins with are on the chain of the last head that is not greater
-        // than the path.
-        let last = self.heads.partition_point(|head| *head.text <= *path).checked_sub(1);
-        let chain = std::iter::successors(last, |&at| self.heads[at].shorter.map(|shorter| shorter as usize));
-        chain
-            .map(|at| &self.heads[at])
-            .filter_map(|head| Some((head, path.strip_prefix(&*head.text)?)))
-            .flat_map(|(head, rest)| {
-                let grants = head.grants.iter().map(|&at| &self.grants[at as usize]);
-                grants.filter(move |grant| grant.pattern.matches_tail(rest))
+        let splits = self.head_lengths.iter().rev().filter_map(move |&length| path.split_at_checked(length));
+        splits
+            .flat_map(move |(head, rest)| {
+                let candidates = self.united(key_of(head)).iter().filter(move |one| *one.head == *head);
+                let grants = candidates.map(|one| &one.grant);
+                grants.filter(move |grant| !grant.pattern.is_exact() && grant.pattern.matches_tail(rest))
             })
             .filter(move |grant| grant.extends_to(|only| only.matches(path)))
     }
@@ -284,154 +336,90 @@ fn foremost<'a>(canonical: Option<&'a Grant>, sent: Option<&'a Grant>) -> Option
     }
 }
 
-/// Rules are united if they have the same pattern, and the same [`Policy::only_paths`].
-type GrantKey = (Pattern, Option<Arc<[Pattern]>>);
-
-struct Compiler {
-    acl: Acl,
-    known: HashMap<GrantKey, u32>,
-    rules: usize,
+/// Refuses a caller who has this many policies and counted rules, if either are too many.
+pub(crate) fn check_size(policies: usize, counted_rules: usize) -> Result<(), Error> {
+    if policies > POLICIES_MAX {
+        return Err(Error::invalid(format!("a caller has at most {POLICIES_MAX} policies")));
+    }
+    if counted_rules > CALLER_RULES_MAX {
+        return Err(Error::invalid(format!("a caller has at most {CALLER_RULES_MAX} rules")));
+    }
+    Ok(())
 }
 
-impl Compiler {
-    fn add(&mut self, named: &Named, subject: &Subject, now_ms: u64) -> Result<(), Error> {
-        if !self.counts(named.expires_ms, now_ms) {
-            return Ok(());
+/// Compiles the rules that depend on the caller or on the time.
+struct Compiler<'a> {
+    acl: Acl,
+    grants: Vec<(Position, Grant)>,
+    subject: &'a Subject,
+    now_ms: u64,
+}
+
+impl Compiler<'_> {
+    /// Adds the caller's policy with this number, which the caller has until `expires_ms`.
+    fn add(&mut self, number: usize, policy: &CompiledPolicy, expires_ms: Option<u64>) {
+        if !self.counts(expires_ms) {
+            return;
         }
 
-        self.rules += named.policy.size();
-        if self.rules > CALLER_RULES_MAX {
-            return Err(Error::invalid(format!("a caller has at most {CALLER_RULES_MAX} rules")));
+        // The index lacks the policies that expire.
+        if expires_ms.is_some() {
+            let fixed = (0..policy.fixed.len()).map(|at| (Position::new(number, at), policy.grant(at)));
+            self.grants.extend(fixed);
         }
 
-        if let Some(document) = &named.policy.document {
+        let Policy { rules, only_paths, document } = &policy.varying;
+        if let Some(document) = document {
             self.acl
                 .attached
-                .push(Attached { name: Arc::clone(&named.name), document: Arc::clone(document) });
+                .push(Attached { name: Arc::clone(&policy.name), document: Arc::clone(document) });
         }
-        for rule in &named.policy.rules {
-            if self.counts(rule.expires_ms, now_ms) {
-                self.add_rule(named, rule, subject);
+
+        let mut grants = Vec::new();
+        for rule in rules {
+            if !self.counts(rule.expires_ms) {
+                continue;
+            }
+            match Grant::of_rule(&policy.name, only_paths.as_ref(), rule, self.subject) {
+                Ok(given) => grants.extend(given),
+                Err(void) => self.acl.void.push(void),
             }
         }
-        Ok(())
+        let numbered = grants.into_iter().zip(policy.fixed.len()..);
+        self.grants.extend(numbered.map(|(grant, at)| (Position::new(number, at), grant)));
     }
 
     /// Whether a policy or rule with this expiry is still in force. If so, the ACL's own expiry is lowered to
     /// it.
-    fn counts(&mut self, expires_ms: Option<u64>, now_ms: u64) -> bool {
+    fn counts(&mut self, expires_ms: Option<u64>) -> bool {
         let Some(expires_ms) = expires_ms else { return true };
-        if expires_ms <= now_ms {
+        if expires_ms <= self.now_ms {
             return false;
         }
         self.acl.expires_ms = Some(self.acl.expires_ms.map_or(expires_ms, |first| first.min(expires_ms)));
         true
     }
 
-    fn add_rule(&mut self, named: &Named, rule: &Rule, subject: &Subject) {
-        // `only_paths` confines what a policy grants, but not what it denies. A confined policy grants no
-        // `sudo`.
-        let only_paths = named.policy.only_paths.clone().filter(|_| !rule.capabilities.denies());
-        let is_granted = |capability: &Capability| only_paths.is_none() || *capability != Capability::Sudo;
-        let source = Source {
-            policy: named.name.clone(),
-            path: rule.path.text().to_owned(),
-            line: rule.line,
-            capabilities: rule.capabilities.iter().filter(is_granted).collect(),
-            comment: rule.comment.clone(),
-        };
-
-        let Ok(pattern) = rule.path.resolve(subject, rule.capabilities.denies()) else {
-            self.acl.void.push(source);
-            return;
-        };
-
-        // A rule that denies a name denies it in every spelling.
-        if let Some(canonical) = pattern.canonical().filter(|_| rule.capabilities.denies()) {
-            self.unite((canonical, None), rule, source.clone());
-        }
-
-        if !pattern.is_exact() {
-            self.unite((pattern, only_paths), rule, source);
-        } else if only_paths.is_none_or(|all| all.iter().any(|only| only.matches(&pattern.stem()))) {
-            self.unite((pattern, None), rule, source);
-        }
-    }
-
-    /// Merges a rule into the grant for the same pattern, or adds a new grant.
-    fn unite(&mut self, key: GrantKey, rule: &Rule, source: Source) {
-        let Some(&at) = self.known.get(&key) else {
-            let at = u32::try_from(self.acl.grants.len()).expect("the number of rules is bounded");
-            self.known.insert(key.clone(), at);
-            let (pattern, only_paths) = key;
-            self.acl.grants.push(Grant {
-                pattern,
-                capabilities: source.capabilities,
-                constraints: rule.constraints.clone(),
-                sources: vec![source],
-                only_paths,
-            });
-            return;
-        };
-
-        let grant = &mut self.acl.grants[at as usize];
-        grant.add_rights(source.capabilities, &rule.constraints);
-        grant.sources.push(source);
-    }
-
-    /// Builds the indexes by which the ACL finds the grants for a path.
-    fn finish(mut self) -> Acl {
-        let mut heads: HashMap<String, Vec<u32>> = HashMap::new();
-        for ((pattern, only_paths), &at) in &self.known {
-            // A confined grant is found before the general grant for the same pattern, so it must include the
-            // general one's rights.
-            if only_paths.is_some()
-                && let Some(&general) = self.known.get(&(pattern.clone(), None))
-                && let Ok([confined, general]) =
-                    self.acl.grants.get_disjoint_mut([at as usize, general as usize])
-            {
-                confined.add_rights(general.capabilities, &general.constraints);
-                confined.sources.extend(general.sources.iter().cloned());
+    /// Unites the caller's own grants with those that the index has for the same heads.
+    fn finish(self, index: Arc<RuleIndex>) -> Acl {
+        let mut head_lengths = index.head_lengths.clone();
+        let mut by_key = BTreeMap::new();
+        for (position, grant) in self.grants {
+            let head = grant.pattern.head();
+            if !grant.pattern.is_exact() {
+                head_lengths.push(head.len());
             }
-            if pattern.is_exact() {
-                self.acl.exact.insert(pattern.stem().into(), at);
-            } else {
-                heads.entry(pattern.head()).or_default().push(at);
-            }
+            by_key
+                .entry(key_of(&head))
+                .or_insert_with_key(|key| index.separate(*key))
+                .push((position, grant));
         }
 
-        let grants = &self.acl.grants;
-        let mut heads: Vec<Head> = heads
-            .into_iter()
-            .map(|(text, mut below)| {
-                below.sort_by_cached_key(|&at| {
-                    let grant = &grants[at as usize];
-                    std::cmp::Reverse((priority(&grant.pattern), grant.only_paths.is_some(), at))
-                });
-                Head { text: text.into(), shorter: None, grants: below }
-            })
-            .collect();
-        heads.sort_unstable_by(|left, right| left.text.cmp(&right.text));
-
-        // Link each head to the next shorter one. `open` has the heads that the current one begins with, the
-        // longest last.
-        let mut open: Vec<u32> = Vec::new();
-        for at in 0..heads.len() {
-            while open.last().is_some_and(|&last| !heads[at].text.starts_with(&*heads[last as usize].text)) {
-                open.pop();
-            }
-            heads[at].shorter = open.last().copied();
-            open.push(u32::try_from(at).expect("the number of rules is bounded"));
-        }
-        self.acl.heads = heads;
-        self.acl
+        head_lengths.sort_unstable();
+        head_lengths.dedup();
+        let own = by_key.into_iter().map(|(key, grants)| (key, unite(grants))).collect();
+        Acl { index, own, head_lengths, ..self.acl }
     }
-}
-
-/// Returns the sort key among patterns with the same head. The pattern with the greater key takes precedence.
-fn priority(pattern: &Pattern) -> (bool, std::cmp::Reverse<usize>, usize, String) {
-    let stem = pattern.stem();
-    (!pattern.is_glob(), std::cmp::Reverse(pattern.wildcards()), stem.len(), stem)
 }
 
 #[cfg(test)]

@@ -282,7 +282,7 @@ fn templates_are_those_of_the_caller() {
         assert!(!may(path), "{path}");
     }
     assert_eq!(alice_may.void().len(), 3);
-    assert!(of(&Subject::default()).grants().is_empty());
+    assert!(!of(&Subject::default()).has_grants());
 }
 
 /// Otherwise callers who may choose their names could make a rule vanish that restricts them.

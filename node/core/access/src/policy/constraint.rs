@@ -12,6 +12,7 @@ use conclave_kernel::query::LIMIT;
 use serde_json::{Map, Value};
 
 use super::access::{Access, Reason};
+use crate::memory::text_bytes;
 
 /// Matches every parameter that is not listed by name.
 const ANY: &str = "*";
@@ -54,6 +55,17 @@ impl Constraints {
             || has_any(&self.denied)
             || !self.required.is_empty()
             || self.wrap != WrapBounds::default()
+    }
+
+    /// Estimates the memory that the constraints own.
+    pub(super) fn bytes(&self) -> usize {
+        let parameters = self.allowed.iter().chain(&self.denied).flatten();
+        let of_parameter = |(name, values): (&String, &Values)| {
+            text_bytes([name]) + text_bytes(values.0.iter().map(Value::to_string))
+        };
+        parameters.map(of_parameter).sum::<usize>()
+            + text_bytes(&self.required)
+            + text_bytes(self.event_types.iter().map(TypePattern::text))
     }
 
     /// Merges the constraints of another rule for the same pattern. The order of the rules does not matter.

@@ -83,6 +83,12 @@ pub fn is_kept(name: &str) -> bool {
     is_fixed(name) || name == DEFAULT
 }
 
+/// Whether a policy's rules count towards a caller's limit. The rules that projects generate do not, because
+/// each preview adds some, and so could lock out people who have no say in it.
+pub fn is_counted(name: &str) -> bool {
+    !name.starts_with("project.")
+}
+
 /// Whether the policy may be given to a token that a caller creates. `root` has rules of its own.
 pub fn is_assignable(name: &str) -> bool {
     name != RESPONSE_WRAPPING

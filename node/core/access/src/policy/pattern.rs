@@ -190,6 +190,14 @@ impl Segments {
 }
 
 impl Pattern {
+    /// Returns the pattern of a path without templates, from its [`PathTemplate::text`].
+    pub(super) fn of_plain_text(text: &str) -> Self {
+        let stem = text.strip_suffix('*');
+        let mut segments = Segments::default();
+        segments.push(stem.unwrap_or(text), true);
+        Self { segments: segments.finish(), is_glob: stem.is_some() }
+    }
+
     pub fn is_glob(&self) -> bool {
         self.is_glob
     }

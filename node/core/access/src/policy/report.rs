@@ -25,7 +25,7 @@ impl Acl {
                 && grant.pattern.reaches_below(folder)
                 && grant.extends_to(|only| only.reaches_below(folder))
         };
-        self.is_root() || self.grants().iter().any(reaches)
+        self.is_root() || self.grants_near([folder.trim_end_matches('/')]).any(reaches)
     }
 
     /// Whether the caller may receive events of this type about the secret at `path`. The right to read the
@@ -103,10 +103,12 @@ impl Acl {
 
         let mut exact = BTreeMap::new();
         let mut glob = BTreeMap::new();
-        for grant in self.grants().iter().filter(|grant| grant.pattern.wildcards() == 0) {
-            let paths = if grant.pattern.is_glob() { &mut glob } else { &mut exact };
-            paths.insert(grant.pattern.stem(), rule(grant));
-        }
+        self.each_grant(|grant| {
+            if grant.pattern.wildcards() == 0 {
+                let paths = if grant.pattern.is_glob() { &mut glob } else { &mut exact };
+                paths.insert(grant.pattern.stem(), rule(grant));
+            }
+        });
         ResultantAcl { root: false, exact_paths: Some(exact), glob_paths: Some(glob) }
     }
 }

@@ -60,7 +60,7 @@ impl Acl {
 
     /// The API path and the key of each rule that may be a [`Acl::key_share`].
     pub fn named_keys(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.grants().iter().filter_map(|grant| split(&grant.sources.first()?.path))
+        self.grants_near([PREFIX]).filter_map(|grant| split(&grant.sources.first()?.path))
     }
 }
 

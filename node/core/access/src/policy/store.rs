@@ -4,6 +4,7 @@
 //! transaction that was decided by policies requires that revision, so it conflicts if a policy changes in
 //! between (I7).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -93,22 +94,45 @@ pub fn details(
 
 /// Loads and parses a policy, with its expiry; `None`: there is no such policy.
 pub fn named(view: &dyn View, barrier: &Barrier, name: &str) -> Result<Option<Named>, Error> {
+    Ok(named_with_revision(view, barrier, name)?.0)
+}
+
+/// Like [`named`], but also returns the revision of the policy's record, which is 0 if there is none.
+pub(crate) fn named_with_revision(
+    view: &dyn View,
+    barrier: &Barrier,
+    name: &str,
+) -> Result<(Option<Named>, u64), Error> {
     match name {
-        name::ROOT => return Ok(Some(builtin::root())),
-        name::RESPONSE_WRAPPING => return Ok(Some(builtin::response_wrapping())),
+        name::ROOT => return Ok((Some(builtin::root()), 0)),
+        name::RESPONSE_WRAPPING => return Ok((Some(builtin::response_wrapping()), 0)),
         _ => {}
     }
 
-    let (text, expires_at_ms) = match load(view, barrier, name, 0)? {
-        Some(stored) => (stored.value.text, stored.expires_at_ms),
-        None if name == name::DEFAULT => (builtin::DEFAULT_TEXT.to_owned(), 0),
-        None => return Ok(None),
+    let (text, expires_at_ms, revision) = match load(view, barrier, name, 0)? {
+        Some(stored) => (stored.value.text, stored.expires_at_ms, stored.revision),
+        None if name == name::DEFAULT => (builtin::DEFAULT_TEXT.to_owned(), 0, 0),
+        None => return Ok((None, 0)),
     };
 
     let policy = Policy::parse(&text)
         .map_err(|_| Error::Corrupt(format!("the policy {name} was written by a newer program")))?;
     let expires_ms = (expires_at_ms > 0).then_some(expires_at_ms);
-    Ok(Some(Named { name: name.into(), policy: Arc::new(policy), expires_ms }))
+    Ok((Some(Named { name: name.into(), policy: Arc::new(policy), expires_ms }), revision))
+}
+
+/// Returns the texts of all policies that can be written, by name.
+pub(crate) fn texts(
+    view: &dyn View,
+    barrier: &Barrier,
+    now_ms: u64,
+) -> Result<BTreeMap<String, String>, Error> {
+    let mut texts = BTreeMap::from([(name::DEFAULT.to_owned(), builtin::DEFAULT_TEXT.to_owned())]);
+    stored::each::<Record>(view, barrier, Kind::Policy, now_ms, |record| {
+        texts.insert(record.name, record.text);
+        Ok(())
+    })?;
+    Ok(texts)
 }
 
 /// Returns the names of all policies, sorted.
@@ -220,7 +244,7 @@ fn count(ctx: &Context<'_>) -> Result<(usize, u64), Error> {
     Ok((count, revision))
 }
 
-/// Rewrites the epoch record, which invalidates all cached ACLs. `revision` is the record's current revision.
+/// Rewrites the epoch record, so that caches check their policies again. `revision` is the record's current revision.
 fn begin_epoch(ctx: &mut Context<'_>, txn: &mut Txn, count: usize, revision: u64) -> Result<(), Error> {
     txn.require(epoch_key(), revision);
     stored::put(ctx, txn, &epoch_key(), "policies", &Epoch { count: Some(count) }, 0)
@@ -235,7 +259,7 @@ fn load(
     stored::load(view, barrier, &key(barrier, name), now_ms)
 }
 
-fn key(barrier: &Barrier, name: &str) -> Vec<u8> {
+pub(crate) fn key(barrier: &Barrier, name: &str) -> Vec<u8> {
     barrier.key(Kind::Policy, [name])
 }
 

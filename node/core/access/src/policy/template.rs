@@ -4,6 +4,7 @@
 //! `+` or `/` is refused (advisory GHSA-59w7-v8rr-pr4p is about values that were not).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Longest name between braces, in bytes.
 const NAME_BYTES_MAX: usize = 512;
@@ -15,7 +16,7 @@ const FORBIDDEN: [char; 3] = ['*', '+', '/'];
 pub struct Subject {
     pub entity: Option<Entity>,
     /// The groups that the entity is in, inherited ones too.
-    pub groups: Vec<Group>,
+    pub groups: Vec<Arc<Group>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -185,7 +186,7 @@ impl Field {
         }
     }
 
-    fn of<'a>(&self, group: Option<&'a Group>) -> Option<&'a str> {
+    fn of<'a>(&self, group: Option<&'a Arc<Group>>) -> Option<&'a str> {
         let group = group?;
         match self {
             Self::Id => Some(&group.id),
@@ -226,7 +227,9 @@ pub(super) mod testing {
                 ]),
                 aliases: vec![alias("auth_userpass_1", "al"), alias("auth_jwt_2", "alice@corp")],
             }),
-            groups: vec![Group { id: "g-1".into(), name: "ops".into(), metadata: map(&[("floor", "3")]) }],
+            groups: vec![
+                Group { id: "g-1".into(), name: "ops".into(), metadata: map(&[("floor", "3")]) }.into(),
+            ],
         }
     }
 }

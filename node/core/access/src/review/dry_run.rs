@@ -49,7 +49,7 @@ pub fn answer(
 
     let before = PolicySet::load(ctx, |_| true)?;
     let mut after = before.clone();
-    after.insert(Named { name: policy_name.as_str().into(), policy: Arc::new(policy), expires_ms: None });
+    after.insert(&Named { name: policy_name.as_str().into(), policy: Arc::new(policy), expires_ms: None });
 
     let mut results = Memo::new();
     let mut holders = 0_u64;
@@ -92,7 +92,7 @@ fn changes(
     policy_name: &str,
     may_show: &dyn Fn(&Grant) -> bool,
 ) -> Vec<RightsChange> {
-    let grants: Vec<&Grant> = before.grants().iter().chain(after.grants()).collect();
+    let grants: Vec<&Grant> = before.grants().chain(after.grants()).collect();
     let sets: Vec<PathSet<'_>> = grants.iter().map(|grant| PathSet::of(&grant.pattern)).collect();
     let mut rows = BTreeMap::new();
     for (grant, set) in grants.iter().zip(&sets) {

@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, View};
 
 use super::Review;
 use super::dry_run::change_at;
 use super::overlap::PathSet;
-use super::policy_set::PolicySet;
+use super::policy_set::{Memo, PolicySet};
 use super::principal::{Principal, PrincipalKind};
 use super::who::Probe;
 use crate::person::display_name;
 use crate::policy::iam::{Effect, Statement};
-use crate::policy::{Acl, Caller, Grant, Subject, name, store};
+use crate::policy::{Acl, Caller, Difference, Grant, Subject, name, store};
 
 /// Maximum number of principals that a report names, and of paths for each.
 const PRINCIPALS_MAX: usize = 100;
@@ -25,31 +25,47 @@ const PATHS_MAX: usize = 3;
 /// The rights in the first state, with which another state is compared.
 pub struct Baseline {
     principals: HashMap<String, Principal>,
-    policies: PolicySet,
-    texts: BTreeMap<String, Option<String>>,
+    texts: BTreeMap<String, String>,
+}
+
+/// How the rules of a principal change.
+#[derive(Clone)]
+struct RuleChange {
+    /// Descriptions of the rights that are gained.
+    gains: Vec<String>,
+    lifts_denial: bool,
 }
 
 impl Baseline {
     pub fn of(ctx: &Context<'_>, review: Review<'_>) -> Result<Self, Error> {
         let mut principals = HashMap::new();
-        let mut policies = PolicySet::default();
         let texts = policy_texts(ctx)?;
         let mut add = |principal: Principal| {
-            policies.add_of(ctx, &principal)?;
             principals.insert(principal.key(), principal);
             Ok(())
         };
         review.each_principal(ctx, &PrincipalKind::NAMED, &mut add)?;
         texts.keys().try_for_each(|name| add(holder_of(name)))?;
-        Ok(Self { principals, policies, texts })
+        Ok(Self { principals, texts })
     }
 
     /// Returns one warning for each principal that has more rights in the state of `ctx`. If `with_new`,
-    /// principals that the first state lacks are reported too.
-    pub fn gains(&self, ctx: &Context<'_>, review: Review<'_>, with_new: bool) -> Result<Vec<String>, Error> {
+    /// principals that the first state lacks are reported too. `first_view` must show the first state.
+    pub fn gains(
+        &self,
+        first_view: &dyn View,
+        ctx: &Context<'_>,
+        review: Review<'_>,
+        with_new: bool,
+    ) -> Result<Vec<String>, Error> {
         let texts = policy_texts(ctx)?;
-        let is_changed = |name: &str| texts.get(name) != self.texts.get(name);
+        let names = texts.keys().chain(self.texts.keys()).map(String::as_str);
+        let changed: BTreeSet<&str> =
+            names.filter(|name| texts.get(*name) != self.texts.get(*name)).collect();
+        let is_changed = |name: &str| changed.contains(name);
+        let mut old_policies = PolicySet::default();
         let mut policies = PolicySet::default();
+        let mut rule_changes = Memo::new();
         let mut warnings = BTreeSet::new();
         let mut uncompared = 0_u64;
 
@@ -70,16 +86,25 @@ impl Baseline {
                 return Ok(());
             }
 
-            policies.add_of(ctx, &after)?;
-            let old = before.map(|before| self.policies.compile(before, ctx.now_ms)).unwrap_or_default();
+            old_policies.add(first_view, ctx.barrier, before.into_iter().flat_map(all_policies))?;
+            policies.add(ctx.view, ctx.barrier, all_policies(&after))?;
+            let old = before.map(|before| old_policies.compile(before, ctx.now_ms)).unwrap_or_default();
             let new = policies.compile(&after, ctx.now_ms);
-            let gained = gained(review, &old, &new, after.stands_for_many());
+
+            // Most people have the same policies as their colleagues, so each combination is judged once.
+            let difference = Difference::new(&old, &new, is_changed);
+            let judge = || compare_rules(review, &old, &new, &difference);
+            let RuleChange { gains, lifts_denial } = match difference.fingerprint() {
+                Some(fingerprint) => RuleChange::clone(rule_changes.result(fingerprint, judge)),
+                None => judge(),
+            };
+            let gained = gained(gains, &old, &new, after.stands_for_many());
 
             // An entity's rights may all come from the roles that it logs in with.
             let has_logins =
                 after.identity.as_ref().is_some_and(|identity| !identity.entity.aliases.is_empty());
             let is_back = after.kind == PrincipalKind::Entity && before.is_none() && has_logins;
-            let is_less_denied = after.used_roles().next().is_some() && has_denial_beyond(&old, &new);
+            let is_less_denied = after.used_roles().next().is_some() && lifts_denial;
             let gained = gained
                 .or_else(|| is_back.then(|| "what its logins give".to_owned()))
                 .or_else(|| is_less_denied.then(|| "what its logins give, where that was denied".to_owned()));
@@ -174,15 +199,19 @@ pub fn gains_at_secrets(
     Ok(warnings)
 }
 
-fn policy_texts(ctx: &Context<'_>) -> Result<BTreeMap<String, Option<String>>, Error> {
-    let names =
-        store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().filter(|name| !name::is_fixed(name));
-    names.map(|name| Ok((name.clone(), store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)?))).collect()
+fn policy_texts(ctx: &Context<'_>) -> Result<BTreeMap<String, String>, Error> {
+    store::texts(ctx.view, ctx.barrier, ctx.now_ms)
 }
 
 /// Returns a principal that stands for all tokens that have this policy.
 pub(super) fn holder_of(policy: &str) -> Principal {
     Principal::new(PrincipalKind::Token, policy.to_owned(), vec![policy.to_owned()])
+}
+
+/// Returns the policies of a principal, including those that it has for a limited time.
+fn all_policies(principal: &Principal) -> impl Iterator<Item = &str> {
+    let timed = principal.identity.iter().flat_map(|identity| &identity.timed);
+    principal.policies().into_iter().chain(timed.map(|access| access.policy.as_str()))
 }
 
 fn subject(principal: &Principal) -> Option<&Subject> {
@@ -199,11 +228,9 @@ pub(super) fn describe(principal: &Principal) -> String {
     }
 }
 
-/// Describes what `after` allows and `before` does not. `has_templates_open` means that templates get their
-/// values only at a login.
-fn gained(review: Review<'_>, before: &Acl, after: &Acl, has_templates_open: bool) -> Option<String> {
-    let mut rights = gained_by_rules(review, before, after);
-
+/// Describes what `after` allows and `before` does not. `rights` has the gains by rules. `has_templates_open`
+/// means that templates get their values only at a login.
+fn gained(mut rights: Vec<String>, before: &Acl, after: &Acl, has_templates_open: bool) -> Option<String> {
     let has_new_template = after.void().iter().any(|new| {
         !new.capabilities.denies()
             && &*new.policy != name::DEFAULT
@@ -227,35 +254,45 @@ fn summary(mut rights: Vec<String>) -> Option<String> {
     (!rights.is_empty()).then(|| rights.join("; "))
 }
 
-/// Describes the rights that the rules of `after` add. A decision can change only where a rule matches that
-/// just one side has.
-fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String> {
-    let is_in = |acl: &Acl, grant: &Grant| {
-        acl.grants().iter().any(|own| {
-            own.pattern == grant.pattern
-                && own.only_paths == grant.only_paths
-                && own.capabilities == grant.capabilities
-                && own.constraints == grant.constraints
-        })
-    };
+/// Compares the rules of two ACLs at the heads where they may differ.
+fn compare_rules(review: Review<'_>, before: &Acl, after: &Acl, difference: &Difference<'_>) -> RuleChange {
+    let mut changed: Vec<&Grant> = Vec::new();
+    let mut lifts_denial = false;
+    for [old, new] in difference.grants() {
+        for (ones, others) in [(&old, &new), (&new, &old)] {
+            changed.extend(ones.iter().copied().filter(|one| !others.iter().any(|other| other.is_like(one))));
+        }
+        let is_kept =
+            |own: &Grant| new.iter().any(|one| one.capabilities.denies() && one.pattern == own.pattern);
+        lifts_denial |= old.iter().any(|own| own.capabilities.denies() && !is_kept(own));
+    }
+    RuleChange { gains: gained_by_rules(review, before, after, &changed), lifts_denial }
+}
 
+/// Describes the rights that the rules of `after` add. A decision can change only where one of the `changed`
+/// grants matches, which just one side has.
+fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl, changed: &[&Grant]) -> Vec<String> {
     // For a new user or role, the rights of the default policy are not worth reporting: every login gets
     // them.
-    let is_news = |grant: &Grant| {
-        !before.grants().is_empty() || grant.sources.iter().any(|source| &*source.policy != name::DEFAULT)
-    };
-    let allowing = after.grants().iter().filter(|grant| !grant.capabilities.denies() && is_news(grant));
-    let allowing: Vec<_> = allowing.map(|grant| (grant, PathSet::of(&grant.pattern))).collect();
+    let is_known = before.has_grants();
+    let is_news =
+        |grant: &Grant| is_known || grant.sources.iter().any(|source| &*source.policy != name::DEFAULT);
+
+    let heads: Vec<String> = changed.iter().map(|grant| grant.pattern.head()).collect();
+    let mut allowing = BTreeMap::<String, Vec<_>>::new();
+    for grant in after.grants_near(heads.iter().map(String::as_str)) {
+        if !grant.capabilities.denies() && is_news(grant) {
+            allowing.entry(grant.pattern.head()).or_default().push((grant, PathSet::of(&grant.pattern)));
+        }
+    }
 
     let mut rights = BTreeMap::new();
-    for changed in before
-        .grants()
-        .iter()
-        .chain(after.grants())
-        .filter(|grant| !(is_in(before, grant) && is_in(after, grant)))
-    {
+    for (changed, head) in changed.iter().zip(&heads) {
+        // Two patterns have paths in common only if the head of one begins with the head of the other.
+        let shorter = (0..head.len()).filter_map(|length| allowing.get(head.get(..length)?));
+        let longer = allowing.range(head.clone()..).take_while(|(other, _)| other.starts_with(head.as_str()));
         let changed_paths = PathSet::of(&changed.pattern);
-        for (grant, paths) in &allowing {
+        for (grant, paths) in shorter.chain(longer.map(|(_, grants)| grants)).flatten() {
             let Some(paths) = paths.intersection(&changed_paths) else { continue };
             let mut change = change_at(before, after, &paths);
             change.gains.extend(change.conditions_change.then_some("other conditions"));
@@ -269,14 +306,6 @@ fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl) -> Vec<String>
         }
     }
     rights.into_values().collect()
-}
-
-/// Whether `one` denies a pattern that `other` does not.
-fn has_denial_beyond(one: &Acl, other: &Acl) -> bool {
-    fn denials(acl: &Acl) -> impl Iterator<Item = &Grant> {
-        acl.grants().iter().filter(|grant| grant.capabilities.denies())
-    }
-    denials(one).any(|own| !denials(other).any(|theirs| theirs.pattern == own.pattern))
 }
 
 /// Whether `one` has a statement with this effect that `other` lacks.

@@ -17,7 +17,7 @@ use super::Review;
 use super::policy_set::{Memo, PolicySet};
 use super::preview::{Keys, Preview};
 use super::principal::{Entities, Principal, PrincipalKind, of_group, of_subject};
-use crate::identity::{self, ResolvedEntity};
+use crate::identity::{self, Resolver};
 use crate::policy::{Acl, Right};
 use crate::token::live::{self, LiveToken};
 use crate::token::{Identified, token_key};
@@ -196,23 +196,24 @@ fn find(
     // For each mount's accessor, the key of a role that many can log in with. Groups and entities count only
     // through such a role. The other users and roles are judged together with their own entities and groups.
     let mut shared_roles = BTreeMap::new();
+    let resolver = Resolver::new(ctx.view, barrier);
     for (mount, method) in review.login_mounts() {
         method.each_subject(ctx, mount, &mut |subject| {
             if subject.alias.is_none() {
                 shared_roles.insert(mount.accessor(), preview.position());
             }
-            judge(of_subject(ctx, PrincipalKind::Role, mount, subject)?, None)
+            judge(of_subject(ctx, &resolver, PrincipalKind::Role, mount, subject)?, None)
         })?;
     }
     if !shared_roles.is_empty() {
         let role_for = |alias: &identity::Alias| shared_roles.get(alias.mount_accessor.as_str()).cloned();
         identity::each_group(ctx, |group| match group.alias.as_ref().and_then(role_for) {
-            Some(role) => judge(of_group(ctx, group)?, Some(role)),
+            Some(role) => judge(of_group(&resolver, group)?, Some(role)),
             None => Ok(()),
         })?;
         identity::each_entity(ctx, |entity| {
             let Some(role) = entity.aliases.iter().find_map(role_for) else { return Ok(()) };
-            let resolved = ResolvedEntity::load(ctx.view, barrier, &entity.id)?;
+            let resolved = resolver.load(&entity.id)?;
             resolved.map_or(Ok(()), |resolved| judge(Principal::of_entity(resolved), Some(role)))
         })?;
     }

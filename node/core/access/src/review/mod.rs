@@ -21,6 +21,7 @@ use conclave_api::policy::ExplainedRule;
 use conclave_api::review::CitedRule;
 use conclave_kernel::{Mount, MountTable, Operation};
 
+pub use self::policy_set::PolicySet;
 use crate::method::{LoginMethod, LoginMethods};
 use crate::policy::explain::owned;
 use crate::policy::iam::Cited;

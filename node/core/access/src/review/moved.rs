@@ -1,7 +1,8 @@
 //! Finds whose rights change when a folder moves: rules for the old path no longer apply to it, and rules for
 //! the new path do.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, View};
@@ -10,8 +11,9 @@ use super::Review;
 use super::gains::{describe, holder_of};
 use super::policy_set::{Memo, PolicySet};
 use super::principal::{Principal, PrincipalKind};
-use super::who::{may_matter, would_grant};
-use crate::policy::{Caller, Policy, Right, Scope, store};
+use super::who::{rule_may_matter, would_grant};
+use crate::memory::Meter;
+use crate::policy::{Caller, CompiledPolicy, Named, Policy, Right, Rule, Scope, name, store};
 
 /// Maximum number of differences that a report names.
 const NAMED_MAX: usize = 10;
@@ -19,22 +21,101 @@ const NAMED_MAX: usize = 10;
 /// One request at its old path in the old state, and at its new path in the new one.
 pub type MovedRequest = [(Right, Scope); 2];
 
-/// Returns the paths that rules name below these folders, each with a leading slash. The rules may be meant
+/// Returns the paths that rules name below each of these folders, with a leading slash. The rules may be meant
 /// for secrets that do not exist yet.
-pub fn named_suffixes(ctx: &Context<'_>, folders: &[String]) -> Result<BTreeSet<String>, Error> {
-    let mut suffixes = BTreeSet::new();
+pub fn named_suffixes(
+    ctx: &Context<'_>,
+    folders: &[String],
+) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    let mut suffixes = BTreeMap::<String, BTreeSet<String>>::new();
     for name in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
         let Some(named) = store::named(ctx.view, ctx.barrier, &name)? else { continue };
         for pattern in named.policy.rules.iter().map(|rule| rule.path.text()) {
             for folder in folders {
                 let mut segments = pattern.split('/');
                 if folder.split('/').all(|own| segments.next().is_some_and(|its| its == own || its == "+")) {
-                    suffixes.insert(segments.flat_map(|segment| ["/", segment]).collect());
+                    let suffix = segments.flat_map(|segment| ["/", segment]).collect();
+                    suffixes.entry(folder.clone()).or_default().insert(suffix);
                 }
             }
         }
     }
     Ok(suffixes)
+}
+
+/// Cuts policies down to the rules that concern some paths. Most policies are then equal, so that their holders
+/// need to be judged only once.
+struct Excerpts<'a> {
+    /// The paths, in lower case.
+    paths: &'a [String],
+    known: Vec<(Policy, Arc<CompiledPolicy>)>,
+}
+
+impl Excerpts<'_> {
+    /// Loads a policy, and puts its excerpt into `set`.
+    fn add(&mut self, ctx: &Context<'_>, name: &str, set: &mut PolicySet) -> Result<(), Error> {
+        let Some(named) = store::named(ctx.view, ctx.barrier, name)? else { return Ok(()) };
+        if name == name::ROOT {
+            set.insert(&named);
+            return Ok(());
+        }
+
+        // A denial of another path may apply too, such as one of a former name.
+        let Policy { rules, only_paths, document } = &*named.policy;
+        let concerned =
+            rules.iter().filter(|rule| rule.capabilities.denies() || rule_may_matter(rule, self.paths));
+        let excerpt = Policy {
+            rules: concerned.map(|rule| Rule { line: 0, comment: None, ..rule.clone() }).collect(),
+            only_paths: only_paths.clone(),
+            document: document.clone(),
+        };
+
+        let mut known = self.known.iter();
+        if let Some((_, equal)) =
+            known.find(|(other, one)| *other == excerpt && one.expires_ms == named.expires_ms)
+        {
+            set.substitute(&named, Arc::clone(equal));
+            return Ok(());
+        }
+
+        let stand_in = Named {
+            name: format!("excerpt-{}", self.known.len()).into(),
+            policy: Arc::new(excerpt.clone()),
+            expires_ms: named.expires_ms,
+        };
+        let compiled = Arc::new(CompiledPolicy::new(&stand_in, &Meter::default()));
+        set.substitute(&named, Arc::clone(&compiled));
+        self.known.push((excerpt, compiled));
+        Ok(())
+    }
+}
+
+/// Returns the policies that concern `paths`, in the state of `ctx` and in `after`.
+fn concerned_policies(
+    ctx: &mut Context<'_>,
+    after: &dyn View,
+    paths: &[String],
+) -> Result<[PolicySet; 2], Error> {
+    let mut excerpts = Excerpts { paths, known: Vec::new() };
+    let mut old = PolicySet::default();
+    let mut names = store::names(ctx.view, ctx.barrier, ctx.now_ms)?;
+    for name in &names {
+        excerpts.add(ctx, name, &mut old)?;
+    }
+
+    // Only the policies that the move writes are parsed a second time.
+    let before = ctx.view;
+    let later = Context { view: after, rng: &mut *ctx.rng, ..*ctx };
+    let mut new = old.clone();
+    names.extend(store::names(after, later.barrier, later.now_ms)?);
+    for name in BTreeSet::from_iter(names) {
+        let key = store::key(later.barrier, &name);
+        if before.stamp(&key)? != after.stamp(&key)? {
+            new.remove(&name);
+            excerpts.add(&later, &name, &mut new)?;
+        }
+    }
+    Ok([old, new])
 }
 
 /// Describes whose access to these requests differs after the move, with the differences of policies first.
@@ -47,10 +128,8 @@ pub fn differences(
 ) -> Result<Vec<String>, Error> {
     let paths = BTreeSet::from_iter(requests.iter().flatten().map(|(right, _)| right.path.to_lowercase()));
     let paths = Vec::from_iter(paths);
-    let matters = |policy: &Policy| policy.document.is_some() || may_matter(policy, &paths);
-    let new = PolicySet::load(&Context { view: after, rng: &mut *ctx.rng, ..*ctx }, matters)?;
+    let [old, new] = concerned_policies(ctx, after, &paths)?;
     let ctx = &*ctx;
-    let old = PolicySet::load(ctx, matters)?;
 
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut questions = requests.iter().flatten().filter_map(|(_, scope)| scope.question());
@@ -62,7 +141,7 @@ pub fn differences(
         if found.len() > NAMED_MAX {
             return Ok(());
         }
-        let mut fingerprint = old.fingerprint(&principal) + &new.fingerprint(&principal);
+        let mut fingerprint = old.fingerprint(&principal) + "," + &new.fingerprint(&principal);
         if has_statements {
             fingerprint += &principal.profile(ctx, review.mounts, &settings)?.fingerprint();
         }

@@ -102,7 +102,9 @@ impl<'a> Person<'a> {
             let before = users.len();
             method.each_subject(ctx, mount, &mut |subject: LoginSubject| {
                 if subject.alias.as_ref().is_some_and(|(alias, _)| wanted.contains(&alias.to_lowercase())) {
-                    let principal = principal::of_subject(ctx, PrincipalKind::User, mount, subject)?;
+                    let resolver = identity::Resolver::new(ctx.view, ctx.barrier);
+                    let principal =
+                        principal::of_subject(ctx, &resolver, PrincipalKind::User, mount, subject)?;
                     users.push(User { mount, method, principal });
                 }
                 Ok(())

@@ -78,14 +78,14 @@ pub fn further_lifted_denial(own: &Acl, accepted: &Acl, added: &Acl) -> Option<S
         grant.sources.iter().any(|source| source.capabilities.denies() && &*source.policy != name::DEFAULT)
     };
     let opened_by = |rules: &Acl, denial: &Grant| {
-        rules.grants().iter().filter(|grant| !grant.capabilities.denies()).find_map(|grant| {
+        let head = denial.pattern.head();
+        rules.grants_near([head.as_str()]).filter(|grant| !grant.capabilities.denies()).find_map(|grant| {
             let paths = PathSet::of(&denial.pattern).intersection(&PathSet::of(&grant.pattern))?;
             let deciding = own.find(&paths.example(), Operation::Read).filter(denies)?;
             grant.outranks(deciding).then(|| paths.text())
         })
     };
-    own.grants()
-        .iter()
+    own.denials()
         .filter(denies)
         .find_map(|denial| opened_by(added, denial).filter(|_| opened_by(accepted, denial).is_none()))
 }
@@ -125,7 +125,7 @@ mod tests {
         ] {
             let acls =
                 [one, other].map(|path| acl(&[&format!("path {path:?} {{ capabilities = [\"read\"] }}")]));
-            let [left, right] = acls.each_ref().map(|acl| PathSet::of(&acl.grants()[0].pattern));
+            let [left, right] = acls.each_ref().map(|acl| PathSet::of(&acl.grants().next().unwrap().pattern));
             for common in [left.intersection(&right), right.intersection(&left)] {
                 assert_eq!(common.as_ref().map(PathSet::text).as_deref(), expected, "{one} {other}");
                 let matches = |set: &PathSet<'_>| {

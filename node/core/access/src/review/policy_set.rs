@@ -1,28 +1,36 @@
 //! Compiles the rights of many principals. Most of them have the same policies, so each combination is judged once.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Context, Error, MountTable};
+use conclave_kernel::{Barrier, Context, Error, MountTable, View};
 
 use super::principal::Principal;
-use crate::policy::{Acl, Caller, Named, Policy, Subject, name, store};
+use crate::memory::Meter;
+use crate::policy::acl::{TimedPolicy, check_size};
+use crate::policy::{Acl, Caller, CompiledPolicy, Named, Policy, RuleIndex, Subject, name, store};
 
 /// Maximum number of results that a `Memo` keeps.
 const REMEMBERED_MAX: usize = 20_000;
 
-/// The parsed policies that matter to a question, by name, each with whether it depends on the caller.
+/// The compiled policies that matter to a question.
 #[derive(Clone, Default)]
-pub(super) struct PolicySet(HashMap<String, (Named, bool)>);
+pub struct PolicySet {
+    compiled: HashMap<String, Arc<CompiledPolicy>>,
+    /// The counted rules of each policy. Those that do not matter otherwise still count for a caller's limits.
+    sizes: HashMap<String, usize>,
+}
 
 impl PolicySet {
     pub(super) fn load(ctx: &Context<'_>, matters: impl Fn(&Policy) -> bool) -> Result<Self, Error> {
-        let mut set = Self(HashMap::new());
+        let mut set = Self::default();
         for name in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
-            let named = store::named(ctx.view, ctx.barrier, &name)?;
-            if let Some(named) = named.filter(|named| name == name::ROOT || matters(&named.policy)) {
-                set.insert(named);
+            let Some(named) = store::named(ctx.view, ctx.barrier, &name)? else { continue };
+            if name == name::ROOT || matters(&named.policy) {
+                set.insert(&named);
+            } else {
+                set.sizes.insert(name, named.counted_rules());
             }
         }
         Ok(set)
@@ -31,42 +39,93 @@ impl PolicySet {
     /// Loads the policies of `principal` on demand, for a question that may end long before it has needed all
     /// policies.
     pub(super) fn add_of(&mut self, ctx: &Context<'_>, principal: &Principal) -> Result<(), Error> {
-        for name in principal.policies() {
-            if !self.0.contains_key(name)
-                && let Some(named) = store::named(ctx.view, ctx.barrier, name)?
+        self.add(ctx.view, ctx.barrier, principal.policies())
+    }
+
+    /// Loads those of the named policies that the set lacks.
+    pub(super) fn add<'n>(
+        &mut self,
+        view: &dyn View,
+        barrier: &Barrier,
+        names: impl IntoIterator<Item = &'n str>,
+    ) -> Result<(), Error> {
+        for name in names {
+            if !self.compiled.contains_key(name)
+                && let Some(named) = store::named(view, barrier, name)?
             {
-                self.insert(named);
+                self.insert(&named);
             }
         }
         Ok(())
     }
 
-    pub(super) fn insert(&mut self, named: Named) {
-        let is_templated = named.policy.is_templated();
-        self.0.insert(named.name.to_string(), (named, is_templated));
+    pub(super) fn insert(&mut self, named: &Named) {
+        self.sizes.insert(named.name.to_string(), named.counted_rules());
+        self.compiled.insert(named.name.to_string(), Arc::new(CompiledPolicy::new(named, &Meter::default())));
+    }
+
+    /// Lets `stand_in` take the place of a policy. Principals with the same stand-ins have the same fingerprint.
+    pub(super) fn substitute(&mut self, named: &Named, stand_in: Arc<CompiledPolicy>) {
+        self.sizes.insert(named.name.to_string(), named.counted_rules());
+        self.compiled.insert(named.name.to_string(), stand_in);
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        self.sizes.remove(name);
+        self.compiled.remove(name);
     }
 
     pub(super) fn has_statements(&self) -> bool {
-        self.0.values().any(|(named, _)| named.policy.document.is_some())
+        self.compiled.values().any(|policy| policy.varying.document.is_some())
+    }
+
+    /// Like [`Acl::compile`], for policies by their names. Each policy is parsed once, so a set must be used
+    /// on one view only.
+    pub fn acl(&mut self, ctx: &Context<'_>, names: &[&str], subject: &Subject) -> Result<Acl, Error> {
+        self.add(ctx.view, ctx.barrier, names.iter().copied())?;
+        Acl::new(self.index(names.iter().copied()), &[], subject, ctx.now_ms)
+    }
+
+    /// Returns the compiled policies for these names, each once.
+    fn distinct<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Vec<Arc<CompiledPolicy>> {
+        let mut held: Vec<_> =
+            names.into_iter().filter_map(|name| self.compiled.get(name).cloned()).collect();
+        held.sort_by(|one, other| one.name.cmp(&other.name));
+        held.dedup_by(|one, other| one.name == other.name);
+        held
+    }
+
+    fn index<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<RuleIndex> {
+        Arc::new(RuleIndex::new(self.distinct(names), &Meter::default()))
     }
 
     /// Compiles the ACL of a principal. One with more policies or rules than a caller may have is refused
     /// everywhere, so it gets no rights.
     pub(super) fn compile(&self, principal: &Principal, now_ms: u64) -> Acl {
-        let held = principal.policies().into_iter().filter_map(|name| Some(self.0.get(name)?.0.clone()));
+        let names = principal.policies();
+        if self.are_too_many(&names) {
+            return Acl::default();
+        }
+
         let nobody = Subject::default();
         let subject = principal.identity.as_ref().map_or(&nobody, |identity| &identity.subject);
-        Acl::compile(&held.chain(self.timed(principal)).collect::<Vec<_>>(), subject, now_ms)
-            .unwrap_or_default()
+        let timed: Vec<_> = self.timed(principal).collect();
+        Acl::new(self.index(names), &timed, subject, now_ms).unwrap_or_default()
+    }
+
+    /// Whether these policies exceed the limits of a caller, including those that do not matter otherwise.
+    fn are_too_many(&self, names: &BTreeSet<&str>) -> bool {
+        let rules: Vec<usize> = names.iter().filter_map(|name| self.sizes.get(*name).copied()).collect();
+        check_size(rules.len(), rules.iter().sum()).is_err()
     }
 
     /// Returns the policies that the principal has for a limited time. A root token has no other policy than
     /// `root`.
-    fn timed<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = Named> + 'a {
+    fn timed<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = TimedPolicy> + 'a {
         let timed = principal.identity.iter().flat_map(|identity| &identity.timed);
         timed
             .filter(|_| !principal.policies().contains(name::ROOT))
-            .filter_map(|access| Some(access.limit(self.0.get(&access.policy)?.0.clone())))
+            .filter_map(|access| Some((Arc::clone(self.compiled.get(&access.policy)?), access.ends_ms)))
     }
 
     /// Like [`PolicySet::compile`], with the facts about the principal that statements can test.
@@ -82,10 +141,15 @@ impl PolicySet {
 
     /// Returns a text that is equal for principals to whom rules give the same rights.
     pub(super) fn fingerprint(&self, principal: &Principal) -> String {
+        let names = principal.policies();
+        if self.are_too_many(&names) {
+            return "too many,".to_owned();
+        }
+
         let (mut fingerprint, mut is_templated) = (String::new(), false);
-        for (named, has_templates) in principal.policies().into_iter().filter_map(|name| self.0.get(name)) {
-            fingerprint.extend([&*named.name, "\n"]);
-            is_templated |= has_templates;
+        for policy in self.distinct(names) {
+            fingerprint.extend([&*policy.name, "\n"]);
+            is_templated |= policy.varying.is_templated();
         }
 
         // Templates and timed access make the rights depend on who the principal is.

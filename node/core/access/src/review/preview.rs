@@ -71,6 +71,10 @@ impl View for Preview<'_> {
         self.view.format()
     }
 
+    fn is_consistent(&self) -> bool {
+        self.view.is_consistent()
+    }
+
     fn clock_jump(&self) -> ClockJump {
         self.view.clock_jump()
     }

@@ -10,9 +10,9 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 
 use super::{GROUPS, Review};
-use crate::identity::{self, Alias, Entity, Group, ResolvedEntity, TOKEN_MOUNT_PATH};
+use crate::identity::{self, Alias, Entity, Group, ResolvedEntity, Resolver, TOKEN_MOUNT_PATH};
 use crate::login::policies_of;
-use crate::method::LoginSubject;
+use crate::method::{LoginMethod, LoginSubject};
 use crate::policy::iam::{Origin, Profile};
 use crate::policy::{name, store};
 use crate::token::live::{self, LiveToken};
@@ -191,6 +191,7 @@ impl Review<'_> {
             kinds.contains(&kind) && may_list
         };
 
+        let resolver = Resolver::new(ctx.view, ctx.barrier);
         for (mount, method) in self.login_mounts() {
             let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
             let may_list = |folder: &str| self.may_list(&format!("{}{folder}/", mount.path()));
@@ -199,8 +200,10 @@ impl Review<'_> {
                 method.group_folder().is_some_and(|folder| is_shown(PrincipalKind::Group, may_list(folder)));
             if shows_own || shows_groups {
                 method.each_subject(ctx, mount, &mut |subject| match subject.is_group {
-                    true if shows_groups => visit(of_subject(ctx, PrincipalKind::Group, mount, subject)?),
-                    false if shows_own => visit(of_subject(ctx, kind, mount, subject)?),
+                    true if shows_groups => {
+                        visit(of_subject(ctx, &resolver, PrincipalKind::Group, mount, subject)?)
+                    }
+                    false if shows_own => visit(of_subject(ctx, &resolver, kind, mount, subject)?),
                     _ => Ok(()),
                 })?;
             }
@@ -210,12 +213,11 @@ impl Review<'_> {
             stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role| visit(of_token_role(role)))?;
         }
         if is_shown(PrincipalKind::Group, self.may_list(GROUPS)) {
-            identity::each_group(ctx, |group| visit(of_group(ctx, group)?))?;
+            identity::each_group(ctx, |group| visit(of_group(&resolver, group)?))?;
         }
         if is_shown(PrincipalKind::Entity, self.may_list("identity/entity/name/")) {
             identity::each_entity(ctx, |entity| {
-                let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, &entity.id)?;
-                resolved.map(Principal::of_entity).map_or(Ok(()), &mut *visit)
+                resolver.load(&entity.id)?.map(Principal::of_entity).map_or(Ok(()), &mut *visit)
             })?;
         }
         if is_shown(PrincipalKind::Token, self.may_list_tokens()) {
@@ -267,6 +269,17 @@ impl Review<'_> {
         identity: &Arc<ResolvedEntity>,
         warnings: &mut Vec<String>,
     ) -> Result<Vec<Principal>, Error> {
+        self.logins_among(ctx, &mut Subjects::default(), identity, warnings)
+    }
+
+    /// Like [`Self::logins_of`], for one of many entities on the same view.
+    pub fn logins_among(
+        &self,
+        ctx: &Context<'_>,
+        subjects: &mut Subjects,
+        identity: &Arc<ResolvedEntity>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Principal>, Error> {
         let mut logins = Vec::new();
         for (mount, method, alias) in self.login_mounts().flat_map(|(mount, method)| {
             identity.entity.aliases_at(mount.accessor()).map(move |alias| (mount, method, alias))
@@ -274,16 +287,12 @@ impl Review<'_> {
             let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
             let used = roles_of(alias);
             let before = logins.len();
-            method.each_subject(ctx, mount, &mut |subject| {
-                let is_own = |(name, _): &(String, _)| name.eq_ignore_ascii_case(&alias.name);
-                if used.contains(&subject.name) || subject.alias.as_ref().is_some_and(is_own) {
-                    logins.push(Principal {
-                        identity: Some(Arc::clone(identity)),
-                        ..of_subject(ctx, kind, mount, subject)?
-                    });
-                }
-                Ok(())
-            })?;
+            for subject in subjects.of_alias(ctx, mount, method, alias)? {
+                logins.push(Principal {
+                    identity: Some(Arc::clone(identity)),
+                    ..of_login(kind, mount, subject)
+                });
+            }
 
             if logins.len() - before < used.len().max(1) || used.len() >= identity::login::ROLES_MAX {
                 warnings.push(format!(
@@ -341,6 +350,35 @@ impl Review<'_> {
     }
 }
 
+/// Caches the users and roles of login mounts, by the mount's UUID, so that each mount is read only once.
+#[derive(Default)]
+pub struct Subjects(HashMap<String, Vec<LoginSubject>>);
+
+impl Subjects {
+    /// Returns the user of an alias, or the roles that it has logged in with.
+    fn of_alias(
+        &mut self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        method: &dyn LoginMethod,
+        alias: &Alias,
+    ) -> Result<Vec<&LoginSubject>, Error> {
+        if !self.0.contains_key(mount.uuid()) {
+            let mut all = Vec::new();
+            method.each_subject(ctx, mount, &mut |subject| {
+                all.push(subject);
+                Ok(())
+            })?;
+            self.0.insert(mount.uuid().to_owned(), all);
+        }
+
+        let used = roles_of(alias);
+        let is_own = |(name, _): &(String, _)| name.eq_ignore_ascii_case(&alias.name);
+        let all = self.0[mount.uuid()].iter();
+        Ok(all.filter(|one| used.contains(&one.name) || one.alias.as_ref().is_some_and(is_own)).collect())
+    }
+}
+
 /// Caches the entities of tokens, since many tokens have the same one.
 #[derive(Default)]
 pub(super) struct Entities(HashMap<String, Option<Arc<ResolvedEntity>>>);
@@ -373,9 +411,9 @@ fn new_entity() -> Entity {
 }
 
 /// Builds the principal of a group, with the rights that it gives a member.
-pub(super) fn of_group(ctx: &Context<'_>, group: Group) -> Result<Principal, Error> {
+pub(super) fn of_group(resolver: &Resolver<'_>, group: Group) -> Result<Principal, Error> {
     let member = Entity { group_ids: vec![group.id], ..new_entity() };
-    let mut resolved = ResolvedEntity::after_login(ctx.view, ctx.barrier, member)?;
+    let mut resolved = resolver.after_login(member)?;
     resolved.subject.entity = None;
     let own = Principal::new(PrincipalKind::Group, group.name, group.policies);
     Ok(Principal { identity: Some(Arc::new(resolved)), ..own })
@@ -384,10 +422,12 @@ pub(super) fn of_group(ctx: &Context<'_>, group: Group) -> Result<Principal, Err
 /// Builds the principal of a user or role, with the rights that its next login would get.
 pub(super) fn of_subject(
     ctx: &Context<'_>,
+    resolver: &Resolver<'_>,
     kind: PrincipalKind,
     mount: &Mount,
     subject: LoginSubject,
 ) -> Result<Principal, Error> {
+    let login = of_login(kind, mount, &subject);
     let identity = match subject.alias {
         None => None,
         Some((alias, metadata)) => {
@@ -404,18 +444,17 @@ pub(super) fn of_subject(
             if let Some(own) = entity.alias_mut(mount.accessor(), &alias) {
                 own.metadata.extend(metadata);
             }
-            Some(Arc::new(ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?))
+            Some(Arc::new(resolver.after_login(entity)?))
         }
     };
+    Ok(Principal { identity, ..login })
+}
 
+/// Builds the principal of a user or role, without an entity.
+fn of_login(kind: PrincipalKind, mount: &Mount, subject: &LoginSubject) -> Principal {
     // Logins of a user or role that names `root` are refused.
-    let own = Principal::new(kind, subject.name, policies_of(&subject.params).unwrap_or_default());
-    Ok(Principal {
-        mount: mount.path().to_owned(),
-        identity,
-        trusted_until_ms: subject.trusted_until_ms,
-        ..own
-    })
+    let own = Principal::new(kind, subject.name.clone(), policies_of(&subject.params).unwrap_or_default());
+    Principal { mount: mount.path().to_owned(), trusted_until_ms: subject.trusted_until_ms, ..own }
 }
 
 /// Builds the principal of a token role, with the policies that its tokens get unless their creator chooses

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use super::policy_set::{Memo, PolicySet};
 use super::{Review, owned};
 use crate::policy::iam::{Effect, Profile, Truth};
-use crate::policy::{Caller, Capability, Policy, Right, Scope, Source, shared_key};
+use crate::policy::{Caller, Capability, Policy, Right, Rule, Scope, Source, shared_key};
 
 /// One way to act on a path, with the verb that reports use for it. Several probes may have the same verb.
 pub struct Probe {
@@ -69,14 +69,15 @@ pub fn answer(
 /// Whether a rule of the policy may match one of the paths, whatever its templates stand for. Only a rule
 /// that matches can change a decision.
 pub(super) fn may_matter(policy: &Policy, paths: &[String]) -> bool {
-    policy.rules.iter().any(|rule| {
-        let text = rule.path.text();
-        let text = shared_key::split(text).map_or(text, |(secret, _)| secret);
-        let text = shared_key::inherited_path(text).unwrap_or(text);
-        let head =
-            text[..text.find(['+', '*', '{']).unwrap_or(text.len())].trim_end_matches('/').to_lowercase();
-        paths.iter().any(|path| path.starts_with(&head))
-    })
+    policy.rules.iter().any(|rule| rule_may_matter(rule, paths))
+}
+
+pub(super) fn rule_may_matter(rule: &Rule, paths: &[String]) -> bool {
+    let text = rule.path.text();
+    let text = shared_key::split(text).map_or(text, |(secret, _)| secret);
+    let text = shared_key::inherited_path(text).unwrap_or(text);
+    let head = text[..text.find(['+', '*', '{']).unwrap_or(text.len())].trim_end_matches('/').to_lowercase();
+    paths.iter().any(|path| path.starts_with(&head))
 }
 
 /// Reports what one caller may do, and by which rules and statements; `None`: none of them grants or denies

@@ -1,19 +1,32 @@
-//! Caches compiled ACLs: the combined rights of a token's own policies and those of its entity. An
-//! entry is valid as long as the revisions of all records that it was compiled from.
+//! Caches compiled ACLs: the combined rights of a token's own policies and those of its entity.
+//!
+//! ```text
+//! policy       compiled once for each revision of its record
+//! combination  the index of the rules of some policies, shared by all callers who have just these
+//! caller       a combination, with the rules that depend on the entity or on the time
+//! ```
+//!
+//! While no policy changes, a request checks one revision: that of the policies' epoch. After a change, each
+//! combination checks the revisions of its own policies once, and keeps what has not changed.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::{Barrier, Context, Error, View};
 use conclave_proto::log::Precondition;
 use quick_cache::Equivalent;
-use quick_cache::sync::Cache;
+use sha2::{Digest as _, Sha256};
 
 use super::entry::TokenEntry;
 use crate::identity::ResolvedEntity;
-use crate::policy::name::HELD_BACK;
-use crate::policy::{Acl, CALLER_RULES_MAX, Named, RULES_MAX, Subject, store as policies};
+use crate::memory::{ByteCache, Meter, text_bytes};
+use crate::policy::acl::TimedPolicy;
+use crate::policy::name::{HELD_BACK, is_counted};
+use crate::policy::{
+    Acl, CALLER_RULES_MAX, CompiledPolicy, RULES_MAX, RuleIndex, Subject, store as policies,
+};
 
 /// How long a caller with too many rules is refused before they are counted again: a policy may
 /// have expired.
@@ -22,8 +35,15 @@ const REFUSED_MS: u64 = 10_000;
 /// Recently used ACLs and policies.
 pub struct AclCache {
     /// Keyed by the names of the token's own policies and the ID of its entity.
-    acls: Cache<(Vec<String>, String), Arc<Compiled>>,
-    policies: Cache<String, Parsed>,
+    callers: ByteCache<(Vec<String>, String), Arc<CallerAcl>>,
+    /// Keyed by the hash of the policies' names.
+    combinations: ByteCache<[u8; 32], Arc<Combination>>,
+    policies: ByteCache<String, Arc<LoadedPolicy>>,
+    /// The memory of all compiled policies and indexes. Callers and combinations keep these alive.
+    shared: Meter,
+    shared_bytes_max: usize,
+    /// The size of `shared` at which all callers and combinations are dropped.
+    clear_at_bytes: AtomicUsize,
 }
 
 /// A key of the cached ACLs, borrowed.
@@ -36,20 +56,19 @@ impl Equivalent<(Vec<String>, String)> for Holder<'_> {
     }
 }
 
-struct Compiled {
+struct CallerAcl {
     /// The epoch of all policies: see [`policies::epoch_key`].
     epoch: u64,
-    /// The resolved entity that it was compiled for: another revision of the entity may differ.
-    resolved: Option<Arc<ResolvedEntity>>,
+    /// The resolved entity that the ACL was compiled for: another revision of the entity may differ.
+    resolved: Option<Weak<ResolvedEntity>>,
     /// The ACL was compiled while a clock jump was pending. It lacks the rules that have expired by the
     /// jumped clocks, which may still be set back.
     is_of_clock_jump: bool,
-    /// The ACL, or the error message and the time until which that is cached. Errors are cached because
-    /// compiling again would cost as much as the first time.
+    /// The ACL, or the error message and the time until which that is cached.
     acl: Result<Arc<Acl>, (String, u64)>,
 }
 
-impl Compiled {
+impl CallerAcl {
     /// Whether this entry is still valid: the policies and the entity are unchanged, and nothing has expired.
     fn holds(&self, epoch: u64, resolved: Option<&Arc<ResolvedEntity>>, now_ms: u64) -> bool {
         let ends_ms = match &self.acl {
@@ -57,7 +76,7 @@ impl Compiled {
             Err((_, ends_ms)) => Some(*ends_ms),
         };
         (self.epoch == epoch || planted::is(Bug::PolicyRemembered))
-            && ResolvedEntity::is_same(self.resolved.as_ref(), resolved)
+            && self.resolved.as_ref().map(Weak::as_ptr) == resolved.map(Arc::as_ptr)
             && ends_ms.is_none_or(|ends_ms| now_ms < ends_ms)
     }
 
@@ -66,15 +85,41 @@ impl Compiled {
     }
 }
 
-#[derive(Clone)]
-struct Parsed {
+struct Combination {
+    /// The epoch in which all policies had these revisions.
     epoch: u64,
-    named: Option<Named>,
+    /// One entry for each name, in the order of the names.
+    policies: Vec<Arc<LoadedPolicy>>,
+    index: Arc<RuleIndex>,
+}
+
+/// One revision of a policy's record.
+struct LoadedPolicy {
+    key: Vec<u8>,
+    /// The revision, or 0 if there is no record.
+    revision: u64,
+    compiled: Option<Arc<CompiledPolicy>>,
+}
+
+impl LoadedPolicy {
+    fn is_current(&self, view: &dyn View) -> Result<bool, Error> {
+        Ok(view.stamp(&self.key)?.map_or(0, |stamp| stamp.revision) == self.revision)
+    }
 }
 
 impl AclCache {
-    pub fn new(capacity: usize) -> Self {
-        Self { acls: Cache::new(capacity), policies: Cache::new(capacity) }
+    /// Creates a cache that takes about `bytes` of memory at most, unless one caller's rules need more.
+    pub fn new(bytes: usize) -> Self {
+        let twelfth = bytes / 12;
+        Self {
+            callers: ByteCache::new(2 * twelfth),
+            combinations: ByteCache::new(twelfth / 2),
+            // The policies in this cache are a part of `shared`.
+            policies: ByteCache::new(6 * twelfth),
+            shared: Meter::default(),
+            shared_bytes_max: 9 * twelfth,
+            clear_at_bytes: AtomicUsize::new(9 * twelfth),
+        }
     }
 
     /// Returns the ACL for a token's `own` policies and its entity, and the precondition that no policy has
@@ -91,51 +136,125 @@ impl AclCache {
         let epoch = view.stamp(&epoch_key)?.map_or(0, |stamp| stamp.revision);
         let precondition = Precondition { key: epoch_key.into(), revision: epoch };
 
+        // Indexes grow with use, so the memory is also checked when nothing is added.
+        self.make_room();
         let key = Holder(own, resolved.map_or("", |resolved| &resolved.entity.id));
         let jump = view.clock_jump();
         let now_ms = now_ms.saturating_add(jump.ahead_ms);
-        if let Some(cached) = self.acls.get(&key)
+        if let Some(cached) = self.callers.get(&key)
             && cached.is_of_clock_jump == jump.is_pending()
             && cached.holds(epoch, resolved, now_ms)
         {
             return Ok((cached.acl()?, precondition));
         }
 
-        let held = held(view, barrier, own, resolved.map(Arc::as_ref), |name| {
-            self.policy(view, barrier, epoch, name)
+        let entity = resolved.map(Arc::as_ref);
+        let index = self.index(view, barrier, epoch, &held_names(own, entity)?)?;
+        let timed = timed_policies(view, barrier, entity, |name| {
+            Ok(self.policy(view, barrier, name)?.compiled.clone())
         })?;
-        let acl = match compile(&held, resolved.map(Arc::as_ref), now_ms) {
+        let acl = match compile(index, &timed, entity, now_ms) {
             Err(Error::Invalid(why)) => Err((why, now_ms.saturating_add(REFUSED_MS))),
             acl => Ok(Arc::new(acl?)),
         };
 
-        let compiled = Arc::new(Compiled {
+        let bytes = text_bytes(own) + acl.as_ref().map_or(0, |acl| acl.own_bytes());
+        let compiled = Arc::new(CallerAcl {
             epoch,
-            resolved: resolved.cloned(),
+            resolved: resolved.map(Arc::downgrade),
             is_of_clock_jump: jump.is_pending(),
             acl,
         });
-        self.acls.insert((own.to_vec(), key.1.to_owned()), Arc::clone(&compiled));
+        // A view that has changed meanwhile may have shown a new epoch together with an old policy.
+        if view.is_consistent() {
+            self.callers.insert((own.to_vec(), key.1.to_owned()), Arc::clone(&compiled), bytes);
+        }
         Ok((compiled.acl()?, precondition))
     }
 
-    /// Returns the parsed policy with this name, from the cache if no policy has changed since it was parsed.
-    fn policy(
+    /// Returns the index of the rules of the policies with these names.
+    fn index(
         &self,
         view: &dyn View,
         barrier: &Barrier,
         epoch: u64,
-        name: &str,
-    ) -> Result<Option<Named>, Error> {
-        if let Some(cached) = self.policies.get(name)
+        names: &BTreeSet<&str>,
+    ) -> Result<Arc<RuleIndex>, Error> {
+        let key = hash_of(names);
+        let cached = self.combinations.get(&key);
+        if let Some(cached) = &cached
             && cached.epoch == epoch
         {
-            return Ok(cached.named);
+            return Ok(Arc::clone(&cached.index));
         }
-        let named = policies::named(view, barrier, name)?;
-        self.policies.insert(name.to_owned(), Parsed { epoch, named: named.clone() });
-        Ok(named)
+
+        // Some policy has changed, but most likely none or few of these.
+        let mut policies = Vec::with_capacity(names.len());
+        let mut is_unchanged = true;
+        for (at, name) in names.iter().enumerate() {
+            match cached.as_ref().map(|cached| &cached.policies[at]) {
+                Some(known) if known.is_current(view)? => policies.push(Arc::clone(known)),
+                _ => {
+                    is_unchanged = false;
+                    policies.push(self.policy(view, barrier, name)?);
+                }
+            }
+        }
+        let index = match cached {
+            Some(cached) if is_unchanged => Arc::clone(&cached.index),
+            _ => {
+                let compiled = policies.iter().filter_map(|policy| policy.compiled.clone());
+                Arc::new(RuleIndex::new(compiled.collect(), &self.shared))
+            }
+        };
+
+        self.make_room();
+        if view.is_consistent() {
+            let bytes = size_of_val(&*policies);
+            let combination = Combination { epoch, policies, index: Arc::clone(&index) };
+            self.combinations.insert(key, Arc::new(combination), bytes);
+        }
+        Ok(index)
     }
+
+    /// Returns the policy with this name, and compiles it only if its record has changed.
+    fn policy(&self, view: &dyn View, barrier: &Barrier, name: &str) -> Result<Arc<LoadedPolicy>, Error> {
+        if let Some(cached) = self.policies.get(name)
+            && cached.is_current(view)?
+        {
+            return Ok(cached);
+        }
+
+        let (named, revision) = policies::named_with_revision(view, barrier, name)?;
+        let compiled = named.map(|named| Arc::new(CompiledPolicy::new(&named, &self.shared)));
+        let bytes = text_bytes([name]) + compiled.as_ref().map_or(0, |compiled| compiled.bytes());
+        let loaded = Arc::new(LoadedPolicy { key: policies::key(barrier, name), revision, compiled });
+        self.policies.insert(name.to_owned(), Arc::clone(&loaded), bytes);
+        Ok(loaded)
+    }
+
+    /// Drops all callers and combinations if the policies and indexes take too much memory. They are cheap to
+    /// make again, because the policies that are used most stay compiled.
+    fn make_room(&self) {
+        if self.shared.bytes() <= self.clear_at_bytes.load(Ordering::Relaxed) {
+            return;
+        }
+        self.callers.clear();
+        self.combinations.clear();
+
+        // Requests under way may need more than the limit. Their callers must not compile at each request.
+        let with_room = self.shared.bytes() + self.shared_bytes_max / 4;
+        self.clear_at_bytes.store(with_room.max(self.shared_bytes_max), Ordering::Relaxed);
+    }
+}
+
+fn hash_of(names: &BTreeSet<&str>) -> [u8; 32] {
+    let mut hash = Sha256::new();
+    for name in names {
+        hash.update(name.len().to_be_bytes());
+        hash.update(name);
+    }
+    hash.finalize().into()
 }
 
 /// Compiles a token's ACL without the cache. Returns `None` if the token's entity is disabled or deleted.
@@ -156,10 +275,19 @@ pub fn acl_of(
         return Ok(Some(Arc::new(Acl::root())));
     }
 
-    let held =
-        held(view, barrier, &entry.policies, resolved.as_ref(), |name| policies::named(view, barrier, name))?;
+    let meter = Meter::default();
+    let load = |name: &str| -> Result<Option<Arc<CompiledPolicy>>, Error> {
+        Ok(policies::named(view, barrier, name)?.map(|named| Arc::new(CompiledPolicy::new(&named, &meter))))
+    };
+    let mut held = Vec::new();
+    for name in held_names(&entry.policies, resolved.as_ref())? {
+        held.extend(load(name)?);
+    }
+    let timed = timed_policies(view, barrier, resolved.as_ref(), load)?;
+
+    let index = Arc::new(RuleIndex::new(held, &meter));
     let now_ms = now_ms.saturating_add(view.clock_jump().ahead_ms);
-    Ok(Some(Arc::new(compile(&held, resolved.as_ref(), now_ms)?)))
+    Ok(Some(Arc::new(compile(index, &timed, resolved.as_ref(), now_ms)?)))
 }
 
 /// Checks that a new token's policies do not have more rules than a caller can have: such a token
@@ -171,7 +299,7 @@ pub fn check_rules(ctx: &Context<'_>, own: &[String], further: &[String]) -> Res
     refuse_held_back(own, further)?;
 
     // A few policies cannot exceed the limit together, so they need not be loaded.
-    let names: BTreeSet<_> = own.iter().chain(further).collect();
+    let names: BTreeSet<_> = own.iter().chain(further).filter(|name| is_counted(name)).collect();
     if names.len() * RULES_MAX <= CALLER_RULES_MAX {
         return Ok(());
     }
@@ -204,27 +332,44 @@ pub fn names(own: &[String], resolved: Option<&ResolvedEntity>) -> Vec<String> {
     own.iter().chain(further).collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
-/// Loads all policies of a token, including its entity's time-limited ones. A missing policy is skipped.
-fn held(
-    view: &dyn View,
-    barrier: &Barrier,
-    own: &[String],
-    resolved: Option<&ResolvedEntity>,
-    load: impl Fn(&str) -> Result<Option<Named>, Error>,
-) -> Result<Vec<Named>, Error> {
-    refuse_held_back(own, resolved.map_or(&[], |resolved| &resolved.policies))?;
-    let mut held = Vec::new();
-    for name in names(own, resolved) {
-        held.extend(load(&name)?);
-    }
-    for access in resolved.iter().flat_map(|resolved| &resolved.timed) {
-        let access = access.by_the_clocks(view, barrier)?;
-        held.extend(load(&access.policy)?.map(|named| access.limit(named)));
-    }
-    Ok(held)
+/// Like [`names`], for a caller who is about to use the policies.
+///
+/// # Errors
+/// [`Error::Invalid`]: an import has held the caller back.
+fn held_names<'a>(
+    own: &'a [String],
+    resolved: Option<&'a ResolvedEntity>,
+) -> Result<BTreeSet<&'a str>, Error> {
+    let further = resolved.map_or(&[][..], |resolved| &resolved.policies);
+    refuse_held_back(own, further)?;
+    Ok(own.iter().chain(further).map(String::as_str).collect())
 }
 
-fn compile(held: &[Named], resolved: Option<&ResolvedEntity>, now_ms: u64) -> Result<Acl, Error> {
-    let nobody = Subject::default();
-    Acl::compile(held, resolved.map_or(&nobody, |resolved| &resolved.subject), now_ms)
+/// Loads the policies that an entity has for a limited time. A missing policy is skipped.
+fn timed_policies(
+    view: &dyn View,
+    barrier: &Barrier,
+    resolved: Option<&ResolvedEntity>,
+    load: impl Fn(&str) -> Result<Option<Arc<CompiledPolicy>>, Error>,
+) -> Result<Vec<TimedPolicy>, Error> {
+    let mut timed = Vec::new();
+    for access in resolved.iter().flat_map(|resolved| &resolved.timed) {
+        let access = access.by_the_clocks(view, barrier)?;
+        timed.extend(load(&access.policy)?.map(|policy| (policy, access.ends_ms)));
+    }
+    Ok(timed)
 }
+
+fn compile(
+    index: Arc<RuleIndex>,
+    timed: &[TimedPolicy],
+    resolved: Option<&ResolvedEntity>,
+    now_ms: u64,
+) -> Result<Acl, Error> {
+    let nobody = Subject::default();
+    Acl::new(index, timed, resolved.map_or(&nobody, |resolved| &resolved.subject), now_ms)
+}
+
+#[cfg(test)]
+#[path = "acl_cache_tests.rs"]
+mod tests;

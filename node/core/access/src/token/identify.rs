@@ -31,6 +31,7 @@ use crate::policy::Identity;
 pub const TOKEN_BYTES_MAX: usize = 256;
 /// Capacity of caches that are not sized from a memory budget.
 const CAPACITY_DEFAULT: usize = 10_000;
+const RIGHTS_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
 
 /// Caches the contents of recently used records. The caches hold no tokens, only keyed hashes, but must still
 /// be dropped with the barrier's keys.
@@ -42,17 +43,18 @@ pub struct TokenCaches {
 
 impl Default for TokenCaches {
     fn default() -> Self {
-        Self::new(CAPACITY_DEFAULT)
+        Self::new(CAPACITY_DEFAULT, RIGHTS_BYTES_DEFAULT)
     }
 }
 
 impl TokenCaches {
-    /// Creates caches for `capacity` tokens and entities, and for fewer ACLs, which are larger.
-    pub fn new(capacity: usize) -> Self {
+    /// Creates caches for `capacity` tokens, and for `rights_bytes` of entities, groups and compiled policies.
+    pub fn new(capacity: usize, rights_bytes: usize) -> Self {
+        let entity_bytes = rights_bytes / 4;
         Self {
             tokens: Cache::new(capacity),
-            entities: Arc::new(EntityCache::new(capacity)),
-            acls: Arc::new(AclCache::new(capacity * 2 / 5)),
+            entities: Arc::new(EntityCache::new(entity_bytes)),
+            acls: Arc::new(AclCache::new(rights_bytes - entity_bytes)),
         }
     }
 

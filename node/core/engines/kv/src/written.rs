@@ -19,7 +19,7 @@ pub fn versions(ctx: &Context<'_>, txn: &Txn) -> Result<Vec<WrittenVersion>, Err
         let (uuid, rest) = sealed_path.split_once('/').ok_or_else(stored::unknown)?;
         let (name, number) = rest.rsplit_once('/').ok_or_else(stored::unknown)?;
         let number = number.parse().map_err(|_| stored::unknown())?;
-        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
         written.extend(table.iter().find(|mount| mount.uuid() == uuid).map(|mount| WrittenVersion {
             mount: mount.clone(),
             data_path: format!("{}data/{name}", mount.path()),

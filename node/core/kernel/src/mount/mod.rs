@@ -15,6 +15,7 @@ pub mod system;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use conclave_proto::log::Txn;
 use prost::Message;
@@ -126,6 +127,18 @@ impl MountTable {
             built_in: system::mounts(barrier, defaults),
             token: Mount { defaults, ..auth::token_mount(barrier, token, revision) },
         })
+    }
+
+    /// Like [`MountTable::load`], but the table is decoded only once for each revision.
+    pub fn load_shared(view: &dyn View, barrier: &Barrier) -> Result<Arc<Self>, Error> {
+        let cached = view.opened(&Self::record_key(barrier), &mut || {
+            let table = Self::load(view, barrier)?;
+            Ok(Some((table.revision, Arc::new(table) as _)))
+        })?;
+        match cached {
+            Some((_, table)) => table.downcast().map_err(|_| crate::stored::unknown()),
+            None => Self::load(view, barrier).map(Arc::new),
+        }
     }
 
     /// Builds the mount that a record describes, whether the record is in this table or not.

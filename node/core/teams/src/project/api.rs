@@ -16,6 +16,7 @@ use conclave_kv::{approval, unguarded};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
+use super::member::{Roster, Rosters};
 use super::record::{Aliases, Environment, Project, Role, Shared, checked_name};
 use super::service_record::ServiceMethod;
 use super::{drift, generated, group, index, member, moved, policies, settings, share};
@@ -28,14 +29,17 @@ const NAMED_MAX: usize = 10;
 
 /// Lists the projects that the caller may read.
 pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
+    let is_administrator = actor.is_administrator();
+    let mut rosters = Rosters::default();
     let mut all = BTreeMap::new();
     Project::each(ctx, |project| {
         if actor.acl().holds(&Right::new(Operation::Read, project.path())) {
-            all.insert(project.name.clone(), summary(ctx, actor, &project)?);
+            let roster = rosters.of(ctx, &project)?;
+            all.insert(project.name.clone(), summary_of(actor, is_administrator, &project, &roster));
         }
         Ok(())
     })?;
-    Ok(Reply::of(&ProjectList { projects: all.into_iter().collect(), can_create: actor.is_administrator() }))
+    Ok(Reply::of(&ProjectList { projects: all.into_iter().collect(), can_create: is_administrator }))
 }
 
 pub(crate) fn show_environment(
@@ -66,35 +70,55 @@ pub(crate) fn summary(
     actor: &Actor<'_>,
     project: &Project,
 ) -> Result<ProjectSummary, Error> {
+    Ok(summary_of(actor, actor.is_administrator(), project, &member::roster(ctx, project)?))
+}
+
+fn summary_of(
+    actor: &Actor<'_>,
+    is_administrator: bool,
+    project: &Project,
+    roster: &Roster,
+) -> ProjectSummary {
     let environment = |one| show_environment(actor.mounts, project, one);
     let role = project.role_of(actor.policies()).map(Role::name);
-    Ok(ProjectSummary {
+    ProjectSummary {
         name: project.name.clone(),
         former_names: project.aliases.former_names.clone(),
         description: project.description.clone(),
         mount: project.mount.clone(),
         environments: project.environments.iter().map(environment).collect(),
         emergency: settings::emergency_name(project).map(str::to_owned),
-        role: actor.is_administrator().then_some("administrator").or(role).map(str::to_owned),
-        member_count: member::roster(ctx, project)?.by_id.len(),
+        role: is_administrator.then_some("administrator").or(role).map(str::to_owned),
+        member_count: roster.by_id.len(),
         service_count: project.services.len(),
         creation_time: time_text(project.created_ms),
-    })
+    }
+}
+
+/// Reads a project without its members, services and shares, which take long to collect in a large company.
+pub fn read_summary(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, Error> {
+    let project = Project::find(ctx, name)?.ok_or(Error::NotFound)?.value;
+    Ok(Reply::of(&summary(ctx, actor, &project)?))
 }
 
 pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, Error> {
     let project = Project::find(ctx, name)?.ok_or(Error::NotFound)?.value;
     let mounts = actor.mounts;
+    let roster = member::roster(ctx, &project)?;
+    let summary = summary_of(actor, actor.is_administrator(), &project, &roster);
+    let is_cut = roster.is_cut;
+
+    let mut sponsors = super::sponsor::Lookup::new(&project);
     let mut members = Vec::new();
-    for one in member::all(ctx, &project)? {
+    for one in roster.into_members(ctx)? {
         members.push(ListedMember {
-            member: one.show(ctx, mounts, &project)?,
+            member: one.show(ctx, mounts, &mut sponsors)?,
             granted_by: one.granted_by(ctx, &project)?,
         });
     }
 
     let shown = ProjectDetails {
-        summary: summary(ctx, actor, &project)?,
+        summary,
         members,
         groups: group::show_all(ctx, mounts, &project)?,
         teams: group::show_teams(ctx, &project)?,
@@ -103,7 +127,6 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
         drift: drift::of(ctx, mounts, &project)?.into_iter().map(|(problem, _)| problem).collect(),
     };
 
-    let is_cut = member::roster(ctx, &project)?.is_cut;
     let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
     let waiting = crate::preview::waiting(ctx, mounts, &project)?.into_iter().map(|finding| finding.problem);
     Ok(Reply { warnings: waiting.chain(warning).collect(), ..Reply::of(&shown) })

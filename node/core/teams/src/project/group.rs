@@ -80,7 +80,12 @@ pub fn write(
 
     let raised = (wanted > before).then(|| project.role_name(role));
     let anybody = any_member(ctx, mount, &group.id, name.trim())?;
-    draft.warnings.extend(precedence::check_role(ctx, actor, anybody, raised.as_deref().as_slice())?);
+    draft.warnings.extend(precedence::RoleCheck::default().run(
+        ctx,
+        actor,
+        anybody,
+        raised.as_deref().as_slice(),
+    )?);
     if wanted > before {
         let sponsors = sponsor::given_by(ctx, actor, &project)?;
         draft.step(ctx, &project.path(), |ctx, _, txn| {

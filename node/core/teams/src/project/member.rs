@@ -1,8 +1,9 @@
 //! A project's members: the entities in the groups of its roles, and in the groups within those.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::rc::Rc;
 
-use conclave_access::identity::{self, Entity, Group, ResolvedEntity, former, timed};
+use conclave_access::identity::{self, Entity, Group, ResolvedEntity, Resolver, former, timed};
 pub use conclave_access::person::display_name;
 use conclave_access::person::{self, Match};
 use conclave_access::token::Method;
@@ -13,9 +14,10 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
 use super::held::Grant;
+use super::precedence::RoleCheck;
 use super::record::{Project, Role};
 use super::sponsor::{self, Sponsors};
-use super::{generated, ledger, precedence, share, team};
+use super::{generated, ledger, share, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -27,53 +29,85 @@ pub struct Member {
     /// The member's highest role.
     pub role: Role,
     /// The group through which the member has that role, or `None` if they were added by name.
-    pub via: Option<Group>,
+    pub via: Option<Rc<Group>>,
 }
 
 /// The highest role of each member by entity ID, with the group through which they have it.
 #[derive(Default)]
 pub(super) struct Roster {
-    pub by_id: BTreeMap<String, (Role, Option<Group>)>,
+    pub by_id: BTreeMap<String, (Role, Option<Rc<Group>>)>,
     /// Whether the roster is incomplete, because a group has more than [`MEMBERS_MAX`] members.
     pub is_cut: bool,
 }
 
-pub(super) fn roster(ctx: &Context<'_>, project: &Project) -> Result<Roster, Error> {
-    let mut roster = Roster::default();
-    let mut seen = BTreeSet::new();
-    // The highest role comes first, because the first entry for a member stays.
-    for role in Role::ALL.into_iter().rev() {
-        let Some(own) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
-        let mut open = vec![own.value.clone()];
-        while let Some(group) = open.pop() {
-            let ids = identity::member_ids(ctx, &group.id, MEMBERS_MAX)?;
-            roster.is_cut |= ids.len() > MEMBERS_MAX;
-            for id in ids.into_iter().take(MEMBERS_MAX) {
-                roster
-                    .by_id
-                    .entry(id)
-                    .or_insert_with(|| (role, (group.id != own.value.id).then(|| group.clone())));
-            }
-            for id in group.member_group_ids.iter().filter(|id| seen.insert((*id).clone())) {
-                open.extend(identity::group_by_id(ctx.view, ctx.barrier, id)?.map(|found| found.value));
+/// Makes the rosters of projects on one view. A team may have a role in all projects, so each group is loaded
+/// only once.
+#[derive(Default)]
+pub(super) struct Rosters {
+    groups: HashMap<String, Option<Rc<Group>>>,
+    member_ids: HashMap<String, Vec<String>>,
+}
+
+impl Rosters {
+    pub fn of(&mut self, ctx: &Context<'_>, project: &Project) -> Result<Roster, Error> {
+        let mut roster = Roster::default();
+        let mut seen = BTreeSet::new();
+        // The highest role comes first, because the first entry for a member stays.
+        for role in Role::ALL.into_iter().rev() {
+            let Some(own) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
+            let own = Rc::new(own.value);
+            let mut open = vec![Rc::clone(&own)];
+            while let Some(group) = open.pop() {
+                let via = (group.id != own.id).then_some(&group);
+                let ids = self.member_ids(ctx, &group.id)?;
+                roster.is_cut |= ids.len() > MEMBERS_MAX;
+                for id in ids.iter().take(MEMBERS_MAX) {
+                    roster.by_id.entry(id.clone()).or_insert_with(|| (role, via.cloned()));
+                }
+                for id in group.member_group_ids.iter().filter(|id| seen.insert((*id).clone())) {
+                    open.extend(self.group(ctx, id)?);
+                }
             }
         }
+        Ok(roster)
     }
-    Ok(roster)
+
+    fn group(&mut self, ctx: &Context<'_>, id: &str) -> Result<Option<Rc<Group>>, Error> {
+        if !self.groups.contains_key(id) {
+            let found = identity::group_by_id(ctx.view, ctx.barrier, id)?;
+            self.groups.insert(id.to_owned(), found.map(|found| Rc::new(found.value)));
+        }
+        Ok(self.groups[id].clone())
+    }
+
+    fn member_ids(&mut self, ctx: &Context<'_>, group_id: &str) -> Result<&[String], Error> {
+        if !self.member_ids.contains_key(group_id) {
+            self.member_ids.insert(group_id.to_owned(), identity::member_ids(ctx, group_id, MEMBERS_MAX)?);
+        }
+        Ok(&self.member_ids[group_id])
+    }
+}
+
+impl Roster {
+    /// Returns the members with their rights, in the order of their names.
+    pub fn into_members(self, ctx: &Context<'_>) -> Result<Vec<Member>, Error> {
+        let resolver = Resolver::new(ctx.view, ctx.barrier);
+        let mut members = Vec::new();
+        for (id, (role, via)) in self.by_id {
+            members.extend(resolver.load(&id)?.map(|person| Member { person, role, via }));
+        }
+        members.sort_by_cached_key(|one| display_name(&one.person.entity).to_lowercase());
+        Ok(members)
+    }
+}
+
+pub(super) fn roster(ctx: &Context<'_>, project: &Project) -> Result<Roster, Error> {
+    Rosters::default().of(ctx, project)
 }
 
 /// Returns a project's members, in the order of their names.
 pub fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<Member>, Error> {
-    let mut members = Vec::new();
-    for (id, (role, via)) in roster(ctx, project)?.by_id {
-        members.extend(ResolvedEntity::load(ctx.view, ctx.barrier, &id)?.map(|person| Member {
-            person,
-            role,
-            via,
-        }));
-    }
-    members.sort_by_cached_key(|one| display_name(&one.person.entity).to_lowercase());
-    Ok(members)
+    roster(ctx, project)?.into_members(ctx)
 }
 
 /// Returns a person's highest role in a project, however they got it.
@@ -131,10 +165,10 @@ impl Member {
         &self,
         ctx: &Context<'_>,
         mounts: &MountTable,
-        project: &Project,
+        lookup: &mut sponsor::Lookup<'_>,
     ) -> Result<ProjectMember, Error> {
         let mut sponsors = BTreeSet::new();
-        for id in sponsor::of(ctx, &mut Txn::default(), project, &self.person)? {
+        for id in lookup.of(ctx, &mut Txn::default(), &self.person)? {
             sponsors.insert(name_of(ctx, &id)?.unwrap_or(id));
         }
         let entity = &self.person.entity;
@@ -268,9 +302,14 @@ pub fn write(
     let member = draft.read(ctx, |ctx| by_id(ctx, &project, &entity.id))?.ok_or(Error::NotFound)?;
 
     draft.warnings.extend(by_group(actor.mounts, &member));
-    let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
+    let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &mut sponsor::Lookup::new(&project)))?;
     let raised = (Some(role) > before).then(|| project.role_name(role));
-    draft.warnings.extend(precedence::check_role(ctx, actor, member.person, raised.as_deref().as_slice())?);
+    draft.warnings.extend(RoleCheck::default().run(
+        ctx,
+        actor,
+        member.person,
+        raised.as_deref().as_slice(),
+    )?);
     Ok(draft.finish(Reply::of(&shown)))
 }
 
@@ -319,6 +358,6 @@ pub fn confirm(
         check(ctx, txn, &project, &member.person)?;
         sponsor::confirm(ctx, txn, &project, &member.person)
     })?;
-    let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &project))?;
+    let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &mut sponsor::Lookup::new(&project)))?;
     Ok(draft.finish(Reply::of(&shown)))
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::{Acl, Named, Policy, Subject, store};
 use conclave_access::review::preview::Preview;
-use conclave_access::review::principal::{Principal, PrincipalKind};
-use conclave_access::review::{Review, lock_out, overlap};
+use conclave_access::review::principal::{Principal, PrincipalKind, Subjects};
+use conclave_access::review::{PolicySet, Review, lock_out, overlap};
 use conclave_core::undo::on_view;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_logins::METHODS;
@@ -26,36 +26,46 @@ pub(super) fn compile(ctx: &Context<'_>, policies: &[&str], subject: &Subject) -
     Acl::compile(&named, subject, ctx.now_ms)
 }
 
-/// Checks whether the caller may give `who` a role, considering each of their known logins. `raised` has the
-/// policies of the roles that are higher than before. If a role overrides other rules, only an administrator
-/// passes, and gets a warning.
-pub(super) fn check_role(
-    ctx: &Context<'_>,
-    actor: &Actor<'_>,
-    who: ResolvedEntity,
-    raised: &[&str],
-) -> Result<Option<String>, Error> {
-    let (who, role) = (Arc::new(who), compile(ctx, raised, &Subject::default())?);
-    let review = Review { acl: actor.acl(), mounts: actor.mounts, methods: METHODS };
-    let logins = review.logins_of(ctx, &who, &mut Vec::new())?;
+/// Checks new roles on one view. What the checks of several people have in common is loaded only once.
+#[derive(Default)]
+pub(super) struct RoleCheck {
+    policies: PolicySet,
+    subjects: Subjects,
+}
 
-    let of_logins = logins.iter().map(|login| Vec::from_iter(login.policies()));
-    for mut policies in of_logins.chain([Vec::from_iter(who.policies.iter().map(String::as_str))]) {
-        policies.retain(|name| !name.starts_with("project."));
-        let own = compile(ctx, &policies, &who.subject)?;
-        if lock_out::administers(&own, policies.into_iter()) {
-            actor.require_administrator("give a role to an administrator, who needs none")?;
-            let warning = "An administrator needs no role. With one, they can do no more in this project than the role allows";
-            return Ok(Some(warning.to_owned()));
+impl RoleCheck {
+    /// Checks whether the caller may give `who` a role, considering each of their known logins. `raised` has the
+    /// policies of the roles that are higher than before. If a role overrides other rules, only an administrator
+    /// passes, and gets a warning.
+    pub(super) fn run(
+        &mut self,
+        ctx: &Context<'_>,
+        actor: &Actor<'_>,
+        who: ResolvedEntity,
+        raised: &[&str],
+    ) -> Result<Option<String>, Error> {
+        let (who, role) = (Arc::new(who), self.policies.acl(ctx, raised, &Subject::default())?);
+        let review = Review { acl: actor.acl(), mounts: actor.mounts, methods: METHODS };
+        let logins = review.logins_among(ctx, &mut self.subjects, &who, &mut Vec::new())?;
+
+        let of_logins = logins.iter().map(|login| Vec::from_iter(login.policies()));
+        for mut policies in of_logins.chain([Vec::from_iter(who.policies.iter().map(String::as_str))]) {
+            policies.retain(|name| !name.starts_with("project."));
+            let own = self.policies.acl(ctx, &policies, &who.subject)?;
+            if lock_out::administers(&own, policies.into_iter()) {
+                actor.require_administrator("give a role to an administrator, who needs none")?;
+                let warning = "An administrator needs no role. With one, they can do no more in this project than the role allows";
+                return Ok(Some(warning.to_owned()));
+            }
+            if let Some(paths) = overlap::lifted_denial(&own, &role) {
+                actor.require_administrator(&format!("give this role to somebody who is denied {paths}"))?;
+                return Ok(Some(format!(
+                    "A policy denies them {paths}. The role is more specific, and lifts that"
+                )));
+            }
         }
-        if let Some(paths) = overlap::lifted_denial(&own, &role) {
-            actor.require_administrator(&format!("give this role to somebody who is denied {paths}"))?;
-            return Ok(Some(format!(
-                "A policy denies them {paths}. The role is more specific, and lifts that"
-            )));
-        }
+        Ok(None)
     }
-    Ok(None)
 }
 
 /// Checks that temporary access to an environment would not override a `deny` in the caller's policies.
@@ -207,6 +217,7 @@ fn find_lifted_denial(
 
     let review = Review { acl: &Acl::root(), mounts, methods: METHODS };
     let mut found = None;
+    let mut subjects = Subjects::default();
     review.each_principal(ctx, kinds, &mut |principal: Principal| {
         if found.is_some() {
             return Ok(());
@@ -218,7 +229,7 @@ fn find_lifted_denial(
             && principal.policies().iter().any(matters)
             && let Some(identity) = &principal.identity
         {
-            for login in review.logins_of(ctx, identity, &mut Vec::new())? {
+            for login in review.logins_among(ctx, &mut subjects, identity, &mut Vec::new())? {
                 found = found.take().or(judge(&login)?);
             }
         }

@@ -4,7 +4,7 @@
 //! A record also names the sponsors' own sponsors, so a chain does not break when somebody in its middle
 //! leaves.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_kernel::crypto::Kind;
@@ -13,7 +13,7 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::member;
-use super::record::Project;
+use super::record::{Project, Role};
 use super::team::{Team, roles_among};
 use crate::actor::Actor;
 
@@ -60,35 +60,83 @@ pub fn of(
     project: &Project,
     person: &ResolvedEntity,
 ) -> Result<Sponsors, Error> {
-    let (mut all, mut cleared) = (Sponsors::new(), Sponsors::new());
-    for id in person.entity.ids().chain(&person.direct_group_ids).chain(&person.inherited_group_ids) {
-        let mut record = load(ctx, txn, id)?;
-        all.extend(record.account);
-        if let Some(sponsors) = record.roles.remove(&project.id)
-            && !is_outranked_team(ctx, project, person, id)?
-        {
-            all.extend(sponsors);
-        }
-        cleared.extend(record.cleared.remove(&project.id).unwrap_or_default());
-    }
-
-    // Nobody is their own sponsor.
-    cleared.extend(person.entity.ids().cloned());
-    Ok(&all - &cleared)
+    Lookup::new(project).of(ctx, txn, person)
 }
 
-/// Whether `id` is a team whose role is lower than the person's own. The sponsors of such a team do not
-/// count. Otherwise a role for everybody would tie all maintainers to the person who gave it.
-fn is_outranked_team(
-    ctx: &Context<'_>,
-    project: &Project,
-    person: &ResolvedEntity,
-    id: &str,
-) -> Result<bool, Error> {
-    let Some(team) = Team::by_id(ctx, id)? else { return Ok(false) };
-    let roles = roles_among(ctx, &team.group.parent_group_ids)?.into_iter();
-    let given = roles.filter(|(other, _)| other.id == project.id).map(|(_, role)| role).max();
-    Ok(given < member::role_of(project, person))
+/// Looks up the sponsors of a project's members on one view. Members share most of their groups, so each
+/// record is loaded only once.
+pub(super) struct Lookup<'a> {
+    project: &'a Project,
+    /// The sponsors of each entity or group, by its ID.
+    known: HashMap<String, InProject>,
+}
+
+/// The part of a [`Record`] that counts in one project.
+struct InProject {
+    account: Sponsors,
+    role: Sponsors,
+    cleared: Sponsors,
+    /// Whether the record is a team's. Set only if `role` has sponsors.
+    is_team: bool,
+    team_role: Option<Role>,
+}
+
+impl<'a> Lookup<'a> {
+    pub(super) fn new(project: &'a Project) -> Self {
+        Self { project, known: HashMap::new() }
+    }
+
+    /// Like [`of`]. `txn` requires only the records that were not loaded before.
+    pub(super) fn of(
+        &mut self,
+        ctx: &Context<'_>,
+        txn: &mut Txn,
+        person: &ResolvedEntity,
+    ) -> Result<Sponsors, Error> {
+        let own_role = member::role_of(self.project, person);
+        let (mut all, mut cleared) = (Sponsors::new(), Sponsors::new());
+        for id in person.entity.ids().chain(&person.direct_group_ids).chain(&person.inherited_group_ids) {
+            if !self.known.contains_key(id) {
+                let loaded = self.load(ctx, txn, id)?;
+                self.known.insert(id.clone(), loaded);
+            }
+            let found = &self.known[id];
+            all.extend(found.account.iter().cloned());
+            cleared.extend(found.cleared.iter().cloned());
+
+            // The sponsors of a team whose role is lower than the person's own do not count. Otherwise a role
+            // for everybody would tie all maintainers to the person who gave it.
+            let is_outranked = found.is_team && found.team_role < own_role;
+            if !is_outranked {
+                all.extend(found.role.iter().cloned());
+            }
+        }
+
+        // Nobody is their own sponsor.
+        cleared.extend(person.entity.ids().cloned());
+        Ok(&all - &cleared)
+    }
+
+    fn load(&self, ctx: &Context<'_>, txn: &mut Txn, id: &str) -> Result<InProject, Error> {
+        let mut record = load(ctx, txn, id)?;
+        let mut found = InProject {
+            role: record.roles.remove(&self.project.id).unwrap_or_default(),
+            cleared: record.cleared.remove(&self.project.id).unwrap_or_default(),
+            account: record.account,
+            is_team: false,
+            team_role: None,
+        };
+
+        if !found.role.is_empty()
+            && let Some(team) = Team::by_id(ctx, id)?
+        {
+            let roles = roles_among(ctx, &team.group.parent_group_ids)?.into_iter();
+            found.is_team = true;
+            found.team_role =
+                roles.filter(|(other, _)| other.id == self.project.id).map(|(_, role)| role).max();
+        }
+        Ok(found)
+    }
 }
 
 /// Returns the sponsors of a person whom the caller lets in: the caller and the caller's own sponsors, or

@@ -117,7 +117,8 @@ pub(super) const ROUTES: &[Route] = &[
     .unchecked_fields(&[ExplainRequest::FIELDS]),
     route(Policy, &[Read], "sys/internal/ui/resultant-acl", "Return all rules of the caller's policies.")
         .plan(Any, |ctx, request| request.report_rights(ctx, R::ResultantAcl))
-        .returns::<ResultantAcl>(),
+        .returns::<ResultantAcl>()
+        .without_recorded_data(),
 ];
 
 fn policy(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: P, form: Form) -> Result<Plan, Error> {

@@ -2,9 +2,9 @@
 
 use conclave_api::teams::{
     AddServiceRequest, ClusterAddress, PreviewName, PreviewRequest, ProjectDetails, ProjectEnvironment,
-    ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectRequest, ProjectSummary,
-    ProposedShare, ReleaseNameRequest, RenameRequest, ServiceEnvironment, ServiceSecretRequest, ServiceSetup,
-    ShareRequest, SharedPaths, UnshareRequest,
+    ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectQuery, ProjectRequest,
+    ProjectSummary, ProposedShare, ReleaseNameRequest, RenameRequest, ServiceEnvironment,
+    ServiceSecretRequest, ServiceSetup, ShareRequest, SharedPaths, UnshareRequest,
 };
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::format::{PROJECT_INDEX, TEAMS};
@@ -29,7 +29,8 @@ const SERVICE_PATH: &str = "sys/projects/{project}/services/{environment}/{name}
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read, List], "sys/projects", "List the caller's projects.")
         .personal(Any, |ctx, actor, _| Ok(api::list(ctx, actor)?.into()))
-        .returns::<ProjectList>(),
+        .returns::<ProjectList>()
+        .without_recorded_data(),
     route(
         Sys,
         &[Read],
@@ -39,8 +40,16 @@ pub(super) const ROUTES: &[Route] = &[
     .personal(Any, |ctx, actor, _| Ok(own_environment(ctx, actor)?.into()))
     .returns::<ServiceEnvironment>(),
     route(Sys, &[Read], PROJECT_PATH, "Read a project, with its members and services.")
-        .reply(|ctx, request| api::read(ctx, &request.actor(), request.captured))
-        .returns::<ProjectDetails>(),
+        .reply(|ctx, request| {
+            if ProjectQuery::parse(request.fields)?.summary {
+                api::read_summary(ctx, &request.actor(), request.captured)
+            } else {
+                api::read(ctx, &request.actor(), request.captured)
+            }
+        })
+        .parameters(&[ProjectQuery::FIELDS])
+        .returns::<Either<ProjectDetails, ProjectSummary>>()
+        .without_recorded_data(),
     route(Sys, &[Write], PROJECT_PATH, "Create, adopt or update a project.")
         .plan(Since(TEAMS), |ctx, request| {
             api::write(ctx, &request.actor(), request.captured, request.fields)

@@ -145,7 +145,7 @@ mod tests {
         };
         Subject {
             entity: Some(entity),
-            groups: vec![Group { id: "g-1".into(), name: "ops".into(), ..Group::default() }],
+            groups: vec![Group { id: "g-1".into(), name: "ops".into(), ..Group::default() }.into()],
         }
     }
 

@@ -15,6 +15,7 @@ use super::{Team, end_lost_access, group_name, name_of, resolve, role, roles_amo
 use crate::actor::Actor;
 use crate::draft::Draft;
 use crate::project::member::{self, MEMBERS_MAX};
+use crate::project::precedence::RoleCheck;
 use crate::project::{Project, Role};
 
 /// Maximum number of people in one request.
@@ -108,10 +109,11 @@ pub fn write(
 
     let policies = Vec::from_iter(roles.iter().map(|(project, role)| project.role_name(*role)));
     let policies = Vec::from_iter(policies.iter().map(String::as_str));
+    let mut role_check = RoleCheck::default();
     for id in &change.add_member_entity_ids {
         let person = resolve(ctx, &draft, id)?.ok_or(Error::NotFound)?;
         draft.warnings.extend(member::invitation_warning(ctx, actor, &person.entity)?);
-        draft.warnings.extend(role::check(ctx, actor, person, &policies)?);
+        draft.warnings.extend(role::check(ctx, actor, &mut role_check, person, &policies)?);
     }
     for person in &leavers {
         after_leaving(ctx, &mut draft, person, &roles)?;

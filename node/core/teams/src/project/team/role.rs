@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_access::identity::{self, ResolvedEntity};
+use conclave_access::identity::{self, ResolvedEntity, Resolver};
 use conclave_access::person::display_name;
 use conclave_api::teams::{ProjectMemberRequest, ProjectTeam};
 use conclave_kernel::{Context, Error, Plan, Reply};
@@ -12,7 +12,8 @@ use serde_json::{Map, Value};
 use super::{Team, end_lost_access};
 use crate::actor::Actor;
 use crate::project::member::{self, MEMBERS_MAX};
-use crate::project::{Role, generated, group, precedence, sponsor};
+use crate::project::precedence::RoleCheck;
+use crate::project::{Role, generated, group, sponsor};
 
 pub fn write(
     ctx: &mut Context<'_>,
@@ -34,11 +35,12 @@ pub fn write(
 
         // The caller becomes a sponsor of the team, and of each person whose role this raises.
         let mut sponsored = vec![team.group.id];
+        let mut role_check = RoleCheck::default();
         for person in people {
             if Some(role) > member::role_of(&project, &person) {
                 sponsored.push(person.entity.id.clone());
             }
-            draft.warnings.extend(check(ctx, actor, person, &[&project.role_name(role)])?);
+            draft.warnings.extend(check(ctx, actor, &mut role_check, person, &[&project.role_name(role)])?);
         }
         let sponsors = sponsor::given_by(ctx, actor, &project)?;
         draft.step(ctx, &project.path(), |ctx, _, txn| {
@@ -74,12 +76,13 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
 pub(super) fn check(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
+    role_check: &mut RoleCheck,
     person: ResolvedEntity,
     roles: &[&str],
 ) -> Result<Option<String>, Error> {
     let name = display_name(&person.entity).to_owned();
-    let checked = member::check_program(actor, &person.entity)
-        .and_then(|()| precedence::check_role(ctx, actor, person, roles));
+    let checked =
+        member::check_program(actor, &person.entity).and_then(|()| role_check.run(ctx, actor, person, roles));
     match checked {
         Ok(warning) => Ok(warning.map(|warning| format!("{name:?}: {warning}"))),
         Err(Error::Refused(reason)) => Err(Error::refused(format!("{reason} ({name:?} is in the team)"))),
@@ -99,5 +102,7 @@ fn people(ctx: &Context<'_>, team: &Team) -> Result<Vec<ResolvedEntity>, Error> 
             open.extend(identity::group_by_id(ctx.view, ctx.barrier, id)?.map(|found| found.value));
         }
     }
-    ids.iter().filter_map(|id| ResolvedEntity::load(ctx.view, ctx.barrier, id).transpose()).collect()
+
+    let resolver = Resolver::new(ctx.view, ctx.barrier);
+    ids.iter().filter_map(|id| resolver.load(id).transpose()).collect()
 }
