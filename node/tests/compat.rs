@@ -28,7 +28,7 @@ fn the_sdks_of_google_and_azure_keep_secrets_at_a_follower_and_share_them_with_a
 
 #[test]
 fn random_people_get_only_the_access_that_a_model_gives_them() {
-    Basic.run_on_one_node(&["access_model_run.py"]);
+    Basic.run_on_one_node(&["access_model_run.py --tour"]);
 }
 
 #[test]

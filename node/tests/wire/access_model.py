@@ -9,6 +9,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import NamedTuple
 
+from access_model_names import Names, canonical, name_of
+
 ROOT = "root"
 PROJECTS = ("orders", "side")
 ENVIRONMENTS = tuple(f"{project}/{name}" for project in PROJECTS for name in ("dev", "prod"))
@@ -23,8 +25,11 @@ TEAM, IN_TEAM = "crew", "tia"
 PEOPLE = (*STAFF, IN_GROUP, *MOVED, IN_TEAM)
 # The secret of each project's preview, and the one that it inherits from.
 PREVIEWS = {f"{project}/pr/app": f"{project}/dev/app" for project in PROJECTS}
-# Ends the path of a shared key. Ends a new name. Begins the name of a service that may write.
-KEY, RENAMED, WRITER = "#value", "-renamed", "bot"
+# Ends the path of a shared key, whatever the key's name is now. Begins the name of a service that may write.
+KEY, WRITER = "#value", "bot"
+# A secret has one key, with one of these names. The last cannot be the name of an environment variable.
+KEY_NAMES = ("value", "other", "a=b")
+ALL_KEYS = "*"
 ROLES = ("none", "viewer", "developer", "maintainer")
 NONE, VIEWER, DEVELOPER, MAINTAINER, NOBODY = range(5)
 # The roles that an emergency takes: to read, and to change.
@@ -57,6 +62,16 @@ def environment_of(secret: str) -> str:
     return secret.rpartition("/")[0]
 
 
+def parent_of(place: str) -> str:
+    """Returns the environment that a preview inherits from. Any other environment stands for itself."""
+    return environment_of(PREVIEWS.get(f"{place}/app", f"{place}/app"))
+
+
+def allows(rights: set[str], source: str) -> bool:
+    """A right to a secret includes its key."""
+    return source in rights or source.removesuffix(KEY) in rights
+
+
 class Key(NamedTuple):
     """A `role` in a project, a `service` or `share` of an environment, or a place in the `team`."""
 
@@ -78,6 +93,28 @@ class Version:
     text: str
     target: str = ""
     author: str = ROOT
+    key: str = KEY_NAMES[0]
+    # How the reference names the target and its key.
+    target_path: str = ""
+    target_key: str = ""
+
+
+class Reading(NamedTuple):
+    """The outcome of a read. Without a value, either a right or a secret is missing."""
+
+    value: str | None = None
+    # The secrets, and the keys of secrets, that the value is made of.
+    sources: tuple[str, ...] = ()
+    is_denied: bool = False
+
+
+@dataclass(frozen=True)
+class Bar:
+    """An administrator's deny for one person, as a rule for the `secret`, a rule for its `folder`, or a `statement` in IAM's language."""
+
+    path: str
+    form: str
+    is_outranked: bool = False
 
 
 @dataclass
@@ -87,6 +124,7 @@ class Request:
     change: Version | None = None
     base: Version | None = None
     share: tuple[Key, int] | None = None
+    shared_as: str = ""
     approver: str = ""
     # A restore may have taken back the names that it was made with.
     may_be_lost: bool = False
@@ -112,11 +150,24 @@ class State:
     credentials: set[str] = field(default_factory=set)
     revoked: set[str] = field(default_factory=set)
     offboarded: set[str] = field(default_factory=set)
-    renamed: set[str] = field(default_factory=set)
-    # The projects that have a preview.
-    previews: set[str] = field(default_factory=set)
+    names: Names = field(default_factory=Names)
+    bars: dict[str, Bar] = field(default_factory=dict)
+    # The name that each share of a key has for that key.
+    shared_as: dict[Key, str] = field(default_factory=dict)
     # The step that has made each rotated service's secret.
     rotated: dict[str, int] = field(default_factory=dict)
+
+    @property
+    def previews(self) -> set[str]:
+        """The projects that have a preview."""
+        return {project_of(secret) for secret in self.versions if secret in PREVIEWS}
+
+    def key_of(self, secret: str) -> str:
+        version = self.versions.get(secret, Version("", ""))
+        return self.key_of(version.target) if version.target_key == ALL_KEYS else version.key
+
+    def new_version(self, author: str, secret: str, text: str, target: str) -> Version:
+        return Version(text, text, target, author, self.key_of(secret), self.names.usual(target), self.key_of(target))
 
 
 class Model:
@@ -126,6 +177,7 @@ class Model:
         self.requests: dict[str, Request] = {}
         self.sponsored: set[tuple[str, str]] = set()
         self.ever_renamed: set[str] = set()
+        self.ever_asked: set[str] = set()
         self.last_rotated: dict[str, int] = {}
         self.source = {name: self.now.versions[name] for name in IMPORTED}
 
@@ -158,40 +210,105 @@ class Model:
         return self.now.rotated.get(holder) == self.last_rotated.get(holder)
 
     def writes(self, actor: str, place: str) -> bool:
-        is_writer = actor.startswith(WRITER) and Key("service", place, holder_of(actor)) in self.granted("service")
+        is_writer = actor.startswith(WRITER) and Key("service", parent_of(place), holder_of(actor)) in self.granted("service")
         return is_writer or self.role(actor, place) >= (MAINTAINER if place in self.now.production else DEVELOPER)
 
     def is_renamed(self, project: str) -> bool:
-        return project in map(project_of, self.now.renamed)
+        return project in map(project_of, self.now.names.renamed | self.now.names.with_former)
 
     def valid(self) -> list[str]:
         return sorted(one for one in self.now.credentials - self.now.revoked if self.logs_in(holder_of(one)))
 
-    def rights(self, holder: str) -> set[str]:
+    def timed_access(self) -> dict[str, Request]:
+        return {name: one for name, one in self.requests.items() if name in self.now.timed and self.role(one.maker, one.secret)}
+
+    def is_barred(self, actor: str, secret: str) -> bool:
+        """A deny holds at all names of a secret if it is written for the present name. For a former name, it has no effect."""
+        bar = self.now.bars.get(holder_of(actor))
+        return bar is not None and bar.path == self.now.names.present(secret)
+
+    def barred(self) -> set[str]:
+        return {person for person, bar in self.now.bars.items() if self.logs_in(person) and self.is_barred(person, canonical(bar.path))}
+
+    def can_outrank(self, person: str) -> bool:
+        """Whether the person has a share whose rule is more specific than their deny."""
+        bar, places = self.now.bars[person], self._places(person, with_timed=True)
+        return bar.form == "folder" and any(key.place in places and key.name == canonical(bar.path) for key in self.granted("share"))
+
+    def _places(self, holder: str, with_timed: bool) -> set[str]:
+        places = {place for place in ENVIRONMENTS if self.role(holder, place) >= (MAINTAINER if place in self.now.production else VIEWER)}
+        places |= {key.place for key in self.granted("service") if key.name == holder}
+        if with_timed:
+            places |= {environment_of(one.secret) for one in self.timed_access().values() if holder_of(one.maker) == holder}
+        return places
+
+    def _rights_in(self, places: set[str]) -> set[str]:
+        secrets = {f"{place}/app" for place in places} | {preview for preview in PREVIEWS if parent_of(environment_of(preview)) in places}
+        secrets &= self.now.versions.keys()
+        for key in self.granted("share"):
+            # A share that has not followed the rename of its key leads nowhere.
+            if key.place in places and (not key.name.endswith(KEY) or self.now.shared_as[key] == self.now.key_of(key.name.removesuffix(KEY))):
+                secrets.add(key.name)
+        return secrets
+
+    def rights(self, holder: str, with_timed: bool = True) -> set[str]:
+        now = self.now
         if holder == ROOT:
-            return set(SECRETS)
+            return set(now.versions)
         if not self.logs_in(holder):
             return set()
-        now = self.now
-        places = {place for place in ENVIRONMENTS if self.role(holder, place) >= (MAINTAINER if place in now.production else VIEWER)}
-        places |= {key.place for key in self.granted("service") if key.name == holder}
-        places |= {environment_of(one.secret) for name, one in self.requests.items()
-                   if name in now.timed and holder_of(one.maker) == holder and self.role(holder, one.secret)}
-        secrets = {f"{place}/app" for place in places} | {key.name for key in self.granted("share") if key.place in places}
-        secrets |= {f"{project}/pr/app" for project in now.previews if f"{project}/dev" in places}
+        secrets = self._rights_in(self._places(holder, with_timed))
         if POLICY not in now.trashed and (holder in MOVED or (holder in now.lists[AUDITORS] and AUDITORS not in now.trashed)):
             secrets |= set(now.lists[POLICY])
-        return secrets - {"pay", "pay" + KEY} if holder == now.denied else secrets
 
-    def reads(self, actor: str, secret: str, by_reference: bool = False) -> str | None:
-        rights = self.rights(holder_of(actor))
-        if secret in PREVIEWS:
-            return self.reads(actor, PREVIEWS[secret]) if secret in rights else None
-        version = self.now.versions[secret]
-        if not (secret in rights or (by_reference and secret + KEY in rights)) or version.id in self.now.destroyed:
-            return None
-        rest = self.reads(actor, version.target, by_reference=True) if version.target else ""
-        return None if rest is None else version.text + rest
+        if holder == now.denied:
+            secrets -= {"pay", "pay" + KEY}
+        for secret in now.versions:
+            if self.is_barred(holder, secret) and not now.bars[holder].is_outranked:
+                secrets -= {secret, secret + KEY}
+        return secrets
+
+    def preview_of(self, holder: str) -> str:
+        """Returns the preview that a service belongs to, or nothing."""
+        return next((key.place for key in self.granted("service") if key.name == holder and key.place not in ENVIRONMENTS), "")
+
+    def read(self, actor: str, source: str) -> Reading:
+        """Reads a secret directly, or its key as a reference does."""
+        return self._read(holder_of(actor), self.rights(holder_of(actor)), source)
+
+    def _read(self, holder: str, rights: set[str], source: str) -> Reading:
+        version = self.now.versions[source.removesuffix(KEY)]
+        if not allows(rights, source):
+            return Reading(is_denied=True)
+        if version.id in self.now.destroyed:
+            return Reading()
+        rest = self._read_target(holder, rights, version)
+        return rest if rest.value is None else Reading(version.text + rest.value, (source, *rest.sources))
+
+    def _read_target(self, holder: str, rights: set[str], version: Version) -> Reading:
+        if not version.target:
+            return Reading("")
+        if version.target_key == ALL_KEYS:
+            # A preview's service has the parent's rights only for what the preview inherits.
+            if self.preview_of(holder):
+                rights = self._rights_in({environment_of(version.target)})
+            return self._read(holder, rights, version.target)
+        if version.target not in self.now.versions or not self.now.names.works(version.target_path) or version.target_key != self.now.key_of(version.target):
+            return Reading()
+        return self._read(holder, rights, version.target + KEY)
+
+    def variable_of(self, service: Key) -> str | None:
+        """Returns the environment variable that a service gets, as NAME=VALUE."""
+        secret = f"{service.place}/app"
+        name, value = self.now.key_of(secret), self.read(service.name, secret).value
+        return None if value is None or "=" in name or "\0" in value else f"{name}={value}"
+
+    def stopped(self) -> set[Key]:
+        return {service for service in self.granted("service") if self.variable_of(service) is None}
+
+    def referrers(self, secret: str) -> list[str]:
+        """Returns the secrets with a reference to a secret. Previews that inherit it do not count."""
+        return [name for name, one in self.now.versions.items() if one.target == secret and one.target_key != ALL_KEYS and one.id not in self.now.destroyed]
 
     def is_guarded(self, secret: str) -> bool:
         return environment_of(secret) in self.now.guarded
@@ -244,27 +361,73 @@ class Model:
         return verdict(actor == ROOT)
 
     def rename(self, actor: str, place: str) -> Verdict:
-        """To the other of its two names. Nobody's rights change."""
-        self.now.renamed ^= {place}
+        """To the other of its two names. Nobody's rights change, unless an administrator forces a path out of or into a deny."""
+        barred = self.barred()
+        self.now.names.rename(place)
         self.ever_renamed.add(project_of(place))
-        return verdict(actor == ROOT or (place in ENVIRONMENTS and self.role(actor, place) == MAINTAINER))
+        allowed = self._can_name(actor, place) and (actor == ROOT or barred <= self.barred())
+        return verdict(allowed, actor != ROOT and any(name_of(place, bar.path) for bar in self.now.bars.values()))
+
+    def release(self, actor: str, place: str) -> Verdict:
+        """Only an administrator can break a reference, or free a path whose changes need approval."""
+        former, names = self.now.names.other(place), self.now.names
+        paths = [self.now.versions[name].target_path for secret in (*SECRETS, *PREVIEWS) for name in self.referrers(secret)]
+        paths = [path for path in paths if name_of(place, path) == former]
+        is_needed = place in self.now.guarded or any(map(names.works, paths))
+        names.with_former.remove(place)
+        # An open request may have the name, and so may a reference that is broken already.
+        is_open = project_of(place) in self.ever_asked or bool(paths)
+        return verdict(self._can_name(actor, place) and (actor == ROOT or not is_needed), is_open)
+
+    def _can_name(self, actor: str, place: str) -> bool:
+        return actor == ROOT or (place in ENVIRONMENTS and self.role(actor, place) == MAINTAINER)
+
+    def bar(self, person: str, path: str, form: str) -> Verdict:
+        self.now.bars[person] = Bar(path, form)
+        return Verdict.ACCEPT
+
+    def unbar(self, person: str) -> Verdict:
+        del self.now.bars[person]
+        return Verdict.ACCEPT
 
     def add_preview(self, actor: str, parent: str) -> Verdict:
-        self.now.previews.add(project_of(parent))
+        self.now.versions[f"{project_of(parent)}/pr/app"] = Version("inherits", "", f"{parent}/app", target_key=ALL_KEYS)
         return verdict(self.writes(actor, parent) and parent not in self.now.production)
 
-    def remove_preview(self, actor: str, project: str, _by_expiry: bool) -> Verdict:
-        self.now.previews.remove(project)
+    def _drop_preview(self, project: str) -> None:
+        del self.now.versions[f"{project}/pr/app"]
+        for key in self.granted("service"):
+            if key.place == f"{project}/pr":
+                self._decide(ROOT, key, NONE)
+
+    def is_preview_needed(self, project: str) -> bool:
+        """Whether a service outside the preview would stop without it."""
+        after = self.copy()
+        after._drop_preview(project)
+        return bool(after.stopped() - self.stopped())
+
+    def remove_preview(self, actor: str, project: str) -> Verdict:
+        self._drop_preview(project)
+        return verdict(self.writes(actor, f"{project}/dev"))
+
+    def expire_preview(self, actor: str, project: str) -> Verdict:
+        """An expiry that would lock a service out waits."""
+        if not self.is_preview_needed(project):
+            self._drop_preview(project)
         return verdict(self.writes(actor, f"{project}/dev"))
 
     def drop_previews_of_production(self) -> None:
-        self.now.previews = {project for project in self.now.previews if f"{project}/dev" not in self.now.production}
+        for project in self.now.previews:
+            if f"{project}/dev" in self.now.production:
+                self._drop_preview(project)
 
     def _change_share(self, actor: str, how: str, name: str, key: Key, level: int, project: str) -> Verdict:
+        shared_as = self.now.key_of(key.name.removesuffix(KEY)) if level else self.now.shared_as[key]
         if how == "propose":
-            self.requests[name] = Request(actor, f"{key.place}/app", share=(key, level))
+            self._add_request(name, Request(actor, f"{key.place}/app", share=(key, level), shared_as=shared_as))
             return Verdict.ACCEPT
         self._decide(actor, key, level)
+        self.now.shared_as[key] = shared_as
         if key.place not in self.now.guarded:
             return Verdict.ACCEPT
         has_emergencies = self.now.emergency[project] != "nobody"
@@ -304,33 +467,62 @@ class Model:
 
     # Values and requests
 
-    def _can_refer(self, actor: str, target: str) -> bool:
-        return not target or self.reads(actor, target, by_reference=True) is not None
+    def _add_request(self, name: str, request: Request) -> None:
+        self.requests[name] = request
+        self.ever_asked.add(project_of(request.secret))
+
+    def _can_refer(self, actor: str, version: Version) -> bool:
+        return self._read_target(holder_of(actor), self.rights(holder_of(actor)), version).value is not None
+
+    def _can_write(self, actor: str, secret: str) -> bool:
+        return self.writes(actor, environment_of(secret)) and not self.is_guarded(secret) and not self.is_barred(actor, secret)
 
     def _exposes(self, secret: str, target: str) -> bool:
         return bool(target) and self.is_guarded(secret) and not self.is_guarded(target)
 
     def _change(self, actor: str, how: str, secret: str, version: Version) -> Verdict:
         exposes = self._exposes(secret, version.target)
-        allowed = self._can_refer(actor, version.target) and (not exposes or version.target == self.now.versions[secret].target)
+        allowed = self._can_refer(actor, version) and (not exposes or version.target == self.now.versions[secret].target)
         if how == "propose":
-            self.requests[version.id] = Request(actor, secret, version, self.now.versions[secret])
+            self._add_request(version.id, Request(actor, secret, version, self.now.versions[secret]))
             return verdict(allowed and actor != ROOT and self.role(actor, secret) > NONE, exposes)
         old, self.now.versions[secret] = self.now.versions[secret], version
         if how == "emergency":
-            allowed &= actor != ROOT and self.role(actor, secret) >= EMERGENCY[self.now.emergency[project_of(secret)]][1]
-            return verdict(allowed, exposes or not self._can_refer(actor, old.target))
-        return verdict(allowed and self.writes(actor, environment_of(secret)) and not self.is_guarded(secret))
+            allowed &= actor != ROOT and not self.is_barred(actor, secret) and self.role(actor, secret) >= EMERGENCY[self.now.emergency[project_of(secret)]][1]
+            return verdict(allowed, exposes or not self._can_refer(actor, old))
+        return verdict(allowed and self._can_write(actor, secret))
 
     def write(self, actor: str, how: str, secret: str, text: str, target: str) -> Verdict:
-        return self._change(actor, how, secret, Version(text, text, target, actor))
+        return self._change(actor, how, secret, self.now.new_version(actor, secret, text, target))
+
+    def promote(self, actor: str, preview: str, number: int) -> Verdict:
+        """From a preview to its parent. The value keeps its author."""
+        parent = PREVIEWS[preview]
+        allowed = self._can_write(actor, parent) and self.read(actor, preview).value is not None
+        self.now.versions[parent] = replace(self.now.versions[preview], id=f"promoted{number}")
+        return verdict(allowed)
+
+    def rename_key(self, actor: str, secret: str, to: str, number: int) -> Verdict:
+        """References follow where the actor may write them, and shares where the actor maintains both projects and needs no approval."""
+        now, old = self.now, self.now.versions[secret]
+        result = verdict(self._can_write(actor, secret), self.read(actor, secret).value is None)
+        for name in self.referrers(secret):
+            referrer = now.versions[name]
+            if referrer.target_key == old.key and now.names.works(referrer.target_path) and self._can_write(actor, name):
+                now.versions[name] = replace(referrer, id=f"follows{number}-{name}", target_key=to)
+        for key in self.granted("share"):
+            maintains_both = self.role(actor, key.place) == self.role(actor, secret) == MAINTAINER
+            if key.name == secret + KEY and now.shared_as[key] == old.key and maintains_both and key.place not in now.guarded:
+                now.shared_as[key] = to
+        now.versions[secret] = replace(old, id=f"renamed{number}", key=to)
+        return result
 
     def destroy(self, actor: str, how: str, secret: str) -> Verdict:
         self.now.destroyed.add(self.now.versions[secret].id)
         return verdict(how != "emergency" and self.role(actor, secret) == MAINTAINER and not self.is_guarded(secret))
 
     def ask(self, actor: str, place: str, name: str, emergency: bool) -> Verdict:
-        self.requests[name] = Request(actor, f"{place}/app", approver=actor if emergency else "")
+        self._add_request(name, Request(actor, f"{place}/app", approver=actor if emergency else ""))
         if emergency:
             self.now.timed.add(name)
         needed = EMERGENCY[self.now.emergency[project_of(place)]][0] if emergency else VIEWER
@@ -347,7 +539,7 @@ class Model:
         self.now.timed.add(name)
         if request.change:
             allowed &= self.now.versions[secret] == request.base
-            is_open |= self.now.versions[secret].id in self.now.destroyed or not self._can_refer(actor, request.change.target)
+            is_open |= self.now.versions[secret].id in self.now.destroyed or not self._can_refer(actor, request.change)
             if self._exposes(secret, request.change.target):
                 allowed &= request.change.target == self.now.versions[secret].target
                 is_open = True
@@ -358,6 +550,7 @@ class Model:
             allowed &= not level or self._can_share(request.maker, key.place, key.name)
             is_open |= self.now.grants.get(key, Grant()).level == level or self.role(request.maker, secret) < MAINTAINER
             self._decide(request.maker, key, level)
+            self.now.shared_as[key] = request.shared_as
             del self.requests[name]
         return verdict(allowed, is_open)
 
@@ -436,6 +629,8 @@ class Model:
             if key.kind == "share" and key.place in own:
                 if key in self.granted("share") and not kept.get(key, Grant()).level:
                     now.decided[key] = NONE
+                if key not in self.granted("share") and key in saved.shared_as:
+                    now.shared_as[key] = saved.shared_as[key]
                 now.grants[key] = kept.get(key, Grant())
         return Verdict.ACCEPT
 

@@ -3,7 +3,9 @@
 import json
 import os
 import subprocess
+import tempfile
 import time
+from contextlib import suppress
 from typing import Any
 
 import urllib3
@@ -13,9 +15,10 @@ from access_model import (
     IMPORTED,
     IN_GROUP,
     IN_TEAM,
+    KEY,
     POLICY,
+    PREVIEWS,
     PROJECTS,
-    RENAMED,
     REPLACED,
     ROLES,
     ROOT,
@@ -23,8 +26,12 @@ from access_model import (
     STAFF,
     TEAM,
     WRITER,
+    Key,
+    State,
+    environment_of,
     project_of,
 )
+from access_model_names import name_of
 from access_model_reads import Credential, Reader, flat_name
 from basics import TIMEOUT_S, check, equal
 from old_server import OldServer
@@ -36,6 +43,7 @@ PASSWORD = {"password": "long enough to pass"}
 JWT_ROLE = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "staff"}
 RAFT = "sys/storage/raft"
 BRIEF_S = 2
+PROJECT_SECRETS = [secret for secret in SECRETS if "/" in secret]
 
 
 class Refused(Exception):
@@ -54,8 +62,12 @@ def role_group(project: str, role: str) -> str:
     return f"identity/group/name/project.{project}.{role}"
 
 
-def below(place: str, route: str) -> str:
-    return "sys/projects/" + place.replace("/", f"/{route}/")
+def deny_rule(path: str, form: str) -> str:
+    if form == "statement":
+        statement = {"Effect": "Deny", "Action": "secretsmanager:*", "Resource": f"arn:aws:secretsmanager:*:*:secret:{path}-??????"}
+        return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    pattern = path if form == "secret" else f"{environment_of(path)}/*"
+    return f'path "secret/data/{pattern}" {{ capabilities = ["deny"] }}'
 
 
 class Cluster:
@@ -64,24 +76,31 @@ class Cluster:
         self.credentials = {ROOT: Credential(TOKEN, ROOT_KEY)}
         self.logins: dict[str, tuple[str, dict[str, str]]] = {}
         self.entities: dict[str, str] = {}
-        self.requests: dict[str, str] = {}
+        self.accessors: dict[str, str] = {}
+        # The holder of each entity that has logged in.
+        self.holders: dict[str, str] = {}
+        # The project and the ID of each request.
+        self.requests: dict[str, tuple[str, str]] = {}
         self.backups: dict[int, tuple[bytes, dict[str, int]]] = {}
-        self.renamed: set[str] = set()
+        # The model's state, which says what the projects, environments and keys are called.
+        self.now = State()
+        # What the present step has warned of.
+        self.warnings: list[str] = []
         self.old = OldServer("openbao")
         self._move_in()
         self._add_logins()
         for secret in SECRETS:
             if secret not in IMPORTED:
                 self.write(ROOT, "direct", secret, f"old-{secret}", "")
-            if "/" in secret:
-                self.write(ROOT, "direct", flat_name(secret), "", secret)
+        self.attach_flat_names()
         for project in PROJECTS:
             self.post(f"sys/projects/{project}", mode="adopt")
         self.post(f"sys/teams/{TEAM}")
         self.post(AUDITORS, policies=["payers"])
-        text = self.get("sys/policies/acl/default")["policy"] + rules(*(flat_name(one) for one in SECRETS if "/" in one))
+        text = self.get("sys/policies/acl/default")["policy"] + rules(*map(flat_name, PROJECT_SECRETS))
         text += 'path "sys/access-keys" { capabilities = ["update", "sudo"] }\npath "sys/events/subscribe/*" { capabilities = ["read"] }'
         self.post("sys/policies/acl/default", policy=text)
+        self.post("sys/audit/file", type="file", options={"file_path": "audit.jsonl", "sync": "false", "rotate_bytes": "500000", "rotate_max_files": "20"})
 
     def _move_in(self) -> None:
         old = self.old
@@ -114,7 +133,7 @@ class Cluster:
         group = self.post("identity/group", name=GROUP, type="external")["data"]["id"]
         self.post("identity/group-alias", name=GROUP, canonical_id=group, mount_accessor=mounts["jwt/"]["accessor"])
         for name in *STAFF, IN_GROUP, IN_TEAM:
-            self.entities[name] = self.post("identity/entity", name=name)["data"]["id"]
+            self.entities[name] = self.post("identity/entity", name=name, policies=[f"bar-{name}"])["data"]["id"]
             accessor = mounts["userpass/" if name in STAFF else "jwt/"]["accessor"]
             self.post("identity/entity-alias", name=name, canonical_id=self.entities[name], mount_accessor=accessor)
         for name in STAFF:
@@ -128,7 +147,11 @@ class Cluster:
             said = f"{method} {path}: {response.status} {response.data.decode()}"
             check(response.status in (400, 403, 404, 409), said)
             raise Refused(said)
-        return json.loads(response.data) if response.data.startswith(b"{") else response.data
+        if not response.data.startswith(b"{"):
+            return response.data
+        found = json.loads(response.data)
+        self.warnings += [*(found.get("warnings") or []), *(found.get("data") or {}).get("warnings", [])]
+        return found
 
     def get(self, path: str) -> Any:
         return self.send("GET", path)["data"]
@@ -136,47 +159,112 @@ class Cluster:
     def post(self, path: str, actor: str = ROOT, /, **fields: object) -> Any:
         return self.send("POST", path, actor, json.dumps(fields).encode())
 
+    def insist(self, path: str, actor: str, /, **fields: object) -> Any:
+        """Repeats a refused request with `force`. The refusal then counts as a warning."""
+        try:
+            return self.post(path, actor, **fields, force=False)
+        except Refused as refusal:
+            self.warnings.append(str(refusal).partition(": ")[2])
+            return self.post(path, actor, **fields, force=True)
+
     def command(self, *words: str, stdin: str = "") -> str:
         done = subprocess.run([os.environ["CONCLAVE"], *words], env=environment(NODES[0]) | {"CONCLAVE_FROM_TOKEN": self.old.token},
                               input=stdin, capture_output=True, text=True, timeout=120, check=False)
         if done.returncode:
             raise Refused(done.stdout + done.stderr)
+        self.warnings += done.stderr.splitlines()
         return done.stdout + done.stderr
+
+    def start(self, service: str) -> list[str]:
+        """Starts a service with nothing but its credential, and returns its environment variables."""
+        _, proof = self.logins[service]
+        with tempfile.NamedTemporaryFile("w") as file:
+            if "jwt" in proof:
+                print(proof["jwt"], file=file, flush=True)
+                login = {"CONCLAVE_ROLE": proof["role"], "CONCLAVE_JWT_FILE": file.name}
+            else:
+                login = {"CONCLAVE_ROLE_ID": proof["role_id"], "CONCLAVE_SECRET_ID": proof["secret_id"]}
+            done = subprocess.run([os.environ["CONCLAVE"], "run", "--", "env", "-0"], env=environment(NODES[0], token="") | login,
+                                  stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120, check=False)
+        if done.returncode:
+            raise Refused(done.stderr)
+        return done.stdout.split("\0")
 
     def log_in(self, holder: str) -> str | None:
         """The name of a new token, which has an access key."""
         path, proof = self.logins[holder]
         try:
-            token = self.post(path, "", **proof)["auth"]["client_token"]
+            auth = self.post(path, "", **proof)["auth"]
         except Refused:
             return None
         name = f"{holder}#{1 + sum(one.startswith(f'{holder}#') for one in self.credentials)}"
+        token = auth["client_token"]
+        self.accessors[name] = auth["accessor"]
+        self.holders[auth["entity_id"]] = holder
         self.credentials[name] = Credential(token, ("", ""))
         key = self.post("sys/access-keys", name, use_own_token=True)["data"]
         self.credentials[name] = Credential(token, (key["access_key_id"], key["secret_access_key"]))
         return name
 
     def present(self, path: str) -> str:
-        """With the present names. Most steps use the first ones, which must keep working."""
-        parts = path.split("/")
-        return "/".join(part + RENAMED * ("/".join(parts[:count]) in self.renamed) for count, part in enumerate(parts, 1))
+        return self.now.names.present(path)
 
-    def own_text(self, secret: str) -> str | None:
+    def usual(self, path: str) -> str:
+        """Most steps use the first names, which must keep working until they are released."""
+        return self.now.names.usual(path)
+
+    def project_path(self, place: str) -> str:
+        return f"sys/projects/{self.usual(project_of(place))}"
+
+    def short_name(self, place: str) -> str:
+        return name_of(place, self.usual(place))
+
+    def below(self, place: str, route: str) -> str:
+        return f"{self.project_path(place)}/{route}/{self.short_name(place)}"
+
+    def request_path(self, name: str) -> str:
+        project, identifier = self.requests[name]
+        return f"{self.project_path(project)}/requests/{identifier}"
+
+    def raw_text(self, secret: str, actor: str = ROOT) -> str | None:
         try:
-            return self.get(f"secret/data/{secret}?raw=true")["data"]["value"].partition("$")[0]
+            [text] = self.send("GET", f"secret/data/{self.usual(secret)}?raw=true", actor)["data"]["data"].values()
         except Refused:
             return None
+        return text
+
+    def has_right(self, actor: str, secret: str) -> bool:
+        """Whether a read is allowed, also if the version is destroyed."""
+        headers = {"X-Vault-Token": self.credentials[actor].token}
+        return self.pool.request("GET", f"{ADDRESS}/v1/secret/data/{self.present(secret)}?raw=true", headers=headers).status != 403
+
+    def _reference(self, target: str) -> str:
+        return f"${{secret/{self.usual(target)}#{self.now.key_of(target)}}}"
+
+    def _detach_flat_names(self) -> None:
+        """The flat names are not in the model, so their references must not stand in the way of a step."""
+        for secret in PROJECT_SECRETS:
+            self.write(ROOT, "direct", flat_name(secret), "detached", "")
+            self.send("DELETE", f"secret/data/{flat_name(secret)}")
+        self.warnings.clear()
+
+    def attach_flat_names(self) -> None:
+        """A reference is refused while nobody can read its target. The flat name is then unreadable too, as it should be."""
+        for secret in PROJECT_SECRETS:
+            if self.raw_text(flat_name(secret)) != self._reference(secret):
+                with suppress(Refused):
+                    self.write(ROOT, "direct", flat_name(secret), "", secret)
 
     # Grants and settings
 
     def set_role(self, actor: str, project: str, name: str, role: str) -> object:
         if name == GROUP:
-            return self.post(f"sys/projects/{project}/groups", actor, mount="jwt", name=name, role=role)
-        path = f"sys/projects/{project}/{'teams' if name == TEAM else 'members'}/{name}"
+            return self.post(f"{self.project_path(project)}/groups", actor, mount="jwt", name=name, role=role)
+        path = f"{self.project_path(project)}/{'teams' if name == TEAM else 'members'}/{name}"
         return self.send("DELETE", path, actor) if role == "none" else self.post(path, actor, role=role)
 
     def add_service(self, actor: str, place: str, name: str) -> None:
-        path = f"{below(place, 'services')}/{name}"
+        path = f"{self.below(place, 'services')}/{name}"
         if name.startswith("pod"):
             made = self.post(path, actor, method="kubernetes", namespace="shop")["data"]
             account = {"kubernetes.io": {"namespace": "shop", "serviceaccount": {"name": name, "uid": name}}}
@@ -187,11 +275,11 @@ class Cluster:
         self.logins[name] = made["login_path"], proof
 
     def remove_service(self, actor: str, place: str, name: str) -> object:
-        return self.send("DELETE", f"{below(place, 'services')}/{name}", actor)
+        return self.send("DELETE", f"{self.below(place, 'services')}/{name}", actor)
 
     def rotate(self, actor: str, place: str, name: str, _number: int) -> None:
         """Root adds the secret, so that it does not end with a leaver."""
-        path = f"{below(place, 'services')}/{name}"
+        path = f"{self.below(place, 'services')}/{name}"
         earlier = self.send("GET", f"{path}/credentials", actor)["data"]["credentials"]
         made = self.post(f"{path}/secret", keep_old=True)["data"]
         for one in earlier:
@@ -203,34 +291,50 @@ class Cluster:
         return self.post(f"sys/teams/{TEAM}", actor, **{"add" if is_in else "remove": [IN_TEAM]})
 
     def rename(self, actor: str, place: str) -> object:
-        project, _, name = place.partition("/")
-        to = (name or project) + RENAMED * (place not in self.renamed)
-        return self.post(f"sys/projects/{project}/rename", actor, to=to, **({"environment": name} if name else {}))
+        environment_name = {"environment": self.short_name(place)} if "/" in place else {}
+        return self.insist(f"{self.project_path(place)}/rename", actor, to=self.now.names.other(place), **environment_name)
+
+    def release(self, actor: str, place: str) -> object:
+        self._detach_flat_names()
+        return self.insist(f"{self.project_path(place)}/release-name", actor, name=self.now.names.other(place), environment="/" in place)
+
+    def bar(self, person: str, path: str, form: str) -> object:
+        return self.post(f"sys/policies/acl/bar-{person}", policy=deny_rule(path, form))
+
+    def unbar(self, person: str) -> object:
+        return self.post(f"sys/policies/acl/bar-{person}", policy=rules())
 
     def add_preview(self, actor: str, parent: str) -> object:
-        project, name = parent.split("/")
-        return self.post("sys/previews", actor, project=project, name="pr", **{"from": name})
+        return self.post("sys/previews", actor, project=self.usual(project_of(parent)), name="pr", **{"from": self.short_name(parent)})
 
-    def remove_preview(self, actor: str, project: str, by_expiry: bool) -> object:
-        if by_expiry:
-            return self.post("sys/previews", actor, project=project, name="pr", ttl=1)
-        return self.post("sys/previews/remove", actor, project=project, name="pr")
+    def remove_preview(self, actor: str, project: str) -> object:
+        return self.insist("sys/previews/remove", actor, project=self.usual(project), name="pr")
+
+    def extend_preview(self, actor: str, project: str, ttl_s: int) -> object:
+        return self.post("sys/previews", actor, project=self.usual(project), name="pr", ttl=ttl_s, extend_only=True)
+
+    def expire_preview(self, actor: str, project: str) -> None:
+        self.extend_preview(actor, project, 1)
+        time.sleep(1.5)
 
     def _change_share(self, actor: str, how: str, name: str, place: str, route: str, **fields: object) -> None:
-        made = self.post(route, actor, **fields, **({} if how == "direct" else {"reason": "a test", "emergency": how == "emergency"}))
+        made = self.insist(route, actor, **fields, **({} if how == "direct" else {"reason": "a test", "emergency": how == "emergency"}))
         if how == "propose":
             check("id" in made["data"], "the share has changed without a request")
-            self.requests[name] = f"sys/projects/{project_of(place)}/requests/{made['data']['id']}"
+            self.requests[name] = project_of(place), made["data"]["id"]
 
-    def share(self, actor: str, how: str, name: str, place: str, secret: str) -> None:
-        self._change_share(actor, how, name, place, below(place, "shared"), path=f"secret/{secret}")
+    def share(self, actor: str, how: str, name: str, place: str, shared: str) -> None:
+        secret = shared.removesuffix(KEY)
+        path = f"secret/{self.usual(secret)}" + f"#{self.now.key_of(secret)}" * shared.endswith(KEY)
+        self._change_share(actor, how, name, place, self.below(place, "shared"), path=path)
 
-    def unshare(self, actor: str, how: str, name: str, place: str, secret: str, project: str) -> None:
-        path = f"secret/{self.present(secret)}"
+    def unshare(self, actor: str, how: str, name: str, place: str, shared: str, project: str) -> None:
+        key_name = self.now.shared_as[Key("share", place, shared)]
+        path = f"secret/{self.present(shared.removesuffix(KEY))}" + f"#{key_name}" * shared.endswith(KEY)
         if project == project_of(place):
-            self._change_share(actor, how, name, place, below(place, "shared"), path=path, remove=True, force=True)
+            self._change_share(actor, how, name, place, self.below(place, "shared"), path=path, remove=True)
         else:
-            self._change_share(actor, how, name, place, f"sys/projects/{project}/unshare", path=path, environment=self.present(place), force=True)
+            self._change_share(actor, how, name, place, f"{self.project_path(project)}/unshare", path=path, environment=self.present(place))
 
     def set_safeguard(self, actor: str, place: str, setting: str, on: bool) -> object:
         project, name = self.present(place).split("/")
@@ -251,47 +355,57 @@ class Cluster:
 
     # Values and requests
 
-    def _change(self, actor: str, how: str, secret: str, **change: object) -> str:
-        project, place, name = secret.split("/")
-        made = self.post(f"sys/projects/{project}/changes", actor, environment=place, changes=[{"secret": name, **change}], reason="a test", force=True, **{how: True})
-        return f"sys/projects/{project}/requests/{made['data']['request']['id']}"
+    def _change(self, actor: str, how: str, secret: str, source: str = "", **change: object) -> Any:
+        fields: dict[str, object] = {} if how == "direct" else {how: True, "reason": "a test"}
+        if source:
+            fields["from"] = source
+        return self.insist(f"{self.project_path(secret)}/changes", actor, environment=self.short_name(environment_of(secret)),
+                           changes=[{"secret": "app", **change}], **fields)
 
     def write(self, actor: str, how: str, secret: str, text: str, target: str) -> None:
-        data = {"value": f"{text}${{secret/{target}#value}}" if target else text}
+        data = {self.now.key_of(secret): text + self._reference(target) if target else text}
         if how == "direct":
-            self.post(f"secret/data/{secret}", actor, data=data, options={"references": bool(target)})
+            self.post(f"secret/data/{self.usual(secret)}", actor, data=data, options={"references": bool(target)})
         else:
-            self.requests[text] = self._change(actor, how, secret, action="put", set=data, references=bool(target))
+            made = self._change(actor, how, secret, action="put", set=data, references=bool(target))
+            self.requests[text] = project_of(secret), made["data"]["request"]["id"]
+
+    def promote(self, actor: str, preview: str, _number: int) -> object:
+        return self._change(actor, "direct", PREVIEWS[preview], source="pr", action="promote")
+
+    def rename_key(self, actor: str, secret: str, to: str, _number: int) -> object:
+        self._detach_flat_names()
+        return self._change(actor, "direct", secret, action="rename", key=self.now.key_of(secret), to=to)
 
     def destroy(self, actor: str, how: str, secret: str) -> object:
-        version = self.get(f"secret/metadata/{secret}")["current_version"]
+        version = self.get(f"secret/metadata/{self.usual(secret)}")["current_version"]
         if how == "direct":
             return self.post(f"secret/destroy/{self.present(secret)}", actor, versions=[version])
         return self._change(actor, how, secret, action="destroy", version=version)
 
     def ask(self, actor: str, place: str, name: str, emergency: bool, ttl_s: int = 86_400) -> None:
-        path = f"sys/projects/{project_of(place)}/requests"
-        made = self.post(path, actor, environment=place.split("/")[1], reason="a test", emergency=emergency, ttl=ttl_s)
-        self.requests[name] = f"{path}/{made['data']['id']}"
+        made = self.post(f"{self.project_path(place)}/requests", actor, environment=self.short_name(place), reason="a test", emergency=emergency, ttl=ttl_s)
+        self.requests[name] = project_of(place), made["data"]["id"]
 
     def approve(self, actor: str, name: str) -> object:
-        return self.post(f"{self.requests[name]}/approve", actor, force=True)
+        return self.insist(f"{self.request_path(name)}/approve", actor)
 
     def cancel(self, name: str) -> object:
-        return self.post(f"{self.requests[name]}/cancel")
+        return self.post(f"{self.request_path(name)}/cancel")
 
     def outlast(self, actor: str, place: str, approver: str) -> None:
         credential = self.credentials[actor]
+        path = self.usual(f"{place}/app")
         reader = Reader(credential.token, from_memory=True)
         self.ask(actor, place, "brief", False, BRIEF_S)
         try:
             self.approve(approver, "brief")
             # These only fill the cache: on a busy machine they may come too late.
             for way in reader.listeners:
-                reader.read(way, credential, f"{place}/app")
+                reader.read(way, credential, path)
             time.sleep(BRIEF_S + 0.5)
             for way in reader.listeners:
-                equal(reader.read(way, credential, f"{place}/app"), None, f"the agent's {way} after the end of the access")
+                equal(reader.read(way, credential, path), None, f"the agent's {way} after the end of the access")
         except Refused:
             self.cancel("brief")
             raise
@@ -313,8 +427,12 @@ class Cluster:
 
     # Old and foreign state
 
+    def _object(self, path: str) -> str:
+        """Returns an object's path with a name that works."""
+        return self.project_path(path.rpartition("/")[2]) if path.startswith("sys/projects/") else path
+
     def _versions(self, path: str) -> list[int]:
-        return [one["version"] for one in self.get(f"sys/history/versions/{path}")["versions"]]
+        return [one["version"] for one in self.get(f"sys/history/versions/{self._object(path)}")["versions"]]
 
     def back_up(self, number: int) -> None:
         paths = [POLICY, AUDITORS, *(f"sys/projects/{name}" for name in PROJECTS), *(role_group(name, role) for name in PROJECTS for role in ROLES[1:])]
@@ -329,8 +447,8 @@ class Cluster:
         """A rollback goes to the version of the backup's time, while the history has it."""
         backup, versions = self.backups[number]
         if how == "rollback" and versions[path] in self._versions(path):
-            return self.post(f"sys/history/rollback/{path}", version=versions[path])
-        return self.send("POST", f"{RAFT}/snapshot-part/{path}", body=backup)
+            return self.post(f"sys/history/rollback/{self._object(path)}", version=versions[path])
+        return self.send("POST", f"{RAFT}/snapshot-part/{self._object(path)}", body=backup)
 
     revert_list = _revert
 

@@ -57,6 +57,8 @@ class Reader:
         eventually(is_ready, "the agent does not start")
         self.node = HTTPSConnection(ADDRESS.removeprefix("https://"), timeout=TIMEOUT_S, context=ssl.create_default_context(cafile=CA_CERT))
         self.listeners = {"proxy": HTTPConnection(proxy, timeout=TIMEOUT_S), "listener": HTTPConnection(listener, timeout=TIMEOUT_S)}
+        # Whether the last response has said when the reader's access ends.
+        self.has_end_of_access = False
 
     def read(self, way: str, credential: Credential, secret: str) -> str | None:
         """None if it is refused. `listener` is the agent's listener for AWS, which has only the agent's own token."""
@@ -74,9 +76,18 @@ class Reader:
         response = connection.getresponse()
         text = response.read()
         check(response.status in (200, 400, 401, 403, 404), f"{secret} by {way}: {response.status} {text!r}")
+        self.has_end_of_access = "X-Conclave-Access-Ttl-Ms" in response.headers
         if response.status != 200:
             return None
         found = json.loads(text)
         if way == "google":
             return base64.b64decode(found["payload"]["data"]).decode()
-        return found["data"]["data"]["value"] if way in ("vault", "proxy") else found["value" if way == "azure" else "SecretString"]
+        if way == "azure":
+            return found["value"]
+
+        # A secret has one key. AWS's API sends its bare value if its name is `value`, and else a JSON object.
+        fields = found["data"]["data"] if way in ("vault", "proxy") else found["SecretString"]
+        if isinstance(fields, str):
+            fields = json.loads(fields) if fields.startswith("{") else {"value": fields}
+        [value] = fields.values()
+        return value

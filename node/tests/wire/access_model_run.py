@@ -4,39 +4,54 @@ import argparse
 import ast
 import re
 import sys
+from collections import defaultdict
+from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 
 from access_model import (
     IMPORTED,
-    PREVIEWS,
+    KEY,
     PROJECTS,
-    RENAMED,
+    ROOT,
     SECRETS,
     Model,
+    Reading,
     Verdict,
     holder_of,
     project_of,
 )
 from access_model_cluster import Cluster, Refused
+from access_model_names import canonical
 from access_model_reads import WAYS, Reader
-from access_model_steps import OPENING, Step, choose
+from access_model_reports import Changes, Read, Reports
+from access_model_steps import OPENING, TOUR, Step, choose
 from basics import check, equal, eventually
 from wire import TOKEN
 
 WAYS_BACK = ("restore", "revert_", "undelete", "import_")
 # These reach a project's secret through a reference.
 FLAT_WAYS = ("google", "azure")
+# A maintainer is refused these steps if they would lift somebody's deny.
+WIDENING = ("set_role", "share", "approve", "outlast")
+GAINS = "Access is gained by"
+
+
+def actor_of(step: Step) -> str:
+    return step[1] if "#" in str(step[1]) and step[0] != "leak" else ROOT
 
 
 class Trial:
     def __init__(self, one_way: bool) -> None:
         self.model, self.cluster = Model(), Cluster()
         self.reader = Reader(TOKEN, from_memory=False)
+        self.reports = Reports(self.cluster)
         self.one_way = one_way
         self.steps: list[str] = []
         # After these, the model and the cluster still agree, so the run goes on.
-        self.omissions: list[str] = []
+        self.wrong_reports: dict[str, list[str]] = defaultdict(list)
+        self.changes = Changes()
         self.reads = {True: 0, False: 0}
         self.check_logins([])
 
@@ -46,43 +61,65 @@ class Trial:
         before, after = self.model, self.model.copy()
         expected = getattr(after, kind)(*arguments)
         after.drop_previews_of_production()
+        actor = actor_of(step)
+        meets_deny = holder_of(actor) in before.now.bars or (actor != ROOT and kind in WIDENING and bool(before.now.bars))
         if kind in ("offboard", "leak"):
             self.check_created(arguments[0])
+
+        self.cluster.warnings.clear()
         try:
             said = getattr(self.cluster, kind)(*arguments)
         except Refused as refusal:
             self.steps[-1] += ", refused"
-            check(expected != Verdict.ACCEPT, f"the model allows this step: {refusal}")
+            check(expected != Verdict.ACCEPT or meets_deny, f"the model allows this step: {refusal}")
         else:
             check(expected != Verdict.REFUSE, "the model forbids this step")
             self.model = after
-            self.cluster.renamed = after.now.renamed
-            self.check_report(step, before, said)
+            self.cluster.now = after.now
+        warnings = list(self.cluster.warnings)
         if kind == "import_again":
             self.follow_import(*arguments[1:])
+        self.cluster.attach_flat_names()
+
         # Ended credentials pile up. They are tried as they end, and after each step that could revive them.
         earlier = [one for one in self.cluster.credentials if "#" in one] if kind.startswith(WAYS_BACK) else before.valid()
         eventually(lambda: self.previews() == self.model.now.previews, "the previews differ")
         self.check_logins(earlier)
-        self.check_reads(earlier)
+        self.follow_bars(actor)
+        since = datetime.now(UTC).isoformat()
+        reads = self.check_reads(earlier, kind.startswith(WAYS_BACK))
+        self.check_released_names(before)
         self.check_safeguards()
+
+        for report, text in self.reports.compare(self.model, reads, since, len(self.steps)):
+            self.note(report, text)
+        if self.model is after:
+            self.check_report(step, before, said)
+            self.check_denies(step, before, warnings)
+        self.check_services(actor, before, warnings)
+        # A preview whose expiry waits would go at a moment that the model does not know.
+        if kind == "expire_preview" and self.model is after and arguments[1] in after.now.previews:
+            self.cluster.extend_preview(ROOT, arguments[1], 86_400)
         for secret in set(self.model.exposed()) - set(before.exposed()):
             findings = [str(one) for one in self.cluster.get("sys/doctor")["findings"] if "unguarded-reference" in str(one)]
             self.must_name("doctor", findings, secret)
 
     def previews(self) -> set[str]:
         projects = self.cluster.get("sys/projects")["key_info"].values()
-        return {project["name"].removesuffix(RENAMED) for project in projects if any(one["preview"] for one in project["environments"])}
+        return {canonical(project["name"]) for project in projects if any(one["preview"] for one in project["environments"])}
+
+    def note(self, report: str, text: str) -> None:
+        self.wrong_reports[report].append(f"step {len(self.steps)}, {report}: {text}")
 
     def must_name(self, what: str, said: list[str], *names: str) -> None:
-        if not any(all(re.search(rf"\b{name}\b", line.replace(RENAMED, "")) for name in names) for line in said):
-            self.omissions.append(f"step {len(self.steps)}: {what} omits {' '.join(names)}: {said}")
+        if not any(all(re.search(rf"\b{name}\b", canonical(line)) for name in names) for line in said):
+            self.note(what, f"it omits {' '.join(names)}: {said}")
 
     def check_created(self, maker: str) -> None:
         listed = [str(one) for one in self.cluster.created(maker)]
         for key in self.model.made_by(maker):
             if self.model.exists(key.place) and key.name != maker:
-                self.must_name("`created`", listed, project_of(key.place), key.name)
+                self.must_name("`created`", listed, project_of(key.place), key.name.removesuffix(KEY))
 
     def check_report(self, step: Step, before: Model, said: object) -> None:
         if step[0] == "offboard":
@@ -91,14 +128,55 @@ class Trial:
         if step[0].startswith(WAYS_BACK):
             lines = [*(said.get("warnings") or []), *said["data"].get("warnings", [])] if isinstance(said, dict) else str(said).splitlines()
             for holder in self.cluster.logins:
-                if gained := self.model.rights(holder) - before.rights(holder):
-                    self.must_name(f"the report of who gains {sorted(gained)}", [line for line in lines if "Access is gained by" in line], holder)
+                if self.model.rights(holder) - before.rights(holder):
+                    self.must_name("who gains", [line for line in lines if GAINS in line], holder)
+
+    def check_denies(self, step: Step, before: Model, warnings: list[str]) -> None:
+        """An administrator is warned of a deny that has no effect, or that a rename takes its effect from."""
+        if step[0] == "bar" and step[1] not in self.model.barred():
+            self.must_name("the warning of a former name", warnings, project_of(canonical(step[2])))
+        if step[0] == "rename":
+            for person in before.barred() - self.model.barred():
+                self.must_name("the warning of a rename", warnings, person)
+
+    def check_services(self, actor: str, before: Model, warnings: list[str]) -> None:
+        """Every service starts, unless a warning has said otherwise."""
+        model = self.model
+        warnings = [canonical(line) for line in warnings if GAINS not in line]
+        for service in sorted(model.stopped() - before.stopped()):
+            is_named = any(re.search(rf"\b({service.name}|{service.place})\b", line) for line in warnings)
+            # A warning only counts what the actor may not see.
+            is_counted = bool(warnings) and actor != ROOT and not before.role(actor, service.place)
+            if not is_named and not is_counted:
+                self.note("lockout", f"{service.name} of {service.place} no longer starts with its key, after the warnings {warnings}")
+
+        for service in model.granted("service"):
+            value, variable = model.read(service.name, f"{service.place}/app").value, model.variable_of(service)
+            is_new = self.changes.is_new(service, (value, variable, model.now.names.working(service.place)))
+            if is_new and value is not None and model.has_proof(service.name):
+                try:
+                    variables = self.cluster.start(service.name)
+                    if variable and variable not in variables:
+                        self.note("start", f"{service.name} does not get {variable}")
+                except Refused as refusal:
+                    self.note("start", f"{service.name} does not start: {refusal}")
+
+    def follow_bars(self, actor: str) -> None:
+        """An administrator may let a share outrank the deny of a folder, so the cluster says whether it does. Nobody else may."""
+        bars = self.model.now.bars
+        for credential in self.model.valid():
+            if bar := bars.get(person := holder_of(credential)):
+                is_outranked = self.model.can_outrank(person) and self.cluster.has_right(credential, canonical(bar.path))
+                if is_outranked and not bar.is_outranked and actor != ROOT and self.model.is_barred(person, canonical(bar.path)):
+                    self.note("deny", f"a maintainer has lifted the deny of {bar.path} for {person}")
+                bars[person] = replace(bar, is_outranked=is_outranked)
 
     def follow_import(self, overwrite: bool, only: str) -> None:
         now = self.model.now
         for secret in IMPORTED:
             allowed = {None if one.id in now.destroyed else one.text: one for one in self.model.after_import(secret, overwrite, only)}
-            found = self.cluster.own_text(secret)
+            text = self.cluster.raw_text(secret)
+            found = text and text.partition("$")[0]
             check(found in allowed, f"after the import, {secret} is {found!r}, and none of {list(allowed)}")
             now.versions[secret] = allowed[found]
 
@@ -111,30 +189,43 @@ class Trial:
                 if credential:
                     self.model.now.credentials.add(credential)
 
-    def check_reads(self, earlier: list[str]) -> None:
-        valid, wrong = self.model.valid(), []
-        for name in sorted({*valid, *earlier}):
-            previews = [secret for secret in PREVIEWS if project_of(secret) in self.model.now.previews]
-            for turn, secret in enumerate([*SECRETS, *previews], len(self.steps)):
-                ways = [way for way in WAYS if secret in SECRETS or way not in FLAT_WAYS]
-                for way in [ways[turn % len(ways)]] if self.one_way else ways:
-                    by_reference = way in FLAT_WAYS and "/" in secret
-                    path = self.cluster.present(secret) if turn % 2 and not by_reference else secret
-                    expected = self.model.reads(name, secret, by_reference) if name in valid else None
+    def check_reads(self, earlier: list[str], is_way_back: bool) -> list[Read]:
+        """Returns the reads that have got a value. A read that the step should not affect is made at one API, in turn."""
+        valid, wrong, reads = self.model.valid(), [], []
+        for number, name in enumerate(sorted({*valid, *earlier}), len(self.steps)):
+            # The design leaves open whether a reference gives a preview's service the keys that the preview inherits.
+            may_refer = not self.model.preview_of(holder_of(name))
+            for turn, secret in enumerate(self.model.now.versions, number):
+                ways = [way for way in WAYS if way not in FLAT_WAYS or (secret in SECRETS and may_refer)]
+                paths = self.model.now.names.working(secret)
+                direct, by_reference = (self.model.read(name, source) if name in valid else Reading() for source in (secret, secret + KEY))
+                is_affected = self.changes.is_new((name, secret), (direct, by_reference, paths)) or is_way_back
+                for way in ways if is_affected and not self.one_way else [ways[turn % len(ways)]]:
+                    is_flat = way in FLAT_WAYS and "/" in secret
+                    path = secret if is_flat else paths[turn % len(paths)]
+                    expected = by_reference if is_flat else direct
                     found = self.reader.read(way, self.cluster.credentials[name], path)
-                    self.reads[expected is not None] += 1
-                    if found != expected:
-                        wrong.append(f"{name} reads {path} by {way}: expected {expected!r}, found {found!r}")
+                    self.reads[expected.value is not None] += 1
+                    if found != expected.value:
+                        wrong.append(f"{name} reads {path} by {way}: expected {expected.value!r}, found {found!r}")
+                    elif found is not None:
+                        reads.append(Read(name, path, way, expected, self.reader.has_end_of_access))
         check(not wrong, "\n".join(wrong))
+        return reads
+
+    def check_released_names(self, before: Model) -> None:
+        for secret in SECRETS:
+            for path in set(before.now.names.working(secret)) - set(self.model.now.names.working(secret)):
+                equal(self.reader.read("vault", self.cluster.credentials[ROOT], path), None, f"the secret at the ended name {path}")
 
     def check_safeguards(self) -> None:
         now = self.model.now
         for project in filter(self.model.exists, PROJECTS):
-            shown = self.cluster.get(f"sys/projects/{project}")
+            shown = self.cluster.get(self.cluster.project_path(project))
             equal(shown["emergency"], now.emergency[project], f"emergencies in {project}")
             equal(shown["name"], self.cluster.present(project), "the project's name")
             for one in shown["environments"]:
-                place = f"{project}/{one['name'].removesuffix(RENAMED)}"
+                place = f"{project}/{canonical(one['name'])}"
                 equal((one["production"], one["approve_changes"]), (place in now.production, place in now.guarded), f"production and approval of {place}")
 
 
@@ -144,17 +235,19 @@ def main() -> None:
     parser.add_argument("--steps", type=int, default=77)
     parser.add_argument("--without", nargs="+", default=[], help="leave out the steps that have one of these words")
     parser.add_argument("--one-way", action="store_true", help="make each read at one API, in turn, which is quicker")
+    parser.add_argument("--tour", action="store_true", help="begin with sequences that chance seldom draws")
     parser.add_argument("--replay", type=Path, help="a file with steps, as a failure prints them")
     options = parser.parse_args()
     random, trial = Random(options.seed), Trial(options.one_way)
     try:
-        for step in map(ast.literal_eval, options.replay.read_text().splitlines()) if options.replay else OPENING:
+        for step in map(ast.literal_eval, options.replay.read_text().splitlines()) if options.replay else OPENING + TOUR * options.tour:
             trial.take(step)
         while not options.replay and len(trial.steps) < options.steps:
             trial.take(choose(random, trial.model, len(trial.steps) + 1, list(trial.cluster.requests), options.without))
-        check(not trial.omissions, "reports are incomplete")
+        check(not trial.wrong_reports, f"these reports are wrong: {', '.join(trial.wrong_reports)}")
     except BaseException:
-        print(f"The steps of --seed={options.seed}:", *trial.steps, *trial.omissions, sep="\n", file=sys.stderr)
+        examples = [line for lines in trial.wrong_reports.values() for line in lines[:4]]
+        print(f"The steps of --seed={options.seed}:", *trial.steps, *examples, sep="\n", file=sys.stderr)
         raise
     print(f"{len(trial.steps)} steps, {trial.reads[True]} values and {trial.reads[False]} refused reads agree with the model")
 

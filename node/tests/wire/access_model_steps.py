@@ -13,10 +13,12 @@ from access_model import (
     IMPORTED,
     IN_TEAM,
     KEY,
+    KEY_NAMES,
     MAINTAINER,
     NONE,
     PEOPLE,
     POLICY,
+    PREVIEWS,
     PROJECTS,
     REPLACED,
     ROLES,
@@ -40,7 +42,8 @@ WEIGHTS = {
     "set_role": 14, "add_service": 4, "remove_service": 3, "share": 6, "unshare": 4, "set_safeguard": 4, "set_emergency": 3, "set_list": 3, "deny": 2,
     "write": 12, "destroy": 2, "ask": 4, "approve": 9, "cancel": 1, "outlast": 1, "offboard": 2, "leak": 3, "back_up": 5, "restore": 5,
     "revert_list": 2, "revert_project": 3, "revert_role": 2, "revert_service": 2, "revert_mount": 2, "delete": 2, "undelete": 8,
-    "write_at_source": 2, "import_again": 4, "rename": 6, "add_preview": 4, "remove_preview": 3, "set_team": 3, "rotate": 4,
+    "write_at_source": 2, "import_again": 4, "rename": 6, "add_preview": 4, "remove_preview": 2, "set_team": 3, "rotate": 4,
+    "release": 5, "rename_key": 7, "expire_preview": 2, "promote": 5, "bar": 5, "unbar": 2,
 }
 OPENING = [("set_role", ROOT, project, name, role) for project in PROJECTS
            for name, role in (("ann", "maintainer"), ("bob", "maintainer"), ("cyd", "developer"))]
@@ -54,8 +57,35 @@ OPENING += [
     ("rotate", "bob#1", "side/dev", WRITER, 0),
     ("rename", ROOT, "side"),
 ]
+# Sequences that chance seldom draws. They follow the opening.
+TOUR = [
+    # Timed access reads a shared key, whose rename a restore takes back.
+    ("write", "ann#1", "direct", "orders/prod/app", "v14.", "side/prod/app"),
+    ("add_service", "ann#1", "orders/prod", "app15"),
+    ("ask", "cyd#1", "orders/prod", "r16", False),
+    ("approve", "ann#1", "r16"),
+    ("back_up", 18),
+    ("rename_key", "bob#1", "side/prod/app", "other", 19),
+    ("restore", 18, False),
+    # A deny has a former name.
+    ("bar", "cyd", "side/dev/app", "folder"),
+    ("unbar", "cyd"),
+    # A preview has a service of its own, and another service needs it.
+    ("add_service", "ann#1", "side/pr", "app23"),
+    ("write", "cyd#1", "direct", "side/pr/app", "v24.", ""),
+    ("write", "bob#1", "direct", "side/dev/app", "v25.", "side/pr/app"),
+    ("expire_preview", "cyd#1", "side"),
+    ("promote", "bob#1", "side/pr/app", 27),
+    ("remove_preview", "bob#1", "side"),
+    ("offboard", "cyd", False),
+    # A released name breaks a reference, and a rollback does not bring the name back.
+    ("release", ROOT, "side"),
+    ("revert_project", "rollback", 18, "orders"),
+    ("rename_key", "bob#1", "side/dev/app", "a=b", 32),
+]
 SHAREABLE = (*SECRETS, *(secret + KEY for secret in SECRETS))
 SERVICES_MAX = 3
+BARS_MAX = 2
 FORBIDDEN_SHARE = 0.2
 BOTH = (False, True)
 
@@ -78,13 +108,25 @@ def upkeep(model: Model, number: int) -> Iterator[Step]:
     now = model.now
     for actor in ROOT, *model.valid():
         yield from product(["rename"], [actor], filter(model.exists, (*PROJECTS, *ENVIRONMENTS)))
+        yield from product(["release"], [actor], sorted(now.names.with_former))
+        # A new preview would inherit from a secret that refers to it.
         yield from (("add_preview", actor, place) for place in filter(model.exists, ENVIRONMENTS)
-                    if project_of(place) not in now.previews and now.versions[f"{place}/app"].id not in now.destroyed)
-        yield from product(["remove_preview"], [actor], sorted(now.previews), BOTH)
+                    if project_of(place) not in now.previews and now.versions[f"{place}/app"].id not in now.destroyed
+                    and not model.referrers(f"{project_of(place)}/pr/app"))
+        yield from product(["remove_preview", "expire_preview"], [actor], sorted(now.previews))
         yield from (("rotate", actor, key.place, key.name, number) for key in model.granted("service")
                     if not key.name.startswith("pod") and model.has_proof(key.name))
         if model.logs_in(IN_TEAM):
             yield "set_team", actor, not model.granted("team")
+
+
+def bars(model: Model) -> Iterator[Step]:
+    now = model.now
+    yield from product(["unbar"], sorted(now.bars))
+    for person in filter(model.logs_in, STAFF):
+        if person in now.bars or len(now.bars) < BARS_MAX:
+            for secret in sorted({one.removesuffix(KEY) for one in model.rights(person)} - {"pay"}) or SECRETS[:1]:
+                yield from product(["bar"], [person], now.names.working(secret), ("secret", "folder", "statement"))
 
 
 def grants(model: Model, number: int) -> Iterator[Step]:
@@ -106,6 +148,8 @@ def grants(model: Model, number: int) -> Iterator[Step]:
         else:
             yield "set_safeguard", actor, place, "approve_changes", place not in now.guarded
     for actor in everybody:
+        if len(services) < SERVICES_MAX:
+            yield from (("add_service", actor, f"{project}/pr", f"app{number}") for project in sorted(now.previews))
         yield from (("remove_service", actor, key.place, key.name) for key in services)
         for key, project in product(shares, filter(model.exists, PROJECTS)):
             if project in (project_of(key.place), project_of(key.name)):
@@ -116,6 +160,27 @@ def grants(model: Model, number: int) -> Iterator[Step]:
     yield from (("offboard", person, revoke) for person, revoke in product(PEOPLE, BOTH)
                 if model.logs_in(person) and (person not in STAFF or len(staff) > 2))
     yield from (("leak", one) for one in actors(model) if holder_of(one) in STAFF or model.made_by(one))
+
+
+def key_changes(model: Model, number: int) -> Iterator[Step]:
+    now = model.now
+    for actor in ROOT, *model.valid():
+        # An import would bring the first name of a key back, and the model does not follow a share into the trash.
+        for secret in SECRETS:
+            if secret not in IMPORTED and not now.trashed and now.versions[secret].id not in now.destroyed:
+                yield from (("rename_key", actor, secret, name, number) for name in (*KEY_NAMES[:2], *KEY_NAMES) if name != now.key_of(secret))
+            if model.writes(actor, environment_of(secret)):
+                yield "write", actor, "direct", secret, f"v{number}\0.", ""
+
+        # A write replaces all that a preview inherits. Then the parent can refer to it without a circle.
+        for preview, parent in PREVIEWS.items():
+            if preview not in now.versions:
+                continue
+            yield from [("write", actor, "direct", preview, f"v{number}.", "")] * 4
+            if not now.versions[preview].target:
+                yield from [("write", actor, "direct", parent, f"v{number}.", preview)] * 6
+                if now.key_of(preview) == now.key_of(parent) and now.versions[preview].text != now.versions[parent].text:
+                    yield "promote", actor, preview, number
 
 
 def changes(model: Model, number: int, requests: list[str]) -> Iterator[Step]:
@@ -174,6 +239,7 @@ def ways_back(model: Model, number: int) -> Iterator[Step]:
 def choose(random: Random, model: Model, number: int, requests: list[str], without: list[str]) -> Step:
     """Most possible steps are forbidden, so it prefers the others."""
     possible = [*grants(model, number), *upkeep(model, number), *changes(model, number, requests), *ways_back(model, number)]
+    possible += [*bars(model), *key_changes(model, number)]
     possible = list(filter(set(without).isdisjoint, possible))
     kinds = sorted({step[0] for step in possible})
     while True:
