@@ -67,6 +67,11 @@ fn projects_and_environments_are_renamed_while_services_read() {
 }
 
 #[test]
+fn shares_keep_their_identity_and_values_their_authors() {
+    Basic.run_on_one_node(&["team_shares.py"]);
+}
+
+#[test]
 fn previews_inherit_and_expire() {
     Basic.run(&["team_previews.py"]);
 }

@@ -191,6 +191,31 @@ async fn the_old_storage_format_is_kept_until_the_upgrade_is_finished() {
 }
 
 #[tokio::test]
+async fn doctor_names_the_services_of_a_preview_from_before_the_upgrade() {
+    let (mut cluster, folder) =
+        unpack(&releases().into_iter().find(|release| release.ends_with("30e50363")).unwrap());
+    start(&mut cluster, &folder, &["--max-storage-format=9"]);
+    cluster.wait_for_health(0, &[200]).await;
+    let shell = crate::doctor::Shell::at(&cluster, 0, &cluster.root_token);
+    let add = "conclave project service add docs/trial web";
+    let policy = "conclave policy read project.docs.trial.read";
+    let parent_rule = "path \"secret/data/docs/dev/*\"";
+    shell.run("conclave project preview create docs/trial", 0);
+    assert!(shell.run(add, 0).contains("reads all of docs/dev"));
+    cluster.stop(0).await;
+
+    start(&mut cluster, &folder, &[]);
+    cluster.wait_for_health(0, &[200]).await;
+    cluster.wait_for_newest_format().await;
+    let finding = shell.finding("preview-services").await;
+    assert!(shell.run(policy, 0).contains(parent_rule));
+    shell.run(finding["commands"][0].as_str().unwrap(), 0);
+    shell.run(add, 0);
+    shell.wait_until_gone("preview-services").await;
+    assert!(!shell.run(policy, 0).contains(parent_rule));
+}
+
+#[tokio::test]
 async fn what_each_release_has_stored_opens_whole_and_grows_and_its_backup_is_restored() {
     for release in releases() {
         let (mut cluster, folder) = unpack(&release);

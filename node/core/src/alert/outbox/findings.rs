@@ -25,7 +25,7 @@ const FINDINGS_MAX: usize = 2_000;
 /// The codes of findings that an operator may have chosen, or that pass by themselves. All others are
 /// serious, so findings with a new code are sent.
 const NOT_SERIOUS: &str = "audit audit-collector audit-rotation github-services heavy-caller incomplete leader-zone long-link open-files \
-    project-drift recovery-keys root-token seal-disabled seal-unused storage-format trash two-sites unguarded-reference versions voters \
+    preview-services project-drift recovery-keys root-token seal-disabled seal-unused storage-format trash two-sites unguarded-reference versions voters \
     zone-loss zone-missing zone-spelling";
 
 /// The examination that has made some findings. A finding that it no longer makes has ended.
