@@ -34,6 +34,11 @@ fn a_rehearsal_names_what_keeps_an_untidy_vault_from_moving() {
 }
 
 #[test]
+fn the_verdict_on_a_move_from_vault_is_true() {
+    Extended.run_on_one_node(&["true_verdicts.py vault"]);
+}
+
+#[test]
 fn later_imports_from_vault_follow_restores_and_external_groups() {
     Extended.run_on_one_node(&["later_imports.py vault"]);
 }

@@ -21,6 +21,11 @@ fn a_rehearsal_names_what_keeps_an_untidy_openbao_from_moving() {
 }
 
 #[test]
+fn the_verdict_on_a_move_from_openbao_is_true() {
+    External.run_on_one_node(&["true_verdicts.py openbao"]);
+}
+
+#[test]
 fn later_imports_from_openbao_follow_restores_and_external_groups() {
     External.run_on_one_node(&["later_imports.py openbao"]);
 }

@@ -75,10 +75,12 @@ class Api:
 class OldServer(Api):
     """One node, unsealed, until the script ends. `settings` is more text for its configuration, such as a seal.
 
-    `tls` has the paths of a certificate, its key and its authority.
+    `tls` has the paths of a certificate, its key and its authority. With a `leader`, the node joins that one as a non-voter.
     """
 
-    def __init__(self, name: str, storage: str = "raft", settings: str = "", tls: tuple[str, str, str] | None = None) -> None:
+    def __init__(
+        self, name: str, storage: str = "raft", settings: str = "", tls: tuple[str, str, str] | None = None, leader: "OldServer | None" = None
+    ) -> None:
         host, cluster_host = (f"127.0.0.1:{free_port()}" for _ in range(2))
         super().__init__(name, f"{'https' if tls else 'http'}://{host}", "", tls and tls[2])
         self.program, self.is_vault = PROGRAMS[name], name == "vault"
@@ -87,7 +89,7 @@ class OldServer(Api):
         self.data, self.config = self.folder / "data", self.folder / "server.hcl"
         self.data.mkdir()
         # The usual multiplier makes even a sole node wait seconds for its election.
-        raft = 'node_id = "n1"\nperformance_multiplier = 1' if storage == "raft" else ""
+        raft = f'node_id = "{"n2" if leader else "n1"}"\nperformance_multiplier = 1' if storage == "raft" else ""
         security = f'tls_cert_file = "{tls[0]}"\ntls_key_file = "{tls[1]}"' if tls else "tls_disable = true"
         self.config.write_text(
             f'storage "{storage}" {{\npath = "{self.data}"\n{raft}\n}}\n'
@@ -95,6 +97,7 @@ class OldServer(Api):
             f'api_addr = "{self.address}"\ncluster_addr = "https://{cluster_host}"\ndisable_mlock = true\n{settings}\n'
         )
         self.shares: list[str] = []
+        self.leader = leader
         self.start()
 
     def start(self) -> None:
@@ -103,6 +106,11 @@ class OldServer(Api):
             self.process = subprocess.Popen([self.program, "server", f"-config={self.config}"], env=variables, stdout=log, stderr=log)
         atexit.register(self.stop)
         self.wait_for("sys/init")
+        if self.leader:
+            self.ask("POST", "sys/storage/raft/join", {"leader_api_addr": self.leader.address, "non_voter": True})
+            for share in self.leader.shares[:2]:
+                self.ask("PUT", "sys/unseal", {"key": share})
+            return
         if not self.token:
             kind = "recovery" if self.ask("GET", "sys/seal-status")["recovery_seal"] else "secret"
             made = self.ask("PUT", "sys/init", {f"{kind}_shares": 3, f"{kind}_threshold": 2})
