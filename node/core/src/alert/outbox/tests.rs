@@ -83,7 +83,7 @@ fn neither_an_accessor_nor_a_chats_url_is_shown() {
     let ctx = harness.context();
     let listed = String::from_utf8(api::list(&ctx).unwrap().data.unwrap().to_vec()).unwrap();
     assert!(listed.contains(r#""format":"slack""#) && !listed.contains("canary"), "{listed}");
-    assert!(!OPS.next(&ctx).unwrap().unwrap().message.body.to_string().contains("canary"));
+    assert!(!OPS.next(&ctx, None).unwrap().unwrap().message.body.to_string().contains("canary"));
 }
 
 #[test]
