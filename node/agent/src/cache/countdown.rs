@@ -20,11 +20,16 @@ pub fn is_in(data: &Json) -> bool {
 /// Returns a hash that is the same for all responses with the same secret. The rest of the envelope is left
 /// out, because the request ID differs each time.
 pub(super) fn digest(response: &Json, counts_down: bool) -> String {
+    // A certificate of `pkiCert` and a new token are not below `data`.
+    if response["data"].is_null() {
+        return fingerprint(response.to_string().as_bytes());
+    }
+
     let mut data = response["data"].clone();
     if counts_down && let Some(fields) = data.as_object_mut() {
         fields.retain(|name, _| !FIELDS.contains(&name.as_str()));
     }
-    fingerprint(json!([data, response["auth"], response["wrap_info"]]).to_string().as_bytes())
+    fingerprint(json!([data, response["auth"]]).to_string().as_bytes())
 }
 
 #[cfg(test)]

@@ -190,14 +190,16 @@ impl<Q: Query> Store<Q> {
             // The same data may be on disk with a later expiry, or with none.
             entry.saved_at = None;
         }
-        let is_same = |before: &&Answer| {
-            before.is_read() && before.digest == answer.digest && before.paths == answer.paths
-        };
-        if let Some(before) = entry.answer.as_ref().filter(is_same) {
-            if Q::KEEPS_FIRST_BODY {
-                answer.body = before.body.clone();
-            }
-        } else {
+        let is_same = |before: &&Answer| before.digest == answer.digest && before.paths == answer.paths;
+        let unchanged = entry.answer.as_ref().filter(is_same);
+        // The body of a new lease must be delivered, because it has the lease's ID.
+        if Q::KEEPS_FIRST_BODY
+            && answer.lease.is_none()
+            && let Some(before) = unchanged
+        {
+            answer.body = before.body.clone();
+        }
+        if !unchanged.is_some_and(Answer::is_read) {
             // A later request has overtaken this one. The cached answer is probably the newer of the two, and
             // another read makes sure.
             if answer.is_read() && entry.answer.is_some() && entry.asked_at > Some(mark.at) {
