@@ -129,6 +129,11 @@ fn a_misbehaving_proxy_disturbs_no_delivery() {
 }
 
 #[test]
+fn deliverers_follow_their_role_and_replace_what_ends_with_their_token() {
+    Basic.run_on_one_node(&["changing_tokens.py"]);
+}
+
+#[test]
 fn references_follow_their_targets() {
     Basic.run_on_one_node(&["team_refs.py"]);
 }

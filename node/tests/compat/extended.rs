@@ -230,6 +230,11 @@ fn misbehaving_proxies_before_the_cluster_and_kubernetes_disturb_no_secret_and_n
 }
 
 #[test]
+fn refreshes_without_a_change_touch_no_secret_of_kubernetes() {
+    Extended.run_on_one_node(&["steady_deliveries.py kubernetes"]);
+}
+
+#[test]
 fn the_charts_sync_csi_and_injected_agents_keep_valid_what_a_pod_was_given() {
     Extended.run_alone("delivery_in_pods.py");
 }

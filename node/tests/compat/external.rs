@@ -68,6 +68,11 @@ fn the_agent_and_run_keep_valid_what_an_application_was_given() {
 }
 
 #[test]
+fn refreshes_without_a_change_restart_nothing() {
+    External.run_on_one_node(&["steady_deliveries.py"]);
+}
+
+#[test]
 fn traefik_without_a_route_disturbs_no_delivery() {
     External.run_on_one_node(&["behind_proxies.py traefik"]);
 }

@@ -21,7 +21,7 @@ from signer import public_key, sign
 from wire import CA_CERT, check, equal, eventually, free_port, request
 
 SEED = int(os.environ.get("SEED", "1"))
-NAMES = ["run", "run -watch", "template", "proxy", "CSI", "sync"]
+NAMES = ["run", "run -watch", "template", "exec", "proxy", "CSI", "sync"]
 FAULTS_MIN = 4
 PATIENCE_S = 120
 POLICY = """path "secret/*" { capabilities = ["read", "list"] }
@@ -97,6 +97,11 @@ class Deliverers:
         templates = [{"contents": f"{PASSWORD} {USERS} {SERIAL}", "destination": "held", "command": "echo >> reloads"}]
         agent = self.start("template", ["agent"], {"template": templates, "cache": {}})
         self.held["template"] = lambda: (*agent.text("held").split(" "), agent.text("reloads")) if agent.text("reloads") else (None,)
+
+        script = 'echo "$PASSWORD $SERIAL $$" > new && mv new held; while kill -0 $PPID; do sleep 1; done'
+        variables = {"PASSWORD": {"contents": PASSWORD}, "SERIAL": {"contents": SERIAL}}
+        parent = self.start("exec", ["agent"], {"env_template": variables, "exec": {"command": ["sh", "-c", script]}})
+        self.held["exec"] = lambda: tuple(parent.text("held").split() or [None])
 
         address = f"127.0.0.1:{free_port()}"
         listener = {"type": "tcp", "address": address, "tls_disable": True}

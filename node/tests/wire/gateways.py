@@ -54,6 +54,7 @@ class Misbehaving:
             self.to_clients.load_cert_chain(*certificate)
         self.is_failing = False
         self.faults: Counter[str] = Counter()
+        self.requests: Counter[tuple[str, str]] = Counter()
 
     def open(self, name: str) -> str:
         listener = socket.create_server(("127.0.0.1", 0))
@@ -76,10 +77,15 @@ class Misbehaving:
         """How many requests of this client have met a fault. Health queries do not count."""
         return self.faults[name]
 
+    def asked(self, name: str, path: str) -> int:
+        """How many requests this client has sent to a path below /v1/."""
+        return self.requests[name, f"/v1/{path}"]
+
     def _serve(self, client: socket.socket, name: str, draws: random.Random) -> None:
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
             client = stack.enter_context(self.to_clients.wrap_socket(client, server_side=True) if self.to_clients else client)
             request = _read_request(client)
+            self.requests[name, request.split(b" ", 2)[1].decode()] += 1
             is_health = HEALTH.encode() in request.partition(b"\r\n")[0]
             # Each client first meets the response that Traefik sends without a ready node.
             is_first = not is_health and not self.faults[name]

@@ -24,6 +24,10 @@ def prepare(kubernetes):
     for account in ("conclave-sync", "shop", "stranger"):
         kubernetes.run("create", "serviceaccount", account)
     kubernetes.run("create", "deployment", "shop", "--image=shop")
+    kubernetes.run("rollout", "pause", "deployment/shop")
+    pods = {"selector": {"matchLabels": {"app": "db"}}, "updateStrategy": {"type": "OnDelete"},
+            "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [{"name": "db", "image": "db"}]}}}
+    kubernetes.run("apply", "-f", "-", stdin=json.dumps({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": pods}))
     # What the documentation gives the agent must be enough.
     kubernetes.run("apply", "-f", os.path.join(ROOT, "deploy/kubernetes/sync.yaml"))
     kubernetes.run("apply", "-f", os.path.join(ROOT, "deploy/kubernetes/csi.yaml"))
@@ -70,6 +74,7 @@ kubernetes {{
 kubernetes_secret "shop" {{
   path  = "secret/shop"
   owner = "deployment/shop"
+  restart = ["deployment/shop", "statefulset/db"]
   data  = {{ url = "postgres://shop:{{{{ with secret \\"secret/shop\\" }}}}{{{{ .Data.data.password }}}}{{{{ end }}}}@db" }}
 }}
 kubernetes_secret "late" {{ namespace = "late", path = "secret/shop" }}
@@ -94,6 +99,7 @@ kubernetes_secret "others" {{ path = "secret/shop" }}
         write(password="second", port=5432)
         check(kubernetes.secret("others")["data"].keys() == {"a"} and "is not the agent's" in log(), "a Secret of somebody else is left alone")
         equal(kubernetes.secret("shop")["metadata"]["resourceVersion"], changed, "what has not changed is not written")
+        what_kubernetes_will_not_do(kubernetes, data)
         kubernetes.run("create", "clusterrolebinding", "anywhere", "--clusterrole=cluster-admin", "--serviceaccount=default:conclave-sync")
         eventually(lambda: "(status 404)" in log(), "a write to a missing namespace fails")
         check("Wrote the Secret late" not in log(), "and does not count")
@@ -102,6 +108,21 @@ kubernetes_secret "others" {{ path = "secret/shop" }}
     finally:
         agent.terminate()
         equal(agent.wait(30), 0, f"the agent's exit code: {log()}")
+
+
+def what_kubernetes_will_not_do(kubernetes, data):
+    def events(reason):
+        return kubernetes.run("get", "events", f"--field-selector=reason={reason},involvedObject.name=shop", "-o=jsonpath={.items[*].message}")
+
+    eventually(lambda: all(word in events("RestartDeferred") for word in ("paused", "OnDelete")), "pods that keep the old values are not reported")
+    check("Restarted" not in log(), "the log claims a restart")
+
+    refused = ["Logging:Level", "..data", "größe", "k" * 254]
+    write(password="second", port=1, **{".env": "taken"}, **dict.fromkeys(refused, "x"))
+    eventually(lambda: data()["port"] == "1", "keys that Kubernetes refuses hold back a change")
+    equal(sorted(data()), [".env", "password", "port", "url"], "the keys")
+    eventually(lambda: all(key in events("KeysLeftOut") for key in refused), "the keys that are left out are not named")
+    write(password="second", port=5432)
 
 
 def mount(channel, kubernetes, account, objects, further=()):
@@ -129,6 +150,9 @@ def as_volumes(kubernetes):
         check(isinstance(found, dict), f"the files: {found}")
         equal(found["db/password"], (0o400, "second"), "a field")
         equal((found["all"][0], json.loads(found["all"][1])["data"]["data"]["port"]), (0o644, 5432), "a whole secret")
+        check("is decimal" not in log(), "a warning of a correct mode")
+        equal(mount(channel, kubernetes, "shop", password.replace("0400", "440"))["db/password"][0], 0o670, "a decimal mode")
+        check("write 0440" in log(), "no warning of a decimal mode")
         for account, objects, why in (("stranger", password, "authorized"), ("shop", password.replace("shop", "none"), "none"),
                                       ("shop", password.replace("db/", "../"), "inside the volume"), ("shop", password.replace("password\n  f", "pasword\n  f"), "pasword")):
             refused = mount(channel, kubernetes, account, objects)

@@ -7,6 +7,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from agent_runs import CONCLAVE, CONNECTION, Run
 from basics import check, equal, eventually
 from plain_clouds import aws
 from team_calls import (
@@ -111,6 +112,31 @@ def a_running_service_notices_nothing() -> None:
                 child.terminate()
         subprocess.run([*command, "--", "sh", "-c", "echo $KEY >>log"], cwd=home, env=variables, check=True)
         equal(log.read_text().split(), ["before", "after", "after"], "the service's starts")
+
+
+def a_service_without_paths_follows_released_names() -> None:
+    run("project create chat")
+    write("chat/prod/app", KEY="before")
+    service = run("project service add chat/prod web")
+    watching = Run()
+    (watching.folder / "secret-id").write_text(service["secret_id"])
+    login = {"CONCLAVE_ROLE_ID": service["role_id"], "CONCLAVE_SECRET_ID_FILE": "secret-id"}
+    watching.start([CONCLAVE, "run", "-watch", "--", "sh", "-c", "echo $KEY >>starts; exec sleep 600"], CONNECTION | login)
+    watching.gets("starts", "before\n")
+
+    run("project rename chat talk")
+    run("project release-name chat")
+    write("talk/prod/app", KEY="project")
+    watching.gets("starts", "before\nproject\n")
+    run("project rename talk/prod live")
+    run("project release-name talk/prod")
+    write("talk/live/app", KEY="environment")
+    watching.gets("starts", "before\nproject\nenvironment\n")
+
+    cached = list((watching.folder / ".cache/conclave/run").iterdir())
+    (watching.folder / "secret-id").write_text(send("POST", "sys/projects/talk/services/live/web/secret", {})["data"]["secret_id"])
+    eventually(lambda: not any(part.exists() for part in cached), "a new secret ID is not taken into use")
+    watching.process.terminate()
 
 
 def other_policies_are_compared() -> None:
@@ -229,6 +255,7 @@ def a_restore_keeps_withdrawals_and_safeguards() -> None:
 
 everything_follows()
 a_running_service_notices_nothing()
+a_service_without_paths_follows_released_names()
 other_policies_are_compared()
 rules_for_services_stay_in_force()
 histories_leave_room_for_a_rename()
