@@ -62,6 +62,11 @@ fn services_rotate_credentials_write_and_log_in_from_gitlab() {
 }
 
 #[test]
+fn a_secret_is_the_same_by_each_of_its_names() {
+    Basic.run_on_one_node(&["team_names.py"]);
+}
+
+#[test]
 fn projects_and_environments_are_renamed_while_services_read() {
     Basic.run(&["team_renames.py"]);
 }
