@@ -179,11 +179,11 @@ fn login_of(alias: &Alias) -> (String, String) {
     (alias.accessor.clone(), alias.name.to_lowercase())
 }
 
-/// Returns the aliases of one owner that matter at the target. There, no login name has spaces at its ends,
-/// and one alias serves all upper- and lower-case spellings.
+/// Returns the aliases of one owner that matter at the target. There, one alias serves all upper- and
+/// lower-case spellings.
 fn distinct(aliases: &[Alias]) -> impl Iterator<Item = &Alias> {
     let mut seen = BTreeSet::new();
-    aliases.iter().filter(move |alias| alias.name.trim() == alias.name && seen.insert(login_of(alias)))
+    aliases.iter().filter(move |alias| seen.insert(login_of(alias)))
 }
 
 fn time(stored: Option<Timestamp>) -> Option<String> {
