@@ -8,6 +8,17 @@ pub const BYTES_MAX: usize = 1_024;
 /// Maximum number of characters of a name that a message repeats.
 const SHOWN_CHARS_MAX: usize = BYTES_MAX;
 
+/// What Kubernetes demands of the keys of a Secret, for messages.
+pub const KUBERNETES_RULE: &str = "Kubernetes takes only keys of up to 253 letters, digits, -, _ and dots";
+
+/// Whether Kubernetes accepts a name as the key of a Secret, which becomes the name of a file.
+pub fn suits_kubernetes(name: &str) -> bool {
+    (1..=253).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
+        && name != "."
+        && !name.starts_with("..")
+}
+
 /// Whether a character has no shape of its own, or looks like a space without being one. These are the control
 /// characters, other white space, Unicode's default ignorable code points, and the blank Braille pattern.
 pub fn is_invisible(sign: char) -> bool {

@@ -136,6 +136,10 @@ def platforms_prove_their_services() -> None:
     proof = jwt(iss="pods", sub="system:serviceaccount:shop:007", aud=audience, **account)
     equal(pasted(pod["containers"][0]["command"][2], proof), "yard/prod/app", "the pod's command")
 
+    for folder, is_warned in (("yard/prod", True), ("yard/dev", False)):
+        said = request(FIRST, "POST", f"/v1/secret/data/{folder}/logging", {"data": {"Logging:Level": "x"}}).json["warnings"]
+        equal("the sync leaves the key" in str(said), is_warned, f"whether a writer in {folder} is warned of a key that Kubernetes refuses")
+
 
 def a_moved_mount_is_reported_and_followed() -> None:
     project("create", "-mount=before", "moved")

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use conclave_cloud::http::Method;
+use conclave_proto::key_name;
 use conclave_toolkit::failure::Failure;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -165,10 +166,8 @@ impl<'s> SecretSync<'s> {
             self.api.event(name.reference(), Severity::Normal, "Synced", "The Secret is current again").await;
         }
         if !values.refused_keys.is_subset(&before.refused_keys) {
-            let message = format!(
-                "Kubernetes takes only keys of up to 253 letters, digits, -, _ and dots. Rename these, which are left out: {:?}",
-                Vec::from_iter(&values.refused_keys)
-            );
+            let keys = Vec::from_iter(values.refused_keys.iter().map(|key| key_name::quoted(key))).join(", ");
+            let message = format!("{}. Rename these, which are left out: {keys}", key_name::KUBERNETES_RULE);
             self.warn(&name, "KeysLeftOut", &message).await;
         }
         Ok(())

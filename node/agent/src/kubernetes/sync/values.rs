@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::secret::Data;
+use conclave_proto::key_name;
 
-const KEY_BYTES_MAX: usize = 253;
+use super::secret::Data;
 
 #[derive(Default)]
 pub struct Values {
@@ -17,7 +17,7 @@ pub struct Values {
 
 impl Values {
     pub fn insert(&mut self, key: String, value: Vec<u8>) {
-        if is_valid_key(&key) {
+        if key_name::suits_kubernetes(&key) {
             self.data.insert(key, value);
         } else {
             self.refused_keys.insert(key);
@@ -31,12 +31,4 @@ impl Values {
         };
         self.data.len() == other.len() && self.data.iter().all(is_same)
     }
-}
-
-/// Applies Kubernetes' rule for the keys of Secrets, which become the names of files.
-fn is_valid_key(key: &str) -> bool {
-    (1..=KEY_BYTES_MAX).contains(&key.len())
-        && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
-        && key != "."
-        && !key.starts_with("..")
 }

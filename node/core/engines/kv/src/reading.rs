@@ -33,6 +33,8 @@ pub struct Readable {
     pub targets: Vec<TargetRead>,
     /// The keys that cannot be environment variables, once their references are expanded.
     pub unfit: BTreeMap<String, Unfit>,
+    /// The keys that a Kubernetes Secret cannot have.
+    pub unfit_for_kubernetes: BTreeSet<String>,
     /// When `delete_version_after` first deletes this version, or the version of one of its targets.
     pub deletion_ms: Option<u64>,
 }
@@ -54,11 +56,14 @@ impl Reading {
 
         // Only the client knows the keys of a secret that it has encrypted.
         let mut unfit = BTreeMap::new();
+        let mut unfit_for_kubernetes = BTreeSet::new();
         if !envelope::is_envelope(&value.json) {
             let fields = WipedValue::parse(&value.json)?;
             for (key, value) in fields.0.as_object().into_iter().flatten() {
                 if let Err(reason) = variable::check_field(key, value) {
                     unfit.insert(key.clone(), reason);
+                } else if !conclave_proto::key_name::suits_kubernetes(key) {
+                    unfit_for_kubernetes.insert(key.clone());
                 }
             }
         }
@@ -67,7 +72,12 @@ impl Reading {
         for target in &targets {
             deletions.extend(find(ctx, table, &target.path)?.as_ref().and_then(deletion_ms));
         }
-        Ok(Self::Readable(Readable { targets, unfit, deletion_ms: deletions.into_iter().min() }))
+        Ok(Self::Readable(Readable {
+            targets,
+            unfit,
+            unfit_for_kubernetes,
+            deletion_ms: deletions.into_iter().min(),
+        }))
     }
 }
 

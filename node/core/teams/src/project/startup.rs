@@ -21,6 +21,7 @@ use conclave_proto::log::Txn;
 
 use super::lockout::{has_services, names};
 use super::record::{Environment, Project};
+use super::service_record::ServiceMethod;
 use super::unshared::{Home, NAMED_MAX, Readers};
 use crate::service::main_secret;
 
@@ -187,8 +188,10 @@ impl Comparison<'_> {
     fn compare(&mut self, ctx: &mut Context<'_>, former_path: &str, secret: &str) -> Result<(), Error> {
         // Most changes only give keys other values, which needs neither the earlier state nor any policy.
         let after = Reading::of(&on_view(ctx, self.preview), self.after.table, secret)?;
-        if let Reading::Readable(Readable { targets, unfit, deletion_ms: None }) = &after
+        if let Reading::Readable(Readable { targets, unfit, unfit_for_kubernetes, deletion_ms: None }) =
+            &after
             && unfit.is_empty()
+            && unfit_for_kubernetes.is_empty()
             && (targets.is_empty() || !(self.changes_rights || self.writes_references))
         {
             return Ok(());
@@ -274,7 +277,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Notes the keys that can no longer be environment variables, and a version that will be deleted by time.
+    /// Notes the keys that can no longer be environment variables or reach a Kubernetes Secret, and a version that
+    /// will be deleted by time.
     fn compare_values(
         &mut self,
         ctx: &mut Context<'_>,
@@ -297,6 +301,19 @@ impl Comparison<'_> {
             });
             let notes = if is_main && may_lock_out { &mut self.lockouts } else { &mut self.cautions };
             notes.add(line);
+        }
+
+        let mut services = project.services.iter().filter(|service| service.environment == environment.name);
+        if services.any(|service| service.method == ServiceMethod::Kubernetes) {
+            for key in after.unfit_for_kubernetes.difference(&before.unfit_for_kubernetes) {
+                self.cautions.add(references::are_keys_known(ctx, self.after, secret)?.then(|| {
+                    format!(
+                        "{}, so the sync leaves the key {} of {secret} out of a Secret. If the services of {folder} use the sync, rename the key",
+                        key_name::KUBERNETES_RULE,
+                        key_name::quoted(key)
+                    )
+                }));
+            }
         }
 
         if let Some(deletion_ms) = after.deletion_ms
