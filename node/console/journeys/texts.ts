@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { parseEnv } from "node:util";
 import { envWarnings, type Fields, fromEnv, fromFile, fromJson, merge, notesOn, toEnv, toJson } from "../app/lib/fields.ts";
+import { shownName, visibleText } from "../app/lib/key-name.ts";
 import type { Journey } from "./browser.ts";
 
 const SIGNS = ["a", " ", "\n", "\r", "\t", '"', "'", "`", "\\", "$", "#", "=", "n", "1", "é", "\u2028", "😀"];
@@ -50,6 +51,9 @@ async function types(): Promise<void> {
   const edited = fromEnv("n=6\nb=false\nt=7\nm=many", fromJson('{"n": 5, "b": true, "t": "5", "m": 1}'));
   assert.deepEqual(edited, fromJson('{"n": 6, "b": false, "t": "7", "m": "many"}'));
   assert.deepEqual(notesOn({ name: "m", before: 1, after: "many" }), ["Was a number, and is now a text."]);
+  const names = ["DB_URL", "DB\n", "  PW", "P\u200bW", "PW\u3164", ""];
+  assert.deepEqual(names.map(shownName), ["DB_URL", '"DB\\n"', '"  PW"', '"P\\u{200b}W"', '"PW\\u{3164}"', '""']);
+  assert.equal(visibleText("a\r\n\tb\u202e\0"), "a\r\n\tb\\u{202e}\\u{0}");
   assert.match(notesOn({ name: "k", before: "a\r\n", after: "a\n${b}" }).join(" "), /line breaks.*carriage returns.*not expanded/);
   assert.deepEqual(notesOn({ name: "p", before: "a", after: "b" }), []);
 }
