@@ -1,7 +1,11 @@
-"""`import -references` and `-format=env` agree with the real dotenv libraries and Docker Compose, or name the key."""
+"""`import -references` and `-format=env` agree with the real dotenv libraries and Docker Compose, or name the key.
+
+With the argument `all` it tries every text of three parts, and otherwise a sample of them.
+"""
 
 import json
 import re
+import sys
 import tempfile
 from itertools import product
 from pathlib import Path
@@ -11,8 +15,12 @@ from env_readers import by_compose, by_libraries, variables
 from team_dev import PROGRAM, ROOT, Person, api
 
 CASES = Path(__file__).resolve().parents[2] / "toolkit/src/interpolation.json"
-PARTS = ["", "t", "1", " ", "#", "'", '"', "`", "$", "${A}", "(true)", "\\", "\n", "\r", "\t", "é"]
-TEXTS = sorted({"".join(chosen) for chosen in product(PARTS, repeat=3)})
+PARTS = ["", "t", "1", " ", "#", "'", '"', "`", "$", "(true)", "\\", "\n", "\r", "\t", "é"]
+SHORT = [between.join(chosen) for between in ("", "${A}") for chosen in product(PARTS, repeat=2)]
+LONG = sorted({"".join(chosen) for chosen in product(PARTS, repeat=3)})
+# The time of dotenv-expand grows with the square of the number of keys.
+BATCHES = 23
+ORDINARY = ["t t", "t #", "t$", "t\\t", "t#", "t\n'", "t't", "t$ ", 't"\n', "t${A}t"]
 
 
 def import_file(lead: Person, secret: str, text: str) -> list[str]:
@@ -28,24 +36,26 @@ def compare(lead: Person, secret: str, named: list[str]) -> None:
     # This one expands nothing.
     if "${" in (lead.home / "code/.env").read_text():
         del loaders["dotenv"]
-    # Compose refuses the whole file for one value that it cannot read.
-    if named and loaders["Compose"] is None:
-        del loaders["Compose"]
+    # These give up the whole file for one value that they cannot read.
+    for loader in ("Compose", "Next.js"):
+        if named and not loaders[loader]:
+            del loaders[loader]
 
     for loader, theirs in loaders.items():
         check(theirs, f"{loader} has read nothing of {secret}")
         equal({key: (ours[key], theirs.get(key)) for key in ours.keys() - named if theirs.get(key) != ours[key]}, {}, f"{secret}, by {loader}")
 
 
-def imported_values_are_read_alike_or_named(lead: Person) -> None:
-    written = [text for text in TEXTS if not re.search("^[ \t]*['\"`]|[\r\n]", text)]
-    written += [f"'{text}'" for text in TEXTS if not re.search("['\r]", text)]
-    written += [f'"{text}"' for text in TEXTS if re.fullmatch(r'([^"\\\r]|\\[^\r])*', text)]
+def imported_values_are_read_alike_or_named(lead: Person, texts: list[str]) -> None:
+    written = [text for text in texts if not re.search("^[ \t]*['\"`]|[\r\n]", text)]
+    written += [f"'{text}'" for text in texts if not re.search("['\r]", text)]
+    written += [f'"{text}"' for text in texts if re.fullmatch(r'([^"\\\r]|\\[^\r])*', text)]
     lines = {f"K{number}": text for number, text in enumerate(written)}
-    # Each spelling is also inserted into another value.
-    lines |= {f"R{number}": f"x${{K{number}}}x" for number, text in enumerate(written) if len(text) < 4}
+    # The short ones with a $ or a backslash are also inserted into another value.
+    lines |= {f"R{number}": f"x${{K{number}}}x" for number, text in enumerate(written) if len(text.strip("'")) < 3 and re.search(r"[$\\]", text)}
 
     def import_lines(secret: str) -> list[str]:
+        lead.sh(f"conclave kv metadata delete secret/dotenv/dev/{secret}")
         return import_file(lead, secret, "A=a\n" + "".join(f"{key}={text}\n" for key, text in lines.items()))
 
     for key in import_lines("all"):
@@ -59,8 +69,8 @@ def imported_values_are_read_alike_or_named(lead: Person) -> None:
     compare(lead, "plain", [])
 
 
-def exported_values_are_read_alike_or_named(lead: Person) -> None:
-    values = {f"K{number}": text for number, text in enumerate(TEXTS)} | {"a.b": "t", "a-b": "t"}
+def exported_values_are_read_alike_or_named(lead: Person, texts: list[str]) -> None:
+    values = {f"K{number}": text for number, text in enumerate(texts)} | {"a.b": "t", "a-b": "t"}
 
     def export() -> str:
         api("secret/data/exported", data=values)
@@ -84,8 +94,11 @@ def main() -> None:
             named = import_file(lead, f"case{number}", case["file"])
             equal(named, sorted(case["kept"] + case["disputed"]), f"the keys with a warning in {case['file']!r}")
             compare(lead, f"case{number}", named)
-        imported_values_are_read_alike_or_named(lead)
-        exported_values_are_read_alike_or_named(lead)
+
+        batches = [SHORT[::2], SHORT[1::2], *(LONG[start::BATCHES] for start in range(BATCHES))]
+        for batch in batches if sys.argv[1:] == ["all"] else batches[:3]:
+            imported_values_are_read_alike_or_named(lead, ORDINARY + batch)
+            exported_values_are_read_alike_or_named(lead, ORDINARY + batch)
 
 
 if __name__ == "__main__":

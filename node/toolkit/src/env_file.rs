@@ -54,7 +54,8 @@ impl EnvFile {
 /// Reads a `.env` file, and warns of values that other programs would read differently.
 pub fn read(path: &Path) -> Result<EnvFile, Failure> {
     let fault = |reason: String| Failure::usage(format!("{}: {reason}", path.display()));
-    let file = parse(&text_file::read(path).map_err(fault)?).map_err(|failure| fault(failure.to_string()))?;
+    let file = parse(&text_file::read_with_line_ends(path).map_err(fault)?)
+        .map_err(|failure| fault(failure.to_string()))?;
     for name in file.unexpanded() {
         eprintln!(
             "Warning: {}: ${{...}} in the value of {name} is not expanded; if that is meant, put the value between ' and '",
@@ -67,7 +68,7 @@ pub fn read(path: &Path) -> Result<EnvFile, Failure> {
 /// Parses the text of a `.env` file. If a name is given twice, the last value counts, as in a shell.
 pub fn parse(text: &str) -> Result<EnvFile, Failure> {
     let line_break = if text.contains('\r') { "\r\n" } else { "\n" };
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n").replace('\r', "\n");
+    let text = text_file::with_line_feeds(text.strip_prefix('\u{feff}').unwrap_or(text));
     let mut rest = text.as_str();
     let mut file = EnvFile::default();
     while !rest.is_empty() {

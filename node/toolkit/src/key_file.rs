@@ -11,6 +11,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value};
 
 use crate::env_file::{self, EnvFile};
+use crate::text_file;
 
 const ENCRYPTED: &str =
     "it is encrypted by sops. In place of the file, give its decrypted text: <(sops --decrypt FILE)";
@@ -28,8 +29,9 @@ struct Manifest {
 }
 
 pub fn parse(text: &str) -> Result<EnvFile, String> {
-    if is_structured(text) {
-        return Ok(EnvFile { values: structured(text)?, ..EnvFile::default() });
+    let lines = text_file::with_line_feeds(text);
+    if is_structured(&lines) {
+        return Ok(EnvFile { values: structured(&lines)?, ..EnvFile::default() });
     }
 
     let file = env_file::parse(text).map_err(|failure| failure.to_string())?;

@@ -7,12 +7,22 @@ const BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// Reads a file, and converts its line ends to `\n`. An error message has neither the path nor any content.
 pub fn read(path: &Path) -> Result<String, String> {
+    read_with_line_ends(path).map(|text| with_line_feeds(&text))
+}
+
+/// Like [`read`], but keeps the line ends.
+pub fn read_with_line_ends(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|error| format!("it cannot be read: {error}"))? as u64 > BYTES_MAX {
         return Err(format!("it is larger than {BYTES_MAX} bytes"));
     }
-    decode(&bytes)
+    decode_with_line_ends(&bytes)
+}
+
+/// Converts all line ends to `\n`.
+pub(crate) fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// Returns the decoder for the byte order, if the bytes are UTF-16. Without a byte order mark, UTF-16 is
@@ -27,6 +37,10 @@ fn byte_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
 
 /// Like [`read`], but for bytes that were read already.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
+    decode_with_line_ends(bytes).map(|text| with_line_feeds(&text))
+}
+
+fn decode_with_line_ends(bytes: &[u8]) -> Result<String, String> {
     let text = match byte_order(bytes) {
         Some(number) => {
             let (pairs, rest) = bytes.as_chunks();
@@ -42,7 +56,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
         })?,
     };
 
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
 /// Reads the file, and returns the values to write, and notes on those that a dotenv library would read
 /// differently.
 fn read(path: &str, references: bool) -> Result<(Map<String, Value>, Vec<String>), String> {
-    let file = key_file::parse(&text_file::read(path.as_ref())?)?;
+    let file = key_file::parse(&text_file::read_with_line_ends(path.as_ref())?)?;
     if file.values.is_empty() {
         return Err("it contains no NAME=value line".to_owned());
     }
