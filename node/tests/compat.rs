@@ -283,6 +283,12 @@ fn commands_run_with_secrets_as_variables_also_without_any_node() {
     Basic.run_with_faults(&["running.py"]);
 }
 
+/// It kills the node.
+#[test]
+fn run_masks_output_and_takes_the_flags_of_get() {
+    Basic.run_on_one_node(&["run_flags.py"]);
+}
+
 /// It kills the leader.
 #[test]
 fn a_clone_runs_with_its_project_file_and_keeps_secrets_out_of_git() {

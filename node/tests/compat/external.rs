@@ -235,3 +235,8 @@ fn the_hook_runs_under_husky_lefthook_and_pre_commit() {
 fn imported_env_files_give_what_dotenv_libraries_do() {
     External.run_on_one_node(&["team_dotenv.py"]);
 }
+
+#[test]
+fn each_format_of_env_reaches_its_real_reader() {
+    External.run_on_one_node(&["env_formats.py"]);
+}

@@ -77,7 +77,7 @@ impl Reader {
 
     fn remedy(self) -> &'static str {
         if self == Self::Docker {
-            return "Change these keys, or give Docker only the names: conclave run -- bash -c 'docker run --env-file <(conclave keys) IMAGE'";
+            return "Change these keys, or give Docker only their names: conclave run -- docker run -e KEY IMAGE";
         }
         "Change these keys, or start the program with: conclave run -- COMMAND"
     }
