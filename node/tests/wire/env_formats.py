@@ -37,9 +37,9 @@ def generated() -> Variables:
     return {f"K{number}": text for number, text in enumerate(texts)} | dict.fromkeys(NAMES, "t") | odd | ORDINARY
 
 
-def recipes(heading: str, language: str = "sh") -> list[str]:
+def recipes(heading: str, language: str = "console") -> list[str]:
     section = GUIDE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)
+    return [block.removeprefix("$ ") for block in re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)]
 
 
 def bash(lead: Person, script: str) -> str:
