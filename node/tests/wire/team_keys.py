@@ -116,6 +116,23 @@ def reports_know_the_share() -> None:
     check("shared-keys" not in findings and "unshared" not in findings, f"doctor: {findings}")
 
 
+def what_grows_with_the_company_is_asked_for_and_recorded_briefly() -> None:
+    conclave("get", "-project=cart", "-env=prod", "-raw", "STRIPE", BAO_TOKEN=MAINTAINER)
+    summary = vault("GET", "sys/projects/cart?summary=true", token=MAINTAINER)["data"]
+    details = vault("GET", "sys/projects/cart", token=MAINTAINER)["data"]
+    check("members" not in summary and summary.items() <= details.items(), f"the summary: {summary}")
+    polled = ("sys/projects", "sys/projects/cart", "sys/internal/ui/resultant-acl")
+    for path in polled:
+        vault("GET", path, token=MAINTAINER)
+
+    with open(os.path.join(NODES[0]["data_dir"], "audit", "keys.log"), encoding="utf-8") as file:
+        records = [record for record in map(json.loads, file) if record["type"] == "response"]
+    last = {record["request"]["path"]: record for record in records}
+    for path in polled:
+        equal(last[path]["response"]["data"], {"omitted": True}, f"the record of {path}")
+    check("data" in last["secret/data/cart/prod/app"]["response"]["data"], "a secret's record keeps its data")
+
+
 def nothing_locks_out_unless_forced() -> None:
     rename = {"action": "rename", "key": "STRIPE", "to": "CARD"}
     owner = person("olga", "maintainer", "pay")
@@ -270,6 +287,7 @@ WEB = service("cart/prod")
 a_promotion_maps_references_and_advises_one_key()
 a_share_gives_one_key()
 reports_know_the_share()
+what_grows_with_the_company_is_asked_for_and_recorded_briefly()
 nothing_locks_out_unless_forced()
 proposals_conflict_by_key()
 a_key_keeps_its_history()

@@ -1,11 +1,14 @@
 use conclave_access::identity::IdentityRequest;
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
+use conclave_core::undo::on_view;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Error, Plan, Reply};
+use conclave_kernel::view::testing::CountedView;
+use conclave_kernel::{Context, Error, Plan, Reply};
 use serde_json::{Value, json};
 
-use super::{api, group, member};
+use super::{api, group, member, team as teams};
+use crate::actor::Actor;
 use crate::draft::Draft;
 use crate::request::ask_for_access;
 use crate::testing::Team;
@@ -255,4 +258,46 @@ fn of_two_roles_that_are_given_at_once_one_conflicts() {
             .txn
     });
     assert!(team.world.state.apply(&first).is_ok() && team.world.state.apply(&second).is_err());
+}
+
+/// Returns how many records it takes to list the projects, to read one, and to raise a team's role in it. The
+/// team has all people, and a role in all projects.
+fn records_read(projects: usize, people: usize) -> [usize; 3] {
+    let mut team = Team::new();
+    let root = team.root.clone();
+    let names: Vec<_> = (0..people).map(|number| format!("person-{number}")).collect();
+    for name in &names {
+        team.person(name);
+    }
+
+    let everybody = json!({ "mode": "create", "add": names });
+    team.act(&root, |ctx, actor| teams::api::write(ctx, actor, "all", everybody.as_object().unwrap()))
+        .unwrap();
+    let grant = |ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, role: &str| {
+        teams::role::write(ctx, actor, project, "all", json!({ "role": role }).as_object().unwrap())
+    };
+    for project in (0..projects).map(|number| format!("project-{number}")) {
+        team.project(&project);
+        team.act(&root, |ctx, actor| grant(ctx, actor, &project, "viewer")).unwrap();
+    }
+
+    let counted = team.plan(&root, |ctx, actor| {
+        let view = CountedView::new(ctx.view);
+        let count = || view.gets.take() + view.seeks.take();
+        let ctx = &mut on_view(ctx, &view);
+        let listed = api::list(ctx, actor).map(|_| count())?;
+        let read = api::read(ctx, actor, "project-0").map(|_| count())?;
+        Ok([listed, read, grant(ctx, actor, "project-0", "developer").map(|_| count())?])
+    });
+    counted.unwrap()
+}
+
+#[test]
+fn no_request_loads_each_project_for_each_person() {
+    let [small, more_projects, more_people, large] =
+        [(1, 1), (5, 1), (1, 5), (5, 5)].map(|(projects, people)| records_read(projects, people));
+    for at in 0..3 {
+        let for_people = more_people[at] - small[at];
+        assert_eq!(large[at] - more_projects[at], for_people, "request {at}");
+    }
 }
