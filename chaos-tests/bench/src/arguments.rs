@@ -67,6 +67,12 @@ pub struct Arguments {
     /// Number of static roles of a database.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(100..=1_000_000))]
     pub static_roles: u64,
+    /// Numbers of projects in the part `company`; each gets a column. People and tokens grow with them.
+    #[arg(long, value_delimiter = ',', default_values_t = [20, 200], value_parser = clap::value_parser!(u64).range(2..=400))]
+    pub projects: Vec<u64>,
+    /// Number of previews that the part `company` creates in each project, unless a maintainer is locked out before.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=32))]
+    pub previews: u64,
     #[command(flatten)]
     pub questions: QuestionSizes,
     #[command(flatten)]
@@ -177,6 +183,8 @@ pub enum Part {
     Growth,
     /// Search, who may read a secret, a service's tokens and an audit query, and how long they hold up other requests.
     Questions,
+    /// A company whose people all have a role in every project: memory, processor time and audit log of one node.
+    Company,
     /// A cluster with very many leases of tokens, and one with none: memory, takeover.
     Leases,
     /// Very many database users, each with a lease: memory, takeover, and the revocation of many at once.

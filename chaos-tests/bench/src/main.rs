@@ -17,6 +17,7 @@ mod ceiling;
 mod certificates;
 mod cloud_reads;
 mod cluster;
+mod company;
 mod cores;
 mod cost;
 mod database;
@@ -161,6 +162,9 @@ async fn run_on_all_cores(arguments: &Arguments, report: &mut Report) -> anyhow:
     }
     if arguments.measures(Part::Questions) {
         questions::measure(arguments, report).await?;
+    }
+    if arguments.measures(Part::Company) {
+        company::measure(arguments, report).await?;
     }
     if arguments.measures(Part::Leases) {
         leases::measure(arguments, report).await?;

@@ -57,6 +57,13 @@ fn the_questions_are_asked_and_answered_rightly() {
     println!("{table}");
 }
 
+/// The part checks that each request and command succeeds, and that a restored project can be read.
+#[test]
+fn a_small_company_is_built_and_measured() {
+    let Some(table) = table("--only=company --share-cores --projects=2 --previews=2") else { return };
+    assert!(table.contains("| none of 2 |") && !table.contains("FAILED"), "{table}");
+}
+
 /// The part `million` checks the values at the new node.
 #[test]
 fn a_far_node_serves_and_joins_a_filled_cluster() {

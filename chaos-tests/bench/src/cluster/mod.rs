@@ -81,7 +81,7 @@ struct DevNode {
 impl Cluster {
     /// Starts Conclave and OpenBao as people run them: with TLS and an audit log.
     pub async fn both_as_deployed(arguments: &Arguments) -> anyhow::Result<[Self; 2]> {
-        let conclave = Self::start_conclave(&arguments.conclave, Audit::File, Tls::On, None).await?;
+        let conclave = Self::start_conclave(&arguments.conclave, Audit::File, Tls::On, None, NODES).await?;
         Ok([
             conclave,
             Self::start_openbao(&arguments.bao(), Audit::File, Tls::On, &mut Site::default()).await?,
@@ -90,18 +90,25 @@ impl Cluster {
 
     /// Starts only Conclave, with TLS and an audit log.
     pub async fn as_deployed(program: &Path) -> anyhow::Result<Self> {
-        Self::start_conclave(program, Audit::File, Tls::On, None).await
+        Self::start_conclave(program, Audit::File, Tls::On, None, NODES).await
     }
 
     /// Starts Conclave without TLS.
     pub async fn conclave(program: &Path, audit: Audit) -> anyhow::Result<Self> {
-        Self::start_conclave(program, audit, Tls::Off, None).await
+        Self::start_conclave(program, audit, Tls::Off, None, NODES).await
     }
 
     /// Starts Conclave without TLS and audit log. The data stays in `dir`, and a cluster that is already
     /// there starts again.
     pub async fn conclave_in(program: &Path, dir: &Path) -> anyhow::Result<Self> {
-        Self::start_conclave(program, Audit::Off, Tls::Off, Some(dir)).await
+        Self::start_conclave(program, Audit::Off, Tls::Off, Some(dir), NODES).await
+    }
+
+    /// Starts one node of Conclave without TLS, with the default audit log.
+    pub async fn single_conclave(program: &Path) -> anyhow::Result<Self> {
+        let cluster = Self::start_conclave(program, Audit::File, Tls::Off, None, 1).await?;
+        cluster.sync_audit_log().await?;
+        Ok(cluster)
     }
 
     /// Starts OpenBao without TLS.
@@ -114,12 +121,22 @@ impl Cluster {
         audit: Audit,
         tls: Tls,
         dir: Option<&Path>,
+        node_count: usize,
     ) -> anyhow::Result<Self> {
-        say("starting three Conclave nodes");
+        say(format_args!("starting Conclave, nodes: {node_count}"));
         let folder = tempfile::Builder::new().prefix("conclave-bench-").tempdir()?;
         let dir = dir.map_or_else(|| folder.path().join("cluster"), Path::to_owned);
         let output = Command::new(program)
-            .args(["dev", "--nodes", "3", "--base-port", "0", "--detach", "--json", "--dir"])
+            .args([
+                "dev",
+                "--nodes",
+                &node_count.to_string(),
+                "--base-port",
+                "0",
+                "--detach",
+                "--json",
+                "--dir",
+            ])
             .arg(&dir)
             .envs(crate::process::NO_METADATA)
             .args((tls == Tls::Off).then_some("--no-tls"))
