@@ -3,6 +3,7 @@
 import type { SealStatus } from "./api-types.ts";
 import { confirmedAt, cutOff, send, token, trouble } from "./api.ts";
 import { hasReason } from "./errors.ts";
+import { checkIndex, followInput, Pace } from "./pace.ts";
 import { isResuming, refreshSession, session } from "./session.ts";
 import { Store } from "./store.ts";
 
@@ -22,6 +23,7 @@ export const sessionError = new Store<unknown>(null);
 
 let stream: AbortController | null = null;
 let sessionDue = 0;
+const sessionPace = new Pace();
 
 export const isNew = ({ initialized, reasons = [] }: SealStatus): boolean =>
   !initialized && reasons.every(({ code }) => code === "not_initialized");
@@ -43,6 +45,7 @@ export async function checkHealth(): Promise<void> {
     cutOff.set(isCutOff);
     confirmedAt.set(null);
     sessionDue = 0;
+    sessionPace.reset();
   }
   if (isUp(now) && (wasCutOff || (before.status && !isUp(before)))) changed.set(null);
 }
@@ -88,14 +91,25 @@ function keepStream(): void {
 }
 
 async function keepSession(): Promise<void> {
-  if (!token.value || (session.value && Date.now() < sessionDue)) return;
+  if (!token.value || (session.value && (Date.now() < sessionDue || !sessionPace.isDue()))) return;
   sessionDue = Date.now() + SESSION_MS;
-  // A dead node is told through `trouble`. A token that may not even see its mounts is of no more use than a dead one.
-  await refreshSession().catch((error: unknown) => (hasReason(error, "denied") ? trouble.set("token") : sessionError.set(error)));
+  sessionPace.begin();
+  try {
+    await refreshSession();
+  } catch (error) {
+    sessionPace.reset();
+    // A dead node is told through `trouble`. A token that may not even see its mounts is of no more use than a dead one.
+    if (hasReason(error, "denied")) trouble.set("token");
+    else sessionError.set(error);
+  }
 }
 
 async function tick(): Promise<void> {
-  if (!document.hidden || !health.value.status) await checkHealth().then(keepSession);
+  if (!document.hidden || !health.value.status) {
+    await checkHealth();
+    await checkIndex(token.value !== "" && isUp(health.value));
+    await keepSession();
+  }
   keepStream();
   setTimeout(tick, HEALTH_MS);
 }
@@ -107,5 +121,6 @@ export function stayLive(): void {
   token.subscribe(() => isResuming() && health.value.status && void keepSession());
   session.subscribe(keepStream);
   document.addEventListener("visibilitychange", keepStream);
+  followInput();
   void tick();
 }

@@ -4,6 +4,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { token } from "./api.ts";
 import { hasReason } from "./errors.ts";
 import { changed, streaming } from "./live.ts";
+import { Pace } from "./pace.ts";
 import { type Rights, rightsOn } from "./rights.ts";
 
 export type Loaded<T> = { data?: T; error?: unknown; reload: () => void };
@@ -12,6 +13,8 @@ type Refresh = {
   watch?: string;
   /** Load again at this interval. */
   everyMs?: number;
+  /** Skip the intervals in which nothing was written, and most of those in which nobody uses the tab. */
+  isPaced?: boolean;
   /** Never load again: for reads of values, which are audited, and for costly questions. */
   once?: boolean;
 };
@@ -25,16 +28,19 @@ export function useLoad<T>(key: unknown, load: (partial: (data: T) => void) => P
   const [state, setState] = useState<{ id?: string; data?: T; error?: unknown }>({});
   const latest = useRef({ load, reload: () => {} });
   latest.current.load = load;
-  const { watch, everyMs, once } = refresh;
+  const { watch, everyMs, isPaced, once } = refresh;
   useLayoutEffect(() => {
     let [isCurrent, isRunning, isDue, isFirst, timer] = [true, false, false, true, 0];
+    const pace = new Pace();
     const run = async () => {
       [isRunning, isDue, timer] = [true, false, 0];
       const began = Date.now();
+      pace.begin();
       try {
         const data = await latest.current.load((part) => isCurrent && isFirst && setState({ id, data: part }));
         if (isCurrent) setState({ id, data });
       } catch (error) {
+        pace.reset();
         const isOutage = hasReason(error, "unanswered", "rate_limited", "failed", "unavailable") || !token.value;
         if (isCurrent) setState((old) => (isOutage && old.id === id ? { ...old, error } : { id, error }));
       }
@@ -51,19 +57,20 @@ export function useLoad<T>(key: unknown, load: (partial: (data: T) => void) => P
     const concerns = (path: string | null) => path === null || (watch !== undefined && (path === "" || path.startsWith(watch)));
     const unsubscribe = changed.subscribe((path) => !once && concerns(path) && reload());
     const isPolled = () => everyMs !== undefined || (watch !== undefined && !streaming.value);
-    const interval = setInterval(() => !document.hidden && token.value && isPolled() && reload(), everyMs ?? POLL_MS);
+    const isWorthIt = () => !document.hidden && token.value && (!isPaced || pace.isDue());
+    const interval = setInterval(() => isPolled() && isWorthIt() && reload(), everyMs ?? POLL_MS);
     return () => {
       isCurrent = false;
       unsubscribe();
       clearTimeout(timer);
       clearInterval(interval);
     };
-  }, [id, watch, everyMs, once]);
+  }, [id, watch, everyMs, isPaced, once]);
   return { ...(state.id === id && state), reload: () => latest.current.reload() };
 }
 
 /** For lists that no event tells about. */
-export const POLLED: Refresh = { everyMs: POLL_MS };
+export const POLLED: Refresh = { everyMs: POLL_MS, isPaced: true };
 
 /** Nothing is allowed until the answer is there. */
 export function useRights(...paths: string[]): Rights {

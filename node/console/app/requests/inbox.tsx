@@ -19,7 +19,7 @@ const COUNT_MS = 30_000;
 export function useWaiting(): number {
   const isApprover = me().projects.some(manages);
   const load = async () => (isApprover ? (await listRequests(undefined, "pending")).requests : []);
-  return useLoad(isApprover, load, { everyMs: COUNT_MS }).data?.filter((one) => one.can_approve).length ?? 0;
+  return useLoad(isApprover, load, { ...POLLED, everyMs: COUNT_MS }).data?.filter((one) => one.can_approve).length ?? 0;
 }
 
 function subjectOf({ kind, ttl, secrets, share }: Request): string {
