@@ -117,7 +117,7 @@ def reports_know_the_share() -> None:
 
 
 def what_grows_with_the_company_is_asked_for_and_recorded_briefly() -> None:
-    conclave("get", "-project=cart", "-env=prod", "-raw", "STRIPE", BAO_TOKEN=MAINTAINER)
+    conclave("get", "-project=cart", "-env=prod", "-raw", "PAY", BAO_TOKEN=MAINTAINER)
     summary = vault("GET", "sys/projects/cart?summary=true", token=MAINTAINER)["data"]
     details = vault("GET", "sys/projects/cart", token=MAINTAINER)["data"]
     check("members" not in summary and summary.items() <= details.items(), f"the summary: {summary}")

@@ -326,13 +326,7 @@ fn refuse_held_back(own: &[String], further: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The names of the token's own policies and of those of its entity, sorted and without duplicates.
-pub fn names(own: &[String], resolved: Option<&ResolvedEntity>) -> Vec<String> {
-    let further = resolved.map_or(&[][..], |resolved| &resolved.policies);
-    own.iter().chain(further).collect::<BTreeSet<_>>().into_iter().cloned().collect()
-}
-
-/// Like [`names`], for a caller who is about to use the policies.
+/// Returns the names of the token's own policies and of those of its entity.
 ///
 /// # Errors
 /// [`Error::Invalid`]: an import has held the caller back.
