@@ -110,10 +110,11 @@ class Reading(NamedTuple):
 
 @dataclass(frozen=True)
 class Bar:
-    """An administrator's deny for one person, as a rule for the `secret`, a rule for its `folder`, or a `statement` in IAM's language."""
+    """An administrator's deny for one person: a rule for the `secret`, for its `folder`, or with a `wildcard`, or a `statement` in IAM's language."""
 
     path: str
     form: str
+    # The rules of a project are more specific than one with a wildcard.
     is_outranked: bool = False
 
 
@@ -225,15 +226,10 @@ class Model:
     def is_barred(self, actor: str, secret: str) -> bool:
         """A deny holds at all names of a secret if it is written for the present name. For a former name, it has no effect."""
         bar = self.now.bars.get(holder_of(actor))
-        return bar is not None and bar.path == self.now.names.present(secret)
+        return bar is not None and not bar.is_outranked and bar.path == self.now.names.present(secret)
 
     def barred(self) -> set[str]:
         return {person for person, bar in self.now.bars.items() if self.logs_in(person) and self.is_barred(person, canonical(bar.path))}
-
-    def can_outrank(self, person: str) -> bool:
-        """Whether the person has a share whose rule is more specific than their deny."""
-        bar, places = self.now.bars[person], self._places(person, with_timed=True)
-        return bar.form == "folder" and any(key.place in places and key.name == canonical(bar.path) for key in self.granted("share"))
 
     def _places(self, holder: str, with_timed: bool) -> set[str]:
         places = {place for place in ENVIRONMENTS if self.role(holder, place) >= (MAINTAINER if place in self.now.production else VIEWER)}
@@ -264,7 +260,7 @@ class Model:
         if holder == now.denied:
             secrets -= {"pay", "pay" + KEY}
         for secret in now.versions:
-            if self.is_barred(holder, secret) and not now.bars[holder].is_outranked:
+            if self.is_barred(holder, secret):
                 secrets -= {secret, secret + KEY}
         return secrets
 
@@ -495,11 +491,10 @@ class Model:
     def write(self, actor: str, how: str, secret: str, text: str, target: str) -> Verdict:
         return self._change(actor, how, secret, self.now.new_version(actor, secret, text, target))
 
-    def promote(self, actor: str, preview: str, number: int) -> Verdict:
-        """From a preview to its parent. The value keeps its author."""
-        parent = PREVIEWS[preview]
-        allowed = self._can_write(actor, parent) and self.read(actor, preview).value is not None
-        self.now.versions[parent] = replace(self.now.versions[preview], id=f"promoted{number}")
+    def promote(self, actor: str, preview: str, secret: str, number: int) -> Verdict:
+        """The value keeps its author."""
+        allowed = self._can_write(actor, secret) and self.read(actor, preview).value is not None
+        self.now.versions[secret] = replace(self.now.versions[preview], id=f"promoted{number}")
         return verdict(allowed)
 
     def rename_key(self, actor: str, secret: str, to: str, number: int) -> Verdict:

@@ -17,7 +17,6 @@ from access_model import (
     IN_TEAM,
     KEY,
     POLICY,
-    PREVIEWS,
     PROJECTS,
     REPLACED,
     ROLES,
@@ -66,8 +65,8 @@ def deny_rule(path: str, form: str) -> str:
     if form == "statement":
         statement = {"Effect": "Deny", "Action": "secretsmanager:*", "Resource": f"arn:aws:secretsmanager:*:*:secret:{path}-??????"}
         return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-    pattern = path if form == "secret" else f"{environment_of(path)}/*"
-    return f'path "secret/data/{pattern}" {{ capabilities = ["deny"] }}'
+    patterns = {"secret": f"data/{path}", "folder": f"data/{environment_of(path)}/*", "wildcard": f"+/{environment_of(path)}/*"}
+    return f'path "secret/{patterns[form]}" {{ capabilities = ["deny"] }}'
 
 
 class Cluster:
@@ -370,8 +369,8 @@ class Cluster:
             made = self._change(actor, how, secret, action="put", set=data, references=bool(target))
             self.requests[text] = project_of(secret), made["data"]["request"]["id"]
 
-    def promote(self, actor: str, preview: str, _number: int) -> object:
-        return self._change(actor, "direct", PREVIEWS[preview], source="pr", action="promote")
+    def promote(self, actor: str, _preview: str, secret: str, _number: int) -> object:
+        return self._change(actor, "direct", secret, source="pr", action="promote")
 
     def rename_key(self, actor: str, secret: str, to: str, _number: int) -> object:
         self._detach_flat_names()

@@ -34,7 +34,7 @@ WAYS_BACK = ("restore", "revert_", "undelete", "import_")
 # These reach a project's secret through a reference.
 FLAT_WAYS = ("google", "azure")
 # A maintainer is refused these steps if they would lift somebody's deny.
-WIDENING = ("set_role", "share", "approve", "outlast")
+WIDENING = ("set_role", "share", "approve", "outlast", "add_preview")
 GAINS = "Access is gained by"
 
 
@@ -133,7 +133,7 @@ class Trial:
 
     def check_denies(self, step: Step, before: Model, warnings: list[str]) -> None:
         """An administrator is warned of a deny that has no effect, or that a rename takes its effect from."""
-        if step[0] == "bar" and step[1] not in self.model.barred():
+        if step[0] == "bar" and step[2] != self.cluster.present(canonical(step[2])):
             self.must_name("the warning of a former name", warnings, project_of(canonical(step[2])))
         if step[0] == "rename":
             for person in before.barred() - self.model.barred():
@@ -162,12 +162,13 @@ class Trial:
                     self.note("start", f"{service.name} does not start: {refusal}")
 
     def follow_bars(self, actor: str) -> None:
-        """An administrator may let a share outrank the deny of a folder, so the cluster says whether it does. Nobody else may."""
+        """An administrator may let a rule outrank a deny with a wildcard, so the cluster says whether one does. Nobody else may."""
         bars = self.model.now.bars
         for credential in self.model.valid():
-            if bar := bars.get(person := holder_of(credential)):
-                is_outranked = self.model.can_outrank(person) and self.cluster.has_right(credential, canonical(bar.path))
-                if is_outranked and not bar.is_outranked and actor != ROOT and self.model.is_barred(person, canonical(bar.path)):
+            person = holder_of(credential)
+            if (bar := bars.get(person)) and bar.form == "wildcard":
+                is_outranked = self.cluster.has_right(credential, canonical(bar.path))
+                if is_outranked and actor != ROOT and person in self.model.barred():
                     self.note("deny", f"a maintainer has lifted the deny of {bar.path} for {person}")
                 bars[person] = replace(bar, is_outranked=is_outranked)
 

@@ -67,21 +67,26 @@ TOUR = [
     ("back_up", 18),
     ("rename_key", "bob#1", "side/prod/app", "other", 19),
     ("restore", 18, False),
-    # A deny has a former name.
+    # One deny has a former name, and a maintainer tries to lift another.
     ("bar", "cyd", "side/dev/app", "folder"),
+    ("set_role", ROOT, "orders", "dan", "viewer"),
+    ("bar", "dan", "side-renamed/dev/app", "wildcard"),
+    ("share", "ann#1", "direct", "", "orders/dev", "side/dev/app"),
     ("unbar", "cyd"),
+    ("unbar", "dan"),
     # A preview has a service of its own, and another service needs it.
-    ("add_service", "ann#1", "side/pr", "app23"),
-    ("write", "cyd#1", "direct", "side/pr/app", "v24.", ""),
-    ("write", "bob#1", "direct", "side/dev/app", "v25.", "side/pr/app"),
+    ("add_service", "ann#1", "side/pr", "app27"),
+    ("write", "tia#1", "direct", "side/pr/app", "v28.", ""),
+    ("write", "bob#1", "direct", "side/dev/app", "v29.", "side/pr/app"),
     ("expire_preview", "cyd#1", "side"),
-    ("promote", "bob#1", "side/pr/app", 27),
+    # A value outlasts its preview and its author.
+    ("promote", "bob#1", "side/pr/app", "side/prod/app", 31),
     ("remove_preview", "bob#1", "side"),
-    ("offboard", "cyd", False),
-    # A released name breaks a reference, and a rollback does not bring the name back.
+    ("offboard", "tia", False),
+    # A rollback does not bring a released name back.
     ("release", ROOT, "side"),
     ("revert_project", "rollback", 18, "orders"),
-    ("rename_key", "bob#1", "side/dev/app", "a=b", 32),
+    ("rename_key", ROOT, "orders/dev/app", "a=b", 36),
 ]
 SHAREABLE = (*SECRETS, *(secret + KEY for secret in SECRETS))
 SERVICES_MAX = 3
@@ -125,8 +130,11 @@ def bars(model: Model) -> Iterator[Step]:
     yield from product(["unbar"], sorted(now.bars))
     for person in filter(model.logs_in, STAFF):
         if person in now.bars or len(now.bars) < BARS_MAX:
-            for secret in sorted({one.removesuffix(KEY) for one in model.rights(person)} - {"pay"}) or SECRETS[:1]:
-                yield from product(["bar"], [person], now.names.working(secret), ("secret", "folder", "statement"))
+            for secret in now.versions:
+                if "/" in secret:
+                    # A deny with a wildcard matters only until a rule of a project outranks it.
+                    forms = ("secret", "folder", "statement") if secret in model.rights(person) else ("secret", "wildcard", "wildcard")
+                    yield from product(["bar"], [person], now.names.working(secret), forms)
 
 
 def grants(model: Model, number: int) -> Iterator[Step]:
@@ -179,8 +187,8 @@ def key_changes(model: Model, number: int) -> Iterator[Step]:
             yield from [("write", actor, "direct", preview, f"v{number}.", "")] * 4
             if not now.versions[preview].target:
                 yield from [("write", actor, "direct", parent, f"v{number}.", preview)] * 6
-                if now.key_of(preview) == now.key_of(parent) and now.versions[preview].text != now.versions[parent].text:
-                    yield "promote", actor, preview, number
+                yield from (("promote", actor, preview, secret, number) for secret in (parent, f"{project_of(parent)}/prod/app")
+                            if now.key_of(preview) == now.key_of(secret) and now.versions[preview].text != now.versions[secret].text)
 
 
 def changes(model: Model, number: int, requests: list[str]) -> Iterator[Step]:
