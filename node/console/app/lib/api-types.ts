@@ -1196,6 +1196,7 @@ export type ReadSysInvitationsResponse = Answer & {
 
 export type RecordedRead = {
   copied_to?: string[];
+  keys?: string[];
   path: string;
   time: string;
   version: number | null;
