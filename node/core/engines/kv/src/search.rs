@@ -285,8 +285,11 @@ impl<'a> Scope<'a> {
                     written.extend(field_hashes(ctx, &secret.read(ctx, number)?)?);
                 }
             }
-            if reason.is_none() && is_readable {
-                reason = value_authors::reason_to_know(ctx, &secret, entity_ids)?;
+            if reason.is_none()
+                && is_readable
+                && let Some(meta) = &secret.meta
+            {
+                reason = value_authors::reason_to_know(ctx, (secret.mount, &secret.path), meta, entity_ids)?;
             }
             known.extend(reason.map(|reason| (path, reason)));
             Ok(())

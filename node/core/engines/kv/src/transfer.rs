@@ -209,7 +209,7 @@ impl<'a> Transfer<'a> {
                     let mut slot = Slot::load(ctx, self.target.mount, &path)?;
                     let table = MountTable::load(ctx.view, ctx.barrier)?;
                     slot.copied_authors =
-                        value_authors::of_keys(ctx, &table, secret, &value.fields(false)?.0)?;
+                        value_authors::of_keys(ctx, &table, &secret.shown(), &value.fields(false)?.0)?;
                     txn.append(data::next_version(ctx, slot, &value, None, &author)?.0.txn);
                     secret.require(ctx, &mut txn)?;
                     (written, bytes) = (written + 1, bytes + value.json.len());

@@ -324,7 +324,7 @@ impl Drafter<'_> {
         let new = read_plain(ctx, found, version)?;
         let origin = Origin { mount: source.mount, path: &path, is_current: true };
         let mut offered = self.with_inherited(ctx, origin, &new)?;
-        edit.authors = value_authors::of_keys(ctx, self.table, found, &offered.0)?;
+        edit.authors = value_authors::of_keys(ctx, self.table, &found.shown(), &offered.0)?;
         let present = WipedValue::parse(&old.json)?;
         if new.has_references {
             edit.promoted_references = self.map_references(ctx, source, &mut offered.0)?;

@@ -14,11 +14,10 @@ use prost::Message;
 use serde_json::Value as Json;
 
 use super::expansion::{BYTES_PER_STEP, DEPTH_MAX, present_path};
-use super::{Author, Meta, Slot};
+use super::{Author, Meta, Slot, whole};
 use crate::records::Address;
-use crate::store::Secret;
+use crate::reference_syntax;
 use crate::wiped::WipedValue;
-use crate::{reference_syntax, references};
 
 /// Maximum number of entries, and of fingerprints in all entries, because the metadata must stay small.
 const ENTRIES_MAX: usize = 64;
@@ -124,11 +123,25 @@ fn peek(ctx: &Context<'_>, mount: &Mount, path: &SecretPath, number: u64) -> Res
     Ok(WipedValue::parse(&opened.payload).unwrap_or(WipedValue(Json::Null)))
 }
 
+/// Finds a secret that has versions, by a path as `kv get` takes it.
+fn find<'t>(
+    ctx: &Context<'_>,
+    table: &'t MountTable,
+    typed: &str,
+) -> Result<Option<(&'t Mount, SecretPath, Meta)>, Error> {
+    let Some((mount, rest)) = table.resolve(typed).filter(|(mount, _)| mount.is_versioned()) else {
+        return Ok(None);
+    };
+    let Ok(path) = SecretPath::parse(rest) else { return Ok(None) };
+    Ok(whole::meta(ctx, mount, &path)?.map(|meta| (mount, path, meta)))
+}
+
 /// Returns the authors of `fields`, which are values of `source` or of the secrets that it inherits from.
+/// `source` is a path as `kv get` takes it.
 pub(crate) fn of_keys(
     ctx: &Context<'_>,
     table: &MountTable,
-    source: &Secret<'_>,
+    source: &str,
     fields: &Json,
 ) -> Result<KeyAuthors, Error> {
     let wanted = fingerprints(ctx, fields);
@@ -139,9 +152,9 @@ pub(crate) fn of_keys(
         }
     };
 
-    let mut next = references::find(ctx, table, &source.shown())?;
+    let mut next = find(ctx, table, source)?;
     for _ in 0..=DEPTH_MAX {
-        let Some(Secret { mount, path, meta: Some(meta) }) = next.take() else { break };
+        let Some((mount, path, meta)) = next.take() else { break };
         for entry in ValueAuthors::of(&meta).entries {
             credit(&entry.entity_id, &entry.fingerprints);
         }
@@ -157,7 +170,7 @@ pub(crate) fn of_keys(
         if meta.has_references(meta.current())
             && let Some(parent) = reference_syntax::parent(&peek(ctx, mount, &path, meta.current())?.0)
         {
-            next = references::find(ctx, table, &present_path(table, parent))?;
+            next = find(ctx, table, &present_path(table, parent))?;
         }
     }
     Ok(authors)
@@ -210,17 +223,17 @@ pub(super) fn note(
 /// Returns why one of these entities knows a current value of the secret, if that was recorded here.
 pub(crate) fn reason_to_know(
     ctx: &Context<'_>,
-    secret: &Secret<'_>,
+    (mount, path): (&Mount, &SecretPath),
+    meta: &Meta,
     entity_ids: &BTreeSet<String>,
 ) -> Result<Option<&'static str>, Error> {
-    let Some(meta) = &secret.meta else { return Ok(None) };
     let mut entries = ValueAuthors::of(meta).entries;
     entries.retain(|entry| entity_ids.contains(&entry.entity_id));
     if entries.is_empty() {
         return Ok(None);
     }
 
-    let current = fingerprints(ctx, &peek(ctx, secret.mount, &secret.path, meta.current())?.0);
+    let current = fingerprints(ctx, &peek(ctx, mount, path, meta.current())?.0);
     let known = entries.iter().find(|entry| current.values().any(|value| entry.fingerprints.contains(value)));
     Ok(known.map(|entry| if entry.is_copied { WRITTEN_ELSEWHERE } else { WRITTEN }))
 }
