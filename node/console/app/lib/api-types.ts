@@ -725,6 +725,20 @@ export type LackingNode = {
   reason: string;
 };
 
+export type LeaderStatus = {
+  commands?: string[];
+  ha_enabled: boolean;
+  is_self: boolean;
+  leader_address?: string;
+  leader_cluster_address?: string;
+  performance_standby: boolean;
+  performance_standby_last_remote_wal: number;
+  raft_applied_index: number;
+  raft_committed_index: number;
+  reasons?: NodeProblem[];
+  serving: boolean;
+};
+
 export type LeaseInfo = {
   expire_time: string | null;
   id: string;
@@ -1455,6 +1469,7 @@ export type TokenLookup = {
   meta: Record<string, string> | null;
   num_uses: number;
   orphan: boolean;
+  outdated?: boolean;
   path: string;
   period?: number;
   policies: string[];
