@@ -295,7 +295,7 @@ fn records_read(projects: usize, people: usize) -> [usize; 3] {
 #[test]
 fn no_request_loads_each_project_for_each_person() {
     let [small, more_projects, more_people, large] =
-        [(1, 1), (5, 1), (1, 5), (5, 5)].map(|(projects, people)| records_read(projects, people));
+        [(1, 1), (3, 1), (1, 2), (3, 2)].map(|(projects, people)| records_read(projects, people));
     for at in 0..3 {
         let for_people = more_people[at] - small[at];
         assert_eq!(large[at] - more_projects[at], for_people, "request {at}");
