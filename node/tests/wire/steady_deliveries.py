@@ -97,12 +97,13 @@ def add_logins() -> dict[str, str]:
     return {"role_id": "app", "secret_id": post("auth/approle/role/app/secret-id")["secret_id"]}
 
 
-def templates() -> dict[str, str]:
+def templates(part: str = "") -> dict[str, str]:
+    """Each prints a whole response, or this part of it."""
     calls = {name: f"secret `{path}`" for name, path in READS.items()}
     for name, (path, fields) in WRITES.items():
         calls[name] = f"secret `{path}` " + " ".join(f"`{key}={value}`" for key, value in fields.items())
     calls |= {f"pem-{role}": f"pkiCert `pki/issue/{role}` `common_name=app`" for role in ("plain", "leased")}
-    return {name: f"{{{{ {call} | toJSON }}}}" for name, call in calls.items()}
+    return {name: f"{{{{ ({call}){part} | toJSON }}}}" for name, call in calls.items()}
 
 
 class Ways:
@@ -226,12 +227,23 @@ class Ways:
 
 
 def the_proxy_tells_what_is_left(ways: Ways) -> None:
-    lease_id = ways.through_proxy(READS["user"]).json["lease_id"]
-    post("sys/leases/renew", {"lease_id": lease_id, "increment": 600})
-    answer = ways.through_proxy(READS["user"])
-    equal(answer.json["lease_id"], lease_id, "the lease")
-    left_s = answer.json["lease_duration"] - int(answer.headers["Age"])
-    check(500 < left_s <= 601, f"by the proxy's Age, a lease of ten minutes lasts {left_s} s")
+    lease = {"lease_id": ways.through_proxy(READS["user"]).json["lease_id"]}
+
+    def is_checked() -> bool:
+        most_s = post("sys/leases/lookup", lease)["ttl"]
+        answer = ways.through_proxy(READS["user"])
+        least_s = post("sys/leases/lookup", lease)["ttl"]
+        # On a busy machine, the proxy may respond before it has looked up the lease.
+        if "X-Conclave-Stale" in answer.headers:
+            return False
+        left_s = answer.json["lease_duration"] - int(answer.headers["Age"])
+        # Each of these times is rounded, and the agent ignores a difference of two seconds.
+        check(least_s - 4 <= left_s <= most_s + 4, f"Age leaves {left_s} s of a lease that has {most_s} s")
+        return True
+
+    eventually(is_checked, "the proxy confirms no lease", PATIENCE_S)
+    post("sys/leases/renew", lease)
+    eventually(is_checked, "the proxy confirms no renewed lease", PATIENCE_S)
 
 
 def real_changes_arrive(ways: Ways, before: dict[str, dict[str, Any]]) -> None:
@@ -254,7 +266,8 @@ def scenario(ways: Ways, kubernetes: Kubernetes | None) -> None:
         add()
     restarted = ["template", "CSI"]
     if kubernetes:
-        ways.add_sync("kept", kubernetes, {name: {"data": {"all": text}} for name, text in templates().items()}, state_secret="state")
+        # The sync stores no plain reads, so their request IDs would differ after its restart.
+        ways.add_sync("kept", kubernetes, {name: {"data": {"all": text}} for name, text in templates(".Data").items()}, state_secret="state")
         ways.add_sync("stateless", kubernetes, {name: {"path": READS[name]} for name in ("kv2", "kv1", "static")})
         restarted += ["kept", "stateless"]
 
