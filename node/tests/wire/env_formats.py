@@ -23,6 +23,7 @@ PEM = "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIDq7Lw9xTz\n-----END PRI
 # Each format must take these.
 ORDINARY = {"URL": "postgres://u:p@h/db?sslmode=require#a", "EMPTY": "", "SPACED": " it's é ", "JSON": '{"a": "it\'s"}'}
 NAMES = ["a.b", "a-b", "2FA", "a b", "#a", "a=b", "a<<b", "Log:Level", "UID", "NODE_OPTIONS", "GITHUB_SHA", "export"]
+DOTENV_BATCHES = 5
 # Compose knows its containers by these.
 LABELS = {f"com.docker.compose.{name}": value for name, value in (("project", "code"), ("service", "shop"), ("container-number", "1"))}
 
@@ -158,7 +159,10 @@ def main() -> None:
         equal(arrives_or_is_refused(lead, "json", by_json, values), values, "what JSON takes")
         check(texts <= arrives_or_is_refused(lead, "shell", by_shells, values).keys(), "a shell takes each text")
         check(texts <= arrives_or_is_refused(lead, "compose", by_compose, values).keys(), "Compose takes each text")
-        check("PEM" in arrives_or_is_refused(lead, "dotenv", by_dotenv, values), "dotenv takes a key in PEM")
+        # The time of dotenv-expand grows with the square of the number of keys.
+        for start in range(DOTENV_BATCHES):
+            batch = dict(list(values.items())[start::DOTENV_BATCHES]) | ORDINARY | {"PEM": PEM}
+            check("PEM" in arrives_or_is_refused(lead, "dotenv", by_dotenv, batch), "dotenv takes a key in PEM")
         check("PEM" not in arrives_or_is_refused(lead, "docker", by_docker, values), "Docker takes no line break")
         # Unlike GitHub's runner, act drops the empty lines at the start of a value, and a carriage return before a line feed.
         for_act = {key: value for key, value in values.items() if not value.startswith("\n") and "\r\n" not in value}
