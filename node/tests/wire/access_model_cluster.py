@@ -141,6 +141,9 @@ class Cluster:
 
     def send(self, method: str, path: str, actor: str = ROOT, body: bytes | None = None) -> Any:
         headers = {"X-Vault-Token": self.credentials[actor].token} if actor else {}
+        # Commands ask for all warnings. A plain write of a secret must warn by itself.
+        if not path.startswith("secret/data/"):
+            headers["X-Conclave-Warnings"] = "all"
         response = self.pool.request(method, f"{ADDRESS}/v1/{path}", body=body, headers=headers)
         if response.status >= 300:
             said = f"{method} {path}: {response.status} {response.data.decode()}"

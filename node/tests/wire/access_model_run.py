@@ -144,6 +144,9 @@ class Trial:
         model = self.model
         warnings = [canonical(line) for line in warnings if GAINS not in line]
         for service in sorted(model.stopped() - before.stopped()):
+            # An environment may get a service before it has a secret.
+            if service not in before.granted("service") and model.now.versions[f"{service.place}/app"].id in model.now.destroyed:
+                continue
             is_named = any(re.search(rf"\b({service.name}|{service.place})\b", line) for line in warnings)
             # A warning only counts what the actor may not see.
             is_counted = bool(warnings) and actor != ROOT and not before.role(actor, service.place)

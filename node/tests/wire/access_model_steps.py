@@ -87,6 +87,12 @@ TOUR = [
     ("release", ROOT, "side"),
     ("revert_project", "rollback", 18, "orders"),
     ("rename_key", ROOT, "orders/dev/app", "a=b", 36),
+    # A new service lacks its key. The undo of a restore brings that service back, and timed access too.
+    ("add_service", "bob#1", "orders/dev", "app37"),
+    ("ask", "cyd#1", "side/prod", "r38", False),
+    ("approve", "ann#1", "r38"),
+    ("restore", 18, False),
+    ("restore", REPLACED, False),
 ]
 SHAREABLE = (*SECRETS, *(secret + KEY for secret in SECRETS))
 SERVICES_MAX = 3

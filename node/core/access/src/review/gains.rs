@@ -72,9 +72,10 @@ impl Baseline {
         let mut compare = |after: Principal| {
             let known = self.principals.get(&after.key());
             let before = known.filter(|before| !before.is_disabled());
-            let held = after.policies();
-            let is_same =
-                before.is_some_and(|before| before.policies() == held && subject(before) == subject(&after));
+            let held = Vec::from_iter(all_policies(&after));
+            let is_same = before.is_some_and(|before| {
+                all_policies(before).eq(held.iter().copied()) && subject(before) == subject(&after)
+            });
             if after.is_disabled()
                 || (known.is_none() && !with_new)
                 || (is_same && !held.iter().any(|name| is_changed(name)))

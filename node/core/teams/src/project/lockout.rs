@@ -89,7 +89,11 @@ pub fn share_warnings(
     environment: &Environment,
     lost: &BTreeSet<&Shared>,
 ) -> Result<Vec<String>, Error> {
-    if lost.is_empty() || !has_services(project, environment) {
+    // The services of a preview need its parent's shares for the keys that it inherits.
+    let is_child =
+        |one: &&Environment| project.parent(one).is_some_and(|parent| parent.name == environment.name);
+    let mut readers = project.environments.iter().filter(is_child).chain([environment]);
+    if lost.is_empty() || !readers.any(|one| has_services(project, one)) {
         return Ok(Vec::new());
     }
 

@@ -12,7 +12,8 @@ use super::record::Project;
 use super::{generated, index, moved, settings};
 
 pub const RECORD_TYPES: &[RecordType] = &[
-    RecordType::new(Kind::Project, "projects", Class::Configuration(&PROJECT, Merge::Backup)),
+    RecordType::new(Kind::Project, "projects", Class::Configuration(&PROJECT, Merge::Backup))
+        .with_restore_warnings(super::startup::restore_warnings),
     RecordType::new(Kind::Sponsors, "sponsors of members", Class::Derived(Merge::Union)),
     RecordType::new(Kind::ProjectIndex, "names and previews of projects", Class::Derived(Merge::Backup)),
 ];

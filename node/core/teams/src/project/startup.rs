@@ -147,7 +147,9 @@ impl Comparison<'_> {
     /// Adds the secrets that a change reaches without writing them: a project can lose its mount or get another,
     /// and an environment that becomes production loses the right to read its previews. The removal of a share is
     /// reported where it is planned, because that code knows the command that undoes it.
-    fn add_projects(&self, ctx: &mut Context<'_>, txn: &Txn, reach: &mut Reach) -> Result<(), Error> {
+    ///
+    /// Also notes a new service that cannot start.
+    fn add_projects(&mut self, ctx: &mut Context<'_>, txn: &Txn, reach: &mut Reach) -> Result<(), Error> {
         let mut changed = Vec::new();
         for write in txn.writes.iter().filter(|write| Kind::Project.matches(&write.key)) {
             let load = |view: &dyn View| stored::load::<Project>(view, ctx.barrier, &write.key, 0);
@@ -155,8 +157,8 @@ impl Comparison<'_> {
                 changed.push((old.value, new.value));
             }
         }
-        let is_lost =
-            |path: &str| self.after.table.find(path).is_none() && self.before.table.find(path).is_some();
+        let tables = [self.before.table, self.after.table];
+        let is_lost = |path: &str| tables[0].find(path).is_some() && tables[1].find(path).is_none();
         if txn.writes.iter().any(|write| Kind::Mounts.matches(&write.key))
             && self.before.table.iter().any(|mount| mount.is_kv() && is_lost(mount.path()))
         {
@@ -171,6 +173,14 @@ impl Comparison<'_> {
                     let former_path = main_path(ctx, self.before.table, old, earlier)?;
                     let path = main_path(&on_view(ctx, self.preview), self.after.table, new, one)?;
                     reach.secrets.insert(path, former_path);
+                }
+                if service_count(new, one) > service_count(old, earlier) {
+                    let ctx = &on_view(ctx, self.preview);
+                    // A new environment often gets its service before its first key.
+                    match Obstacle::find(ctx, self.after.table, new, one)? {
+                        None | Some(Obstacle::Missing) => {}
+                        Some(obstacle) => self.cautions.add(Some(obstacle.warning(&new.folder(&one.name)))),
+                    }
                 }
                 if earlier.production != one.production {
                     let folder = format!("{}{}", new.mount, new.folder(&one.name));
@@ -328,6 +338,96 @@ impl Comparison<'_> {
         }
         Ok(())
     }
+}
+
+/// Why the services of an environment do not get all of its main secret.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Obstacle {
+    Missing,
+    Broken,
+    Unshared,
+    Unfit,
+}
+
+impl Obstacle {
+    /// Judges one state, where there is no earlier reading to compare with. A damaged record is no obstacle here,
+    /// because it must not hold up a change, and `doctor` reports it.
+    fn find(
+        ctx: &Context<'_>,
+        table: &MountTable,
+        project: &Project,
+        environment: &Environment,
+    ) -> Result<Option<Self>, Error> {
+        let secret = main_path(ctx, table, project, environment)?;
+        let read = match Reading::of(ctx, table, &secret) {
+            Ok(Reading::Readable(read)) => read,
+            Ok(Reading::Missing) => return Ok(Some(Self::Missing)),
+            Ok(Reading::Broken) => return Ok(Some(Self::Broken)),
+            Err(Error::Corrupt(_)) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+
+        if !read.targets.is_empty()
+            && !Readers::load(ctx, table, project, environment)?.lacking(&secret, &read.targets).is_empty()
+        {
+            return Ok(Some(Self::Unshared));
+        }
+        Ok((!read.unfit.is_empty()).then_some(Self::Unfit))
+    }
+
+    /// Returns a warning that names no key and no other secret, because the caller may have no right to know them.
+    fn warning(self, folder: &str) -> String {
+        let problem = match self {
+            Self::Missing => "cannot start: their secret is missing. Set its keys again",
+            Self::Broken => "cannot start: their secret has a broken reference. 'conclave doctor' names it",
+            Self::Unshared => {
+                "cannot start: their secret refers to a key that is not shared with them. 'conclave doctor' names it"
+            }
+            Self::Unfit => {
+                "start without a key that cannot be an environment variable. 'conclave doctor' names it"
+            }
+        };
+        format!("The services of {folder} {problem}")
+    }
+}
+
+/// Counts an environment's own services.
+fn service_count(project: &Project, environment: &Environment) -> usize {
+    project.services.iter().filter(|service| service.environment == environment.name).count()
+}
+
+/// Warns of the services that the restore of a whole backup leaves without their keys. `ctx` has the restored
+/// state.
+pub(super) fn restore_warnings(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Error> {
+    match compare_with_restored(ctx, present) {
+        // Damage may be the reason for the restore.
+        Err(Error::Corrupt(_)) => Ok(Vec::new()),
+        warnings => warnings,
+    }
+}
+
+fn compare_with_restored(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Error> {
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let present_table = MountTable::load(present, ctx.barrier)?;
+
+    let mut warnings = Vec::new();
+    for project in Project::all(ctx)? {
+        for environment in project.environments.iter().filter(|one| service_count(&project, one) > 0) {
+            let Some(obstacle) = Obstacle::find(ctx, &table, &project, environment)? else { continue };
+
+            // The obstacle is no news if the same services have it now.
+            let ctx = &on_view(ctx, present);
+            if let Some(found) = Project::find_fixed(ctx, project.fixed_name())?
+                && let Some(now) = found.value.fixed_environment(environment.fixed_name())
+                && service_count(&found.value, now) >= service_count(&project, environment)
+                && Obstacle::find(ctx, &present_table, &found.value, now)? == Some(obstacle)
+            {
+                continue;
+            }
+            warnings.push(obstacle.warning(&project.folder(&environment.name)));
+        }
+    }
+    Ok(warnings)
 }
 
 /// Returns the environments whose services cannot read one of their secrets without the secrets of `preview`.
