@@ -339,7 +339,10 @@ def certificates(database):
         done = database.psql(username, "", "SELECT current_user", PGSSLMODE="require", PGSSLCERT=certificate, PGSSLKEY=key)
         return done.stdout == f"{username}\n"
 
-    first, second = creds(NODES[1], "certified"), creds(NODES[2], "certified")
+    first = creds(NODES[1], "certified")
+    bao_write(NODES[0], "database/roles/certified", {"max_ttl": "30m"})
+    second = creds(NODES[2], "certified")
+    check(second["lease_duration"] <= 1800 < first["lease_duration"], "max_ttl does not limit a longer default_ttl")
     names = [made["data"]["username"] for made in (first, second)]
     check(logs_in(names[0], first) and logs_in(names[1], second), "a certificate does not let its user in")
     check(not logs_in(names[0], second), "a certificate lets another user in")

@@ -75,7 +75,7 @@ class Api:
 class OldServer(Api):
     """One node, unsealed, until the script ends. `settings` is more text for its configuration, such as a seal.
 
-    `tls` has the paths of a certificate, its key and its authority. With a `leader`, the node joins that one as a non-voter.
+    `tls` has the paths of a certificate, its key and its authority. With a `leader`, the node joins that one.
     """
 
     def __init__(
@@ -107,9 +107,10 @@ class OldServer(Api):
         atexit.register(self.stop)
         self.wait_for("sys/init")
         if self.leader:
-            self.ask("POST", "sys/storage/raft/join", {"leader_api_addr": self.leader.address, "non_voter": True})
+            self.ask("POST", "sys/storage/raft/join", {"leader_api_addr": self.leader.address})
             for share in self.leader.shares[:2]:
                 self.ask("PUT", "sys/unseal", {"key": share})
+            eventually(lambda: len(self.leader.read("sys/storage/raft/configuration")["config"]["servers"]) == 2, "n2 does not join", PATIENCE_S)
             return
         if not self.token:
             kind = "recovery" if self.ask("GET", "sys/seal-status")["recovery_seal"] else "secret"

@@ -1,5 +1,6 @@
 """A rehearsal and `-verify` block for what would harm clients, and for nothing else. Usage: true_verdicts.py openbao|vault"""
 
+import gzip
 import json
 import os
 import subprocess
@@ -28,7 +29,10 @@ def fill_storage_in_clear(old: OldServer) -> None:
     old.write("sys/config/ui/headers/X-Frame-Options", {"values": ["DENY"]})
     if not old.is_vault:
         # OpenBao lists its non-voters in clear.
-        OldServer(old.name, leader=old).stop()
+        second = OldServer(old.name, leader=old)
+        eventually(lambda: old.status("POST", "sys/storage/raft/demote", {"server_id": "n2"}) < 300, "n2 is not demoted", 60)
+        second.stop()
+        check(b"autopilot/non-voters" in gzip.decompress(old.snapshot().read_bytes()), "OpenBao has not stored its non-voter")
 
 
 def fill_engines(old: OldServer) -> str:
@@ -121,7 +125,7 @@ def a_node_with_the_named_settings(move: Move) -> None:
         except requests.ConnectionError:
             return False
 
-    with subprocess.Popen([os.environ["CONCLAVE"], "server", *flags], stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen([os.environ["CONCLAVE"], "server", *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
             eventually(lambda: answers("sys/init"), "the node does not start")
             made = node.ask("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})

@@ -361,7 +361,6 @@ fn settings_are_shown_without_their_secrets_and_mistakes_are_named() {
         (r#"POST db/config/main {"username_template": "{{"}"#, "username_template"),
         (r#"POST db/config/main {"password_authentication": "md5"}"#, "scram-sha-256"),
         (r#"POST db/roles/x {}"#, "database name is required"),
-        (r#"POST db/roles/x {"db_name": "main", "default_ttl": "2h", "max_ttl": "1h"}"#, "max_ttl"),
         (r#"POST db/roles/x {"db_name": "main", "credential_type": "rsa_private_key"}"#, "public_key"),
         (r#"POST db/roles/x {"db_name": "main", "credential_type": "key"}"#, "rsa_private_key or"),
         (r#"GET db/creds/nobody"#, "unknown role: nobody"),
