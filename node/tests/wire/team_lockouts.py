@@ -147,6 +147,14 @@ def every_command_takes_a_services_credential() -> None:
     sh("conclave status", **wrong)
 
 
+def settings_of_projects_and_mounts_ask_too() -> None:
+    run("set -project=shop -env=pr-4 N=preview")
+    write("shop/staging/app", N="${secret/shop/pr-4/app#N}")
+    warnings = str(send("POST", "sys/projects/shop", {"production": ["staging", "prod"]})["warnings"])
+    check("cannot read secret/shop/staging/app" in warnings and "is kept" not in warnings, warnings)
+    says(sh("conclave secrets disable secret"), "cannot start without secret/shop/prod/app")
+
+
 def no_credential_reaches_git() -> None:
     added = run("project service add shop/prod pasted")
     lines = "\n".join(block["text"] for block in added["instructions"])
@@ -171,3 +179,4 @@ a_preview_waits_for_the_services_that_need_it()
 a_value_that_is_written_back_keeps_its_reference()
 every_command_takes_a_services_credential()
 no_credential_reaches_git()
+settings_of_projects_and_mounts_ask_too()

@@ -259,18 +259,28 @@ fn has_expired(ctx: &Context<'_>, project: &Project, environment: &Environment) 
     project.expiry_ms(environment).is_some_and(|at_ms| at_ms <= ctx.now_ms)
 }
 
-/// Whether an environment is a preview that has expired, and whose removal need not wait for any service. A
-/// preview that has lost its parent never waits, because it could pass on the values of production.
+/// Whether an environment is a preview that has expired, and whose removal need not wait for any service.
 fn is_due(
     ctx: &Context<'_>,
     table: &MountTable,
     project: &Project,
     one: &Environment,
 ) -> Result<bool, Error> {
-    if !has_expired(ctx, project, one) {
-        return Ok(false);
+    Ok(has_expired(ctx, project, one) && waits_for(ctx, table, project, one)?.is_empty())
+}
+
+/// Returns the environments for which the expiry of a preview waits. A preview that has lost its parent never
+/// waits, because it could pass on the values of production.
+fn waits_for(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    preview: &Environment,
+) -> Result<Vec<(Project, Environment)>, Error> {
+    if project.parent(preview).is_none() {
+        return Ok(Vec::new());
     }
-    Ok(project.parent(one).is_none() || startup::dependents(ctx, table, project, one)?.is_empty())
+    startup::dependents(ctx, table, project, preview)
 }
 
 /// Lists the environments that depend on a preview of `project`. Other projects are not named, because the
@@ -292,7 +302,7 @@ pub(crate) fn waiting(
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     for preview in project.environments.iter().filter(|one| has_expired(ctx, project, one)) {
-        let dependents = startup::dependents(ctx, table, project, preview)?;
+        let dependents = waits_for(ctx, table, project, preview)?;
         if dependents.is_empty() {
             continue;
         }

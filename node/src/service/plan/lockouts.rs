@@ -1,6 +1,7 @@
 //! Warns of the services and references that a change leaves without their secrets.
 
 use conclave_access::token::Identified;
+use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome};
 use conclave_kv::references::{self, Rights};
 use conclave_teams::project::startup::{self, Verdict};
@@ -40,12 +41,13 @@ impl Decision<'_> {
         table: &MountTable,
         plan: &Plan,
     ) -> Result<Vec<String>, Error> {
-        // A program that does not ask for all warnings pays for the search only if it writes a new reference, or
-        // a version in a project. Its other responses have no place for a warning.
+        // A program that does not ask for all warnings pays for the search only if it writes a new reference, a
+        // project, or a version in a project.
         let writes_version =
             self.call.cloud.is_none() && matches!(self.call.operation, Operation::Write | Operation::Patch);
         let is_wanted = self.call.headers.all_warnings
             || references::adds_target(&plan.txn)
+            || plan.txn.writes.iter().any(|write| Kind::Project.matches(&write.key))
             || (writes_version && startup::is_in_project(ctx, table, &self.call.path)?);
         if !is_wanted {
             return Ok(Vec::new());
