@@ -90,8 +90,8 @@ fn deletion_ms(secret: &Secret<'_>) -> Option<u64> {
 pub struct Reach {
     /// Maps the path of each secret after the transaction to its path before. The two differ in a rename.
     pub secrets: BTreeMap<String, String>,
-    /// Whether a written secret has references. If none has, no reader needs a key that it did not need before.
-    pub writes_references: bool,
+    /// The written secrets that have references. If there is none, no reader needs a key that it did not need before.
+    pub written_referrers: BTreeSet<String>,
 }
 
 impl Reach {
@@ -101,7 +101,7 @@ impl Reach {
         let is_secret = |key: &[u8]| Kind::KvMeta.matches(key) || Kind::KvV1.matches(key);
         let writes = Vec::from_iter(txn.writes.iter().filter(|write| is_secret(&write.key)));
         let lost_folders = lost_folders(before, after);
-        let mut reach = Self { secrets: BTreeMap::new(), writes_references: false };
+        let mut reach = Self { secrets: BTreeMap::new(), written_referrers: BTreeSet::new() };
         if writes.is_empty() && lost_folders.is_empty() {
             return Ok(reach);
         }
@@ -118,7 +118,9 @@ impl Reach {
         for write in &writes {
             if let Some(path) = typed_at(ctx, after, &write.key)? {
                 let meta = find(ctx, after, &path)?.and_then(|secret| secret.meta);
-                reach.writes_references |= meta.is_some_and(|meta| meta.has_references(meta.current()));
+                if meta.is_some_and(|meta| meta.has_references(meta.current())) {
+                    reach.written_referrers.insert(path.clone());
+                }
                 reached.insert(path);
             }
         }

@@ -36,7 +36,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Compares what services get before and after `txn`. Only problems that `txn` causes count, so that an
+    /// Compares what services get before and after `txn`. Only problems that `txn` causes are lockouts, so that an
     /// earlier problem holds up no other change. `owner` is the project whose secrets the caller changes.
     pub fn of(
         ctx: &mut Context<'_>,
@@ -55,7 +55,7 @@ impl Verdict {
             after: &after,
             preview: &preview,
             changes_rights: writes(Kind::Policy),
-            writes_references: reach.writes_references,
+            written_referrers: std::mem::take(&mut reach.written_referrers),
             broken: BTreeSet::new(),
             unshared: BTreeSet::new(),
             lockouts: Notes::default(),
@@ -135,7 +135,7 @@ struct Comparison<'a> {
     /// The state after the change.
     preview: &'a dyn View,
     changes_rights: bool,
-    writes_references: bool,
+    written_referrers: BTreeSet<String>,
     broken: BTreeSet<String>,
     /// The secrets that need keys which are not shared, if `lockouts` does not name the reference.
     unshared: BTreeSet<String>,
@@ -202,7 +202,7 @@ impl Comparison<'_> {
             &after
             && unfit.is_empty()
             && unfit_for_kubernetes.is_empty()
-            && (targets.is_empty() || !(self.changes_rights || self.writes_references))
+            && (targets.is_empty() || (!self.changes_rights && self.written_referrers.is_empty()))
         {
             return Ok(());
         }
@@ -254,7 +254,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Notes the keys of other secrets that the environment's readers need after the change, and may not use.
+    /// Notes the keys of other secrets that the environment's readers need after the change, and may not use. The
+    /// writer of the secret is also reminded of the keys that they lacked before.
     fn compare_shares(
         &mut self,
         ctx: &mut Context<'_>,
@@ -266,7 +267,8 @@ impl Comparison<'_> {
         let was_needed = |new: &TargetRead| {
             before.iter().any(|old| old.path == new.path && old.keys.is_superset(&new.keys))
         };
-        if after.is_empty() || (!self.changes_rights && after.iter().all(was_needed)) {
+        let is_written = self.written_referrers.contains(secret);
+        if after.is_empty() || (!is_written && !self.changes_rights && after.iter().all(was_needed)) {
             return Ok(());
         }
 
@@ -274,11 +276,12 @@ impl Comparison<'_> {
         let ctx = &on_view(ctx, self.preview);
         let table = self.after.table;
         let lacking = Readers::load(ctx, table, project, environment)?.lacking(secret, after);
-        for one in lacking.difference(&known) {
-            let notes = if may_lock_out { &mut self.lockouts } else { &mut self.cautions };
+        for one in lacking.iter().filter(|one| is_written || !known.contains(*one)) {
+            let locks_out = may_lock_out && !known.contains(one);
+            let notes = if locks_out { &mut self.lockouts } else { &mut self.cautions };
             if !notes.is_full() && one.is_known(ctx, self.after)? {
                 notes.add(Some(one.warning(ctx, table)?));
-            } else if may_lock_out {
+            } else if locks_out {
                 self.unshared.insert(secret.to_owned());
             } else {
                 notes.add(None);
