@@ -231,10 +231,7 @@ async fn a_marker_whose_removal_was_never_noted_does_not_erase_the_data_in_use()
     let node_id = crate::damage::raft_id(&cluster, 0, "n1").await.unwrap();
     cluster.stop(0).await;
     let data_dir = cluster.nodes[0].data_dir.clone();
-    sh(
-        &data_dir,
-        "mkdir withdrawn-20260101T000000Z; cp -r EPOCH FORMAT log state withdrawn-20260101T000000Z",
-    );
+    sh(&data_dir, "mkdir ../older; cp -r EPOCH FORMAT log state ../older");
 
     cluster.restart(0);
     unseal(&cluster, 0).await;
@@ -244,7 +241,8 @@ async fn a_marker_whose_removal_was_never_noted_does_not_erase_the_data_in_use()
     let marker = serde_json::json!({
         "attempt_id": "0".repeat(32), "node_id": node_id, "aside": "withdrawn-20260101T000000Z", "reason": "old",
     });
-    std::fs::write(data_dir.join("rejoin.json"), marker.to_string()).unwrap();
+    sh(&data_dir, "mv ../older withdrawn-20260101T000000Z");
+    fs::write(data_dir.join("rejoin.json"), marker.to_string()).unwrap();
     cluster.restart(0);
     unseal(&cluster, 0).await;
     acknowledged.check(&cluster, 0).await;
