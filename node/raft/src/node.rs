@@ -310,7 +310,11 @@ impl RaftNode {
 
     /// Lets the node vote, acknowledge entries and answer other nodes from now on.
     pub fn take_part(&self) {
-        self.roster.incarnations.speak_as(Incarnation { takes_part: true, ..self.own });
+        self.roster.incarnations.speak_as(Incarnation {
+            takes_part: true,
+            node_id: Some(self.node_id),
+            ..self.own
+        });
         self.startup_gate.open();
         self.dependencies.leadership.request_step();
     }

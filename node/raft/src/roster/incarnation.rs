@@ -89,13 +89,16 @@ pub struct Incarnation {
     /// Whether the node takes part in its cluster. This is `false` while it still asks the members whether it
     /// may.
     pub takes_part: bool,
+    /// The Raft ID under which the node takes part. Releases up to 0.5.0 do not name it.
+    pub node_id: Option<u64>,
 }
 
 impl Incarnation {
     fn label(self) -> HeaderValue {
         let LocalProgress { starts, vote_term, last_index } = self.progress;
-        let text =
-            format!("{}-{starts}-{vote_term}-{last_index}-{}", self.start_id, u8::from(self.takes_part));
+        let takes_part = u8::from(self.takes_part);
+        let node_id = self.node_id.map(|node_id| format!("-{node_id}")).unwrap_or_default();
+        let text = format!("{}-{starts}-{vote_term}-{last_index}-{takes_part}{node_id}", self.start_id);
         HeaderValue::try_from(text).expect("digits and dashes are a header's value")
     }
 
@@ -106,6 +109,7 @@ impl Incarnation {
             start_id: next()?,
             progress: LocalProgress { starts: next()?, vote_term: next()?, last_index: next()? },
             takes_part: next()? == 1,
+            node_id: next(),
         })
     }
 
@@ -176,7 +180,12 @@ impl Incarnations {
     /// Gives this node a new incarnation, which does not take part yet.
     pub fn begin(&self, progress: LocalProgress) -> Incarnation {
         let secret = format!("{:032x}", rand::random::<u128>());
-        let own = Incarnation { start_id: start_id_of(secret.as_bytes()), progress, takes_part: false };
+        let own = Incarnation {
+            start_id: start_id_of(secret.as_bytes()),
+            progress,
+            takes_part: false,
+            node_id: None,
+        };
         *self.proof.write() = HeaderValue::try_from(secret).ok();
         self.speak_as(own);
         own
@@ -309,9 +318,15 @@ impl Incarnations {
             return Ok(());
         }
 
-        // A new incarnation is refused while the admitted incarnation is still connected.
+        // A readmitted node may still make a call that it began under its former ID, but with its new
+        // certificate. If that start counted for the new ID, the empty node would look like an older copy.
         let new =
             Incarnation::parse(label).ok_or_else(|| Status::invalid_argument("malformed incarnation"))?;
+        if new.node_id.is_some_and(|named| named != node_id) {
+            return Err(Status::unavailable("this incarnation belongs to a former ID of the node"));
+        }
+
+        // A new incarnation is refused while the admitted incarnation is still connected.
         let mut admitted = self.admitted.lock();
         match admitted.get(&node_id) {
             Some(known) if known.start_id == new.start_id => return Ok(()),
@@ -503,6 +518,16 @@ mod tests {
             drop(connection);
             call(&judge, running(6, 100), &Arc::default()).unwrap();
         }
+    }
+
+    #[test]
+    fn a_start_under_a_former_id_does_not_count_for_the_new_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let judge = judge(&Arc::new(PeerBook::open(dir.path(), 1).unwrap()));
+
+        let former = Incarnation { node_id: Some(PEER + 1), ..running(2, 100) };
+        assert_eq!(call(&judge, former, &Arc::default()), Err(None));
+        call(&judge, Incarnation { node_id: Some(PEER), ..running(0, 0) }, &Arc::default()).unwrap();
     }
 
     #[test]
