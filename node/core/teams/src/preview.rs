@@ -5,10 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use conclave_access::policy::{Acl, Right};
+use conclave_access::policy::Right;
 use conclave_api::teams::{PreviewName, PreviewRequest};
 use conclave_kernel::credential::Maker;
-use conclave_kernel::finding::Finding;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
 use conclave_kv::folder::Folder;
@@ -19,6 +18,7 @@ use serde_json::{Map, Value};
 use crate::actor::Actor;
 use crate::draft::Draft;
 use crate::grant;
+use crate::project::expiry::{is_due, list_dependents};
 use crate::project::held::ServiceLogin;
 use crate::project::settings::{self, PREVIEW_REMOVAL};
 use crate::project::{self, Environment, Preview, Project, Role, api, checked_name, index, member, startup};
@@ -253,84 +253,6 @@ fn plan_expiry(ctx: &mut Context<'_>, fixed_name: &str) -> Result<Option<Txn>, E
         }
     }
     Ok(None)
-}
-
-fn has_expired(ctx: &Context<'_>, project: &Project, environment: &Environment) -> bool {
-    project.expiry_ms(environment).is_some_and(|at_ms| at_ms <= ctx.now_ms)
-}
-
-/// Whether an environment is a preview that has expired, and whose removal need not wait for any service.
-fn is_due(
-    ctx: &Context<'_>,
-    table: &MountTable,
-    project: &Project,
-    one: &Environment,
-) -> Result<bool, Error> {
-    Ok(has_expired(ctx, project, one) && waits_for(ctx, table, project, one)?.is_empty())
-}
-
-/// Returns the environments for which the expiry of a preview waits. A preview that has lost its parent never
-/// waits, because it could pass on the values of production.
-fn waits_for(
-    ctx: &Context<'_>,
-    table: &MountTable,
-    project: &Project,
-    preview: &Environment,
-) -> Result<Vec<(Project, Environment)>, Error> {
-    if project.parent(preview).is_none() {
-        return Ok(Vec::new());
-    }
-    startup::dependents(ctx, table, project, preview)
-}
-
-/// Lists the environments that depend on a preview of `project`. Other projects are not named, because the
-/// caller may have no right to know them.
-fn list_dependents(project: &Project, dependents: &[(Project, Environment)]) -> String {
-    let own = dependents.iter().filter(|(other, _)| other.id == project.id);
-    let mut names = Vec::from_iter(own.map(|(_, environment)| project.folder(&environment.name)));
-    if names.len() < dependents.len() {
-        names.push("another project".to_owned());
-    }
-    names.join(", ")
-}
-
-/// Returns a finding for each expired preview of a project whose removal waits for services.
-pub(crate) fn waiting(
-    ctx: &Context<'_>,
-    table: &MountTable,
-    project: &Project,
-) -> Result<Vec<Finding>, Error> {
-    let mut findings = Vec::new();
-    for preview in project.environments.iter().filter(|one| has_expired(ctx, project, one)) {
-        let dependents = waits_for(ctx, table, project, preview)?;
-        if dependents.is_empty() {
-            continue;
-        }
-
-        let folder = project.folder(&preview.name);
-        let problem = format!(
-            "The preview {folder} has expired, and is kept because the services of {} need its secrets",
-            list_dependents(project, &dependents)
-        );
-        let finding =
-            Finding::new("preview-in-use", problem, "Change the references to it. It is then removed");
-        findings.push(
-            finding.with_command(format!("conclave kv references -recursive {}{folder}", project.mount)),
-        );
-    }
-    Ok(findings)
-}
-
-/// Returns `doctor`'s findings about waiting previews, in the projects that the caller may read.
-pub fn findings(ctx: &Context<'_>, acl: &Acl, table: &MountTable) -> Result<Vec<Finding>, Error> {
-    let mut findings = Vec::new();
-    for fixed_name in index::with_expired_previews(ctx)? {
-        let Some(project) = Project::find_fixed(ctx, &fixed_name)?.map(|found| found.value) else { continue };
-        if acl.could(&Right::new(Operation::Read, project.path())) {
-            findings.extend(waiting(ctx, table, &project)?);
-        }
-    }
-    Ok(findings)
 }
 
 /// Plans one step of a preview's removal: first the roles and tokens of its services, then its secrets, and

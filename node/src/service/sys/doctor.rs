@@ -135,7 +135,7 @@ pub fn of_contents(
     findings.extend(conclave_teams::invitation::finding(ctx, review.acl, mounts)?);
     findings.extend(conclave_teams::project::unshared::finding(ctx, caller, mounts)?);
     findings.extend(conclave_teams::project::undeliverable::findings(ctx, caller, mounts)?);
-    findings.extend(conclave_teams::preview::findings(ctx, review.acl, mounts)?);
+    findings.extend(conclave_teams::project::expiry::findings(ctx, review.acl, mounts)?);
     Ok(findings)
 }
 

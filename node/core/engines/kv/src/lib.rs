@@ -39,7 +39,6 @@ mod v1;
 mod v2;
 mod whole;
 mod wiped;
-mod write_back;
 pub mod written;
 
 use std::collections::BTreeMap;

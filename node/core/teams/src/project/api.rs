@@ -128,7 +128,7 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
     };
 
     let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
-    let waiting = crate::preview::waiting(ctx, mounts, &project)?.into_iter().map(|finding| finding.problem);
+    let waiting = super::expiry::waiting(ctx, mounts, &project)?.into_iter().map(|finding| finding.problem);
     Ok(Reply { warnings: waiting.chain(warning).collect(), ..Reply::of(&shown) })
 }
 

@@ -6,6 +6,7 @@ pub mod audience;
 pub mod confinement;
 pub mod drift;
 pub mod empty;
+pub mod expiry;
 mod generated;
 pub mod group;
 pub(crate) mod held;

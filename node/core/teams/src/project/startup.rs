@@ -23,7 +23,8 @@ use super::lockout::{has_services, names};
 use super::record::{Environment, Project};
 use super::service_record::ServiceMethod;
 use super::unshared::{Home, NAMED_MAX, Readers};
-use crate::service::main_secret;
+
+const SECRET_DEFAULT: &str = "app";
 
 /// What a change does to the services that read the secrets which it reaches.
 #[derive(Default)]
@@ -470,7 +471,7 @@ pub fn is_in_project(ctx: &Context<'_>, table: &MountTable, data_path: &str) -> 
     Ok(Home::find(ctx, table, &secret)?.is_some())
 }
 
-/// Returns the path, as `kv get` takes it, of the secret that an environment's services read by default.
+/// Returns the path of the [`main_secret`] as `kv get` takes it.
 pub(super) fn main_path(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -478,4 +479,21 @@ pub(super) fn main_path(
     environment: &Environment,
 ) -> Result<String, Error> {
     Ok(format!("{}{}", project.mount, main_secret(ctx, table, project, &environment.name)?))
+}
+
+/// Returns the path below the mount of the secret that services read by default. That is `app` in the
+/// environment's folder, unless an adopted environment is itself a secret.
+pub(crate) fn main_secret(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    project: &Project,
+    environment: &str,
+) -> Result<String, Error> {
+    let folder = project.folder(environment);
+    let usual = format!("{folder}/{SECRET_DEFAULT}");
+    let Some(mount) = mounts.find(&project.mount) else { return Ok(usual) };
+    let stamp = |path: &str| {
+        ctx.view.stamp(&ctx.barrier.key(Kind::KvMeta, [mount.uuid()].into_iter().chain(path.split('/'))))
+    };
+    Ok(if stamp(&usual)?.is_none() && stamp(&folder)?.is_some() { folder } else { usual })
 }

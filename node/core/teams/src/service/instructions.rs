@@ -1,15 +1,13 @@
 //! The instructions for starting a service, which both the console and the command line show.
 
 use conclave_api::teams::{ClusterAddress, ServiceInstruction};
-use conclave_kernel::crypto::Kind;
+use conclave_kernel::Error;
 use conclave_kernel::external_call::is_url;
 use conclave_kernel::shell::quoted;
-use conclave_kernel::{Context, Error, MountTable};
 use serde_json::json;
 
 use crate::project::{Project, Service, ServiceMethod, check_literal};
 
-const SECRET_DEFAULT: &str = "app";
 /// The folder for the files of secret IDs. It is outside any checkout, so that no commit takes a credential.
 const CREDENTIALS_FOLDER: &str = "~/.config/conclave/services";
 /// The ways to give a pod its secrets: the tool, a title, and the manifest.
@@ -44,23 +42,6 @@ pub fn address(cluster: &ClusterAddress) -> Result<String, Error> {
         _ if is_plain && given.split(',').all(is_url) => Ok(given.clone()),
         _ => Err(Error::invalid("the address must be a URL, such as https://conclave.example:8200")),
     }
-}
-
-/// Returns the path below the mount of the secret that the instructions read. That is `app` in the
-/// environment's folder, unless an adopted environment is itself a secret.
-pub fn main_secret(
-    ctx: &Context<'_>,
-    mounts: &MountTable,
-    project: &Project,
-    environment: &str,
-) -> Result<String, Error> {
-    let folder = project.folder(environment);
-    let usual = format!("{folder}/{SECRET_DEFAULT}");
-    let Some(mount) = mounts.find(&project.mount) else { return Ok(usual) };
-    let stamp = |path: &str| {
-        ctx.view.stamp(&ctx.barrier.key(Kind::KvMeta, [mount.uuid()].into_iter().chain(path.split('/'))))
-    };
-    Ok(if stamp(&usual)?.is_none() && stamp(&folder)?.is_some() { folder } else { usual })
 }
 
 pub struct Instructions<'a> {

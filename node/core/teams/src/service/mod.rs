@@ -28,9 +28,9 @@ use serde_json::{Map, Value, json};
 use self::admission::Admission;
 pub use self::admission::finding;
 use self::instructions::Instructions;
-pub(crate) use self::instructions::main_secret;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
+use crate::project::startup::main_secret;
 use crate::project::{self, Project, Service, ServiceMethod, checked_name, confinement};
 
 /// Maximum number of services in one project.

@@ -26,9 +26,9 @@ use crate::store::{Location, Secret};
 use crate::transfer::is_client_encrypted;
 use crate::v2::expansion::{self, Origin};
 use crate::v2::value::Value;
+use crate::v2::write_back::{self, WriteBack};
 use crate::v2::{envelope, rotation, value_authors, whole};
 use crate::wiped::WipedValue;
-use crate::write_back::{self, WriteBack};
 
 const SECRETS_MAX: usize = 100;
 /// Maximum size of all new keys and values together, because a proposal is stored in one record.

@@ -37,6 +37,7 @@ pub(crate) mod value;
 pub(crate) mod value_authors;
 pub(crate) mod versions;
 pub(crate) mod whole;
+pub(crate) mod write_back;
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;

@@ -12,10 +12,10 @@ use serde_json::{Map, Value};
 
 use super::expansion::Origin;
 use super::meta::{Meta, VersionJson};
+use super::write_back::{self, WriteBack};
 use super::{Slot, data, envelope, event, expansion, value};
 use crate::reference_syntax::{escape, text_warning, variable_warning};
 use crate::wiped::{WipedValue, wipe};
-use crate::write_back::{self, WriteBack};
 
 pub(super) fn patch(
     context: &mut Context<'_>,

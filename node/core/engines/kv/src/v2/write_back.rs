@@ -10,9 +10,9 @@ use conclave_proto::{key_name, variable};
 use serde_json::Value as Json;
 use zeroize::Zeroizing;
 
+use super::expansion::{self, Origin};
+use super::value::Value;
 use crate::reference_syntax::{escape, references};
-use crate::v2::expansion::{self, Origin};
-use crate::v2::value::Value;
 use crate::wiped::{WipedValue, wipe};
 
 /// A write of single keys by a caller who may read the secret. For other callers, no result may depend on the
