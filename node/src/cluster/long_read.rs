@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::view::{Cursor, Folder, OpenValue, ReadFolder, Record, Stamp, Value, ViewError};
-use conclave_kernel::{Error, ResolvedPath, View};
+use conclave_kernel::{Error, View};
 use conclave_runtime::blocking::run_blocking;
 
 use crate::failure::Failure;
@@ -76,8 +76,8 @@ impl View for StepLimitedView<'_> {
         self.view.clock_jump()
     }
 
-    fn note_shared_key(&self, key: &ResolvedPath<'_>) {
-        self.view.note_shared_key(key);
+    fn note_shared_key(&self, present_path: &str, key: &str) {
+        self.view.note_shared_key(present_path, key);
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {

@@ -15,7 +15,6 @@ pub use self::values::Values;
 use crate::clock_jump::ClockJump;
 use crate::error::Error;
 pub use crate::error::ViewError;
-use crate::mount::ResolvedPath;
 
 /// A stored record: still sealed, with the revision that a transaction can require.
 #[derive(Clone, PartialEq, Eq)]
@@ -92,7 +91,7 @@ pub trait View {
 
     /// Announces that a share has let the caller use one key of a secret, for the record of time-limited
     /// access. A view that wraps another view must delegate this method if references are resolved on it.
-    fn note_shared_key(&self, _key: &ResolvedPath<'_>) {}
+    fn note_shared_key(&self, _present_path: &str, _key: &str) {}
 
     /// Returns the names in the folder whose keys begin with `parent`, as `read` lists them. The view may
     /// cache the names until the folder changes.

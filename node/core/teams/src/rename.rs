@@ -23,13 +23,12 @@ use serde_json::{Map, Value};
 
 use crate::actor::Actor;
 use crate::draft::Draft;
+use crate::project::names::ENVIRONMENT_ROUTES;
 use crate::project::{self, Aliases, Project, api, checked_name, index, moved, settings};
 use crate::request;
 
 /// Maximum number of former names of a project, and of each environment.
 const FORMER_NAMES_MAX: usize = 4;
-/// The routes below a project's API path that are followed by the name of an environment.
-pub(crate) const ENVIRONMENT_ROUTES: [&str; 2] = ["services", "shared"];
 /// The KV v2 endpoints at which rights are compared before and after a rename.
 pub const ENDPOINTS: [&str; 8] =
     ["data", "metadata", "subkeys", "delete", "undelete", "destroy", "import", "rotation"];

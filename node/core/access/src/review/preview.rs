@@ -6,10 +6,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
+use conclave_kernel::View;
 use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::scan::right_after;
 use conclave_kernel::view::{Cursor, Record, ViewError};
-use conclave_kernel::{ResolvedPath, View};
 use conclave_proto::log::{Txn, Write};
 
 pub type Keys = BTreeSet<Vec<u8>>;
@@ -79,8 +79,8 @@ impl View for Preview<'_> {
         self.view.clock_jump()
     }
 
-    fn note_shared_key(&self, key: &ResolvedPath<'_>) {
-        self.view.note_shared_key(key);
+    fn note_shared_key(&self, present_path: &str, key: &str) {
+        self.view.note_shared_key(present_path, key);
     }
 
     fn spend(&self, steps: usize) -> Result<(), ViewError> {

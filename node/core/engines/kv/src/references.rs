@@ -54,7 +54,7 @@ impl ReadRights for Rights<'_> {
         let scope = statements::scope(ctx, self.caller, key, &read, None)?;
         let is_shared = self.caller.decide(&read, &scope).key_share(key.present(), name).is_some();
         if is_shared {
-            ctx.view.note_shared_key(key);
+            ctx.view.note_shared_key(key.present(), name);
         }
         Ok(is_shared)
     }

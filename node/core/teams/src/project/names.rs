@@ -4,10 +4,11 @@ use conclave_kernel::mount::SECRET_ROUTES;
 use conclave_kernel::{Context, Error, MountTable, Operation, ResolvedPath};
 
 use super::record::Project;
-use crate::rename::ENVIRONMENT_ROUTES;
 
 /// The API folder of all projects.
 pub const PROJECTS: &str = "sys/projects/";
+/// The routes below a project's API path that are followed by the name of an environment.
+pub(crate) const ENVIRONMENT_ROUTES: [&str; 2] = ["services", "shared"];
 
 /// Resolves the path of a request. Requests and all questions about them go through this function, so that
 /// their answers agree.

@@ -289,10 +289,10 @@ impl View for RecordingView<'_> {
         self.view.spend(steps)
     }
 
-    fn note_shared_key(&self, key: &ResolvedPath<'_>) {
-        if let Some(name) = key.key().filter(|name| *name != ANY_INHERITED) {
+    fn note_shared_key(&self, present_path: &str, key: &str) {
+        if key != ANY_INHERITED {
             let mut shared_keys = self.shared_keys.borrow_mut();
-            shared_keys.entry(key.present().to_owned()).or_default().insert(name.to_owned());
+            shared_keys.entry(present_path.to_owned()).or_default().insert(key.to_owned());
         }
     }
 
