@@ -1,3 +1,5 @@
+//! Tests what the cache of ACLs shares, what it keeps after a change, and how much memory it takes.
+
 use std::fmt::Write as _;
 
 use conclave_kernel::Operation;
