@@ -202,6 +202,15 @@ def a_previews_service_reads_what_is_inherited() -> None:
         equal(request(NODE, "POST", f"/v1/secret/data/blog/pr-1/{secret}", body, token=job).status, 403, f"a write of {keys}")
     refused("key rollback -project=blog -env=pr-1 -version=1 PW", "permission denied", job)
 
+    # A key stays hidden if the parent has inherited it too.
+    write("blog/dev/base", PW="hidden", USER="blog")
+    write("blog/dev/heir", **{"*": "${secret/blog/dev/base#*}"})
+    hiding = {"*": "${secret/blog/dev/heir#*}", "PW": None}
+    send("POST", "secret/data/blog/pr-1/heir", {"data": hiding, "options": {"references": True}})
+    for key, status in ("PW", 403), ("USER", 200):
+        body = {"data": hiding | {"X": f"${{secret/blog/dev/base#{key}}}"}, "options": {"references": True}}
+        equal(request(NODE, "POST", "/v1/secret/data/blog/pr-1/heir", body, token=job).status, status, f"a reference to {key}")
+
 
 def a_leavers_receiver_is_listed_and_removed() -> None:
     send("POST", "sys/policies/acl/receivers", {"policy": 'path "sys/*" { capabilities = ["create", "update", "sudo"] }'})

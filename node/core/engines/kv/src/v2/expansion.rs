@@ -116,8 +116,9 @@ pub(crate) struct Used {
 }
 
 impl Used {
-    /// The second half of [`check_write`], on the state before the write. A writer who may only inherit must
-    /// not reach a key that the current version hides, overrides or does not refer to.
+    /// Refuses a version that would give a preview's service a key which the current version hides, overrides
+    /// or does not refer to. This is the second half of [`check_write`]. `ctx` must have the state before the
+    /// write.
     pub(crate) fn check_inherited(
         self,
         ctx: &Context<'_>,
@@ -309,6 +310,7 @@ struct Source {
     has_references: bool,
     /// Whether the caller may read the whole secret. If not, each key that is used needs a share.
     is_readable: bool,
+    /// Whether the caller may use the secret only by a preview's right to inherit.
     is_inherited: bool,
 }
 
@@ -362,6 +364,10 @@ impl<'a, 'c> Expansion<'a, 'c> {
     fn write_origin(&mut self) -> Result<JsonText, Error> {
         let own = Rc::clone(&self.sources[ORIGIN]);
         let merged = own.parent().map(|_| self.merge(ORIGIN, 0)).transpose()?;
+        if let Some(merged) = &merged {
+            self.note_inherited_keys(&merged.0)?;
+        }
+
         let mut json = JsonText::with_capacity(512);
         self.write_json(&merged.as_ref().unwrap_or(&own.fields).0, &mut json)?;
         Ok(json)
@@ -389,9 +395,6 @@ impl<'a, 'c> Expansion<'a, 'c> {
             if key != ALL_KEYS && !value.is_null() {
                 merged.insert(key.clone(), value.clone());
             }
-        }
-        for key in merged.keys().filter(|key| source.fields.0.get(key).is_none()) {
-            self.note_if_inherited(parent, key);
         }
         Ok(WipedValue(merged.into()))
     }
@@ -556,6 +559,28 @@ impl<'a, 'c> Expansion<'a, 'c> {
         Ok(())
     }
 
+    /// Notes each key of the origin's `merged` fields at the ancestors that it comes through. A key that is
+    /// hidden or overridden on its way to the origin must not be noted, or a writer could refer to it directly.
+    fn note_inherited_keys(&mut self, merged: &Json) -> Result<(), Error> {
+        if !self.sources.iter().any(|source| source.is_inherited) {
+            return Ok(());
+        }
+
+        // The merge has loaded all ancestors, and has found no circle among them.
+        let mut keys = Vec::from_iter(merged.as_object().into_iter().flat_map(Map::keys));
+        let mut heir = Rc::clone(&self.sources[ORIGIN]);
+        while let Some(path) = heir.parent() {
+            let parent = self.load(Reference { path, field: ALL_KEYS })?;
+            keys.retain(|key| heir.fields.0.get(key.as_str()).is_none());
+            for key in &keys {
+                self.note_if_inherited(parent, key);
+            }
+            heir = Rc::clone(&self.sources[parent]);
+        }
+        Ok(())
+    }
+
+    /// Notes the use of a source's key, if only a preview's right to inherit lets the caller use that source.
     fn note_if_inherited(&mut self, index: usize, key: &str) {
         if self.sources[index].is_inherited {
             self.inherited.insert((self.targets[index - 1].path.clone(), key.to_owned()));
