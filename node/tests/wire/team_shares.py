@@ -193,6 +193,9 @@ def a_previews_service_reads_what_is_inherited() -> None:
     change("blog/pr-1", job, set={"OWN": "set"})
     equal(read("blog/pr-1/app", job), {"URL": "pg://db", "OWN": "set"}, "the preview's keys")
     equal([read(f"blog/{path}", job) for path in ("dev/app", "dev/later", "pr-1/app?version=1")], [403] * 3, "the parent's")
+    for secret, is_inherited in ("app", True), ("db", True), ("later", False):
+        rows = send("GET", f"sys/access/who/secret/blog/dev/{secret}")["data"]["principals"]
+        equal(any("read-key" in row["may"] for row in rows), is_inherited, f"read-key at {secret}")
     for secret, keys in (
         ("app", {"*": "${secret/blog/dev/app#*}"}),
         ("app", {"X": "${secret/blog/dev/app#PW}"}),

@@ -41,6 +41,11 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
         all.push(Probe { verb: "read-replica", ..read });
     }
 
+    // A preview's service gets keys only from the secrets that its preview refers to.
+    for read in all.iter_mut().filter(|probe| matches!(probe.verb, "read" | "read-replica")) {
+        read.referrers = references::referring_paths(ctx, mounts, &read.right.path)?;
+    }
+
     warnings.extend(follow_references(ctx, &Rights { caller: rights, table: mounts }, captured, &mut all)?);
 
     let mut reply = who::answer(ctx, review(request), &all, fields)?;

@@ -90,7 +90,7 @@ pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -
         let path = table.resolve_path(&right.path);
         let scope =
             Lookup::new(ctx, None, right.operation, &path)?.into_scope(ctx, &right.access(), cloud)?;
-        Ok(Probe { verb, scope, right, targets: Vec::new() })
+        Ok(Probe { verb, scope, right, targets: Vec::new(), referrers: None })
     });
     scoped.collect()
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use conclave_api::review::{AccessVerdict, CitedRule, PagePosition, PathAccess, PrincipalAccess};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
-use conclave_kernel::{Context, Error, Reply};
+use conclave_kernel::{Context, Error, Operation, Reply};
 use serde_json::{Map, Value};
 
 use super::policy_set::{Memo, PolicySet};
 use super::{Review, owned};
 use crate::policy::iam::{Effect, Profile, Truth};
-use crate::policy::{Caller, Capability, Policy, Right, Rule, Scope, Source, shared_key};
+use crate::policy::{Acl, Caller, Capability, Policy, Right, Rule, Scope, Source, shared_key};
 
 /// One way to act on a path, with the verb that reports use for it. Several probes may have the same verb.
 pub struct Probe {
@@ -22,6 +22,8 @@ pub struct Probe {
     /// The reads that the secret's references lead to, with the keys that they use. A caller who lacks one of
     /// them gets the secret only with its references unresolved.
     pub targets: Vec<(Probe, BTreeSet<String>)>,
+    /// The API paths of the secrets whose references lead to this secret, or `None` if they are not known.
+    pub referrers: Option<Vec<String>>,
 }
 
 pub fn answer(
@@ -33,7 +35,8 @@ pub fn answer(
     let mut page = SortedPage::parse(request)?;
     let all =
         || probes.iter().chain(probes.iter().flat_map(|probe| &probe.targets).map(|(target, _)| target));
-    let paths: Vec<String> = all().map(|probe| probe.right.path.to_lowercase()).collect();
+    let mut paths: Vec<String> = all().map(|probe| probe.right.path.to_lowercase()).collect();
+    paths.extend(probes.iter().flat_map(|probe| &probe.referrers).flatten().map(|path| path.to_lowercase()));
     let policies = PolicySet::load(ctx, |policy| policy.document.is_some() || may_matter(policy, &paths))?;
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let has_statements = policies.has_statements()
@@ -96,7 +99,7 @@ fn row(
     let acl = caller.acl();
     let mut statements = Vec::new();
 
-    for Probe { verb, right, scope, targets } in probes {
+    for Probe { verb, right, scope, targets, referrers } in probes {
         let verdict = caller.decide(&right.access(), scope);
         let is_granted = verdict.is_by_rule();
         let grant = verdict.grant;
@@ -125,8 +128,10 @@ fn row(
             has_conditions |= !verdict.is_allowed();
         } else if matches!(*verb, "read" | "read-replica") {
             let named = acl.named_keys().filter(|(path, _)| *path == right.path);
-            let inherited = (right.path.as_str(), shared_key::ANY_INHERITED);
-            for share in named.chain([inherited]).filter_map(|(path, key)| verdict.key_share(path, key)) {
+            let inheritance = verdict
+                .key_share(&right.path, shared_key::ANY_INHERITED)
+                .filter(|_| could_read_referrer(acl, referrers.as_deref()));
+            for share in named.filter_map(|(path, key)| verdict.key_share(path, key)).chain(inheritance) {
                 push_new(&mut may, "read-key");
                 sources.extend(&share.sources);
             }
@@ -167,6 +172,14 @@ fn row(
     })
 }
 
+/// Whether the caller might read one of a secret's referrers. The right to inherit gives nothing without that.
+fn could_read_referrer(acl: &Acl, referrers: Option<&[String]>) -> bool {
+    let Some(referrers) = referrers else { return true };
+    referrers
+        .iter()
+        .any(|path| acl.has_statements() || acl.could(&Right::new(Operation::Read, path.as_str())))
+}
+
 fn push_new<T: PartialEq>(list: &mut Vec<T>, item: T) {
     if !list.contains(&item) {
         list.push(item);
@@ -203,8 +216,6 @@ pub(super) fn would_grant(source: &Source, right: &Right) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use conclave_kernel::Operation;
-
     use super::*;
     use crate::policy::testing::acl;
 

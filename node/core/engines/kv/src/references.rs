@@ -28,6 +28,8 @@ use crate::wiped::WipedValue;
 
 /// Maximum number of referrers that get an event of their own for one change.
 const EVENTS_MAX: usize = 5_000;
+/// Maximum number of referrers that a review of access looks at.
+const REFERRING_PATHS_MAX: usize = 256;
 /// Maximum number of findings for one mount.
 const FINDINGS_MAX: usize = 100;
 
@@ -93,6 +95,50 @@ impl<'t> Referrers<'t> {
         }
         Ok(())
     }
+
+    /// Returns the secrets that refer to `target`, directly or through other secrets. Returns `None` if there
+    /// are more than `count_max`.
+    fn reaching(
+        &self,
+        ctx: &Context<'_>,
+        target: String,
+        count_max: usize,
+    ) -> Result<Option<Vec<Secret<'t>>>, Error> {
+        let mut seen = BTreeSet::from([target.clone()]);
+        let mut level = vec![target];
+        let mut found = Vec::new();
+
+        // Search breadth first, as deep as references may be nested.
+        for _ in 0..DEPTH_MAX {
+            for target in std::mem::take(&mut level) {
+                self.each(ctx, (&target, false), |referrer, _| {
+                    if seen.insert(referrer.shown()) {
+                        level.push(referrer.shown());
+                        found.push(referrer);
+                    }
+                    Ok(if found.len() > count_max { Break(()) } else { Continue(()) })
+                })?;
+                if found.len() > count_max {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(found))
+    }
+}
+
+/// Returns the API paths of the secrets that refer to the secret at `data_path`, directly or through other
+/// secrets. Returns `None` if there are too many. No rights are checked.
+pub fn referring_paths(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    data_path: &str,
+) -> Result<Option<Vec<String>>, Error> {
+    let Some(target) = table.resolve_path(data_path).path_of_values() else { return Ok(Some(Vec::new())) };
+    let found = Referrers::load(ctx, table)?.reaching(ctx, target, REFERRING_PATHS_MAX)?;
+    Ok(found.map(|referrers| {
+        referrers.iter().map(|one| format!("{}data/{}", one.mount.path(), one.path.as_str())).collect()
+    }))
 }
 
 fn may_know(caller: &Caller, place: Place<'_>) -> bool {
@@ -220,29 +266,16 @@ pub fn events<'t>(
         _ => format!("kv-v2/reference-{operation}"),
     };
 
-    // Search the referrers breadth first, as deep as references may be nested.
-    let index = Referrers::load(ctx, table)?;
-    let mut seen = BTreeSet::from([target.clone()]);
-    let mut level = vec![target];
+    let Some(referrers) = Referrers::load(ctx, table)?.reaching(ctx, target, EVENTS_MAX)? else {
+        return Ok(None);
+    };
     let mut events = Vec::new();
-    for _ in 0..DEPTH_MAX {
-        for target in std::mem::take(&mut level) {
-            index.each(ctx, (&target, false), |referrer, _| {
-                if seen.insert(referrer.shown()) {
-                    level.push(referrer.shown());
-                    let event_type = event_type.clone();
-                    let path = format!("data/{}", referrer.path.as_str());
-                    let versions = referrer.meta.map(|meta| (meta.current(), meta.oldest_version));
-                    let event =
-                        Announcement { event_type, data_path: path.clone(), path, versions, name: None };
-                    events.push((referrer.mount, event));
-                }
-                Ok(if events.len() > EVENTS_MAX { Break(()) } else { Continue(()) })
-            })?;
-            if events.len() > EVENTS_MAX {
-                return Ok(None);
-            }
-        }
+    for referrer in referrers {
+        let event_type = event_type.clone();
+        let path = format!("data/{}", referrer.path.as_str());
+        let versions = referrer.meta.map(|meta| (meta.current(), meta.oldest_version));
+        let event = Announcement { event_type, data_path: path.clone(), path, versions, name: None };
+        events.push((referrer.mount, event));
     }
     Ok(Some(events))
 }
