@@ -43,6 +43,7 @@ impl Acl {
         (!self.denies(api_path, Operation::Read)).then_some(grant)
     }
 
+    /// Returns the rule that names exactly this key.
     fn named_key(&self, api_path: &str, key: &str) -> Option<&Grant> {
         let right = Right::new(Operation::Read, rule_path(api_path, key));
         let grant = self.find(&right.path, Operation::Read)?;
@@ -51,6 +52,8 @@ impl Acl {
         (is_named && self.holds(&right)).then_some(grant)
     }
 
+    /// Returns the rule that lets the caller inherit from the secret. A broader rule, such as `sys/*`, does not
+    /// count.
     fn inheritance(&self, api_path: &str) -> Option<&Grant> {
         let right = Right::new(Operation::Read, inheritance_rule_path(api_path));
         let grant = self.find(&right.path, Operation::Read)?;

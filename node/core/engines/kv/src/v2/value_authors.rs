@@ -59,11 +59,11 @@ impl ValueAuthors {
         Self::decode(meta.value_authors.as_slice()).unwrap_or_default()
     }
 
+    /// Adds a value to an entity's entry. [`Self::shrink`] removes the duplicates.
     fn add(&mut self, entity_id: &str, is_copied: bool, fingerprint: u32) {
         let known =
             self.entries.iter_mut().find(|one| one.entity_id == entity_id && one.is_copied == is_copied);
         match known {
-            Some(entry) if entry.fingerprints.contains(&fingerprint) => {}
             Some(entry) => entry.fingerprints.push(fingerprint),
             None => {
                 let entity_id = entity_id.to_owned();
@@ -77,8 +77,14 @@ impl ValueAuthors {
         self.entries.len() > ENTRIES_MAX || count > FINGERPRINTS_MAX
     }
 
-    /// Forgets what exceeds the limits: first the values that are not `current`, and then the latest authors.
+    /// Removes duplicates, and forgets what exceeds the limits: first the values that are not `current`, and
+    /// then the latest authors.
     fn shrink(&mut self, current: &BTreeSet<u32>) {
+        for entry in &mut self.entries {
+            entry.fingerprints.sort_unstable();
+            entry.fingerprints.dedup();
+        }
+
         if self.is_too_large() {
             for entry in &mut self.entries {
                 entry.fingerprints.retain(|fingerprint| current.contains(fingerprint));
@@ -146,8 +152,8 @@ pub(crate) fn of_keys(
 ) -> Result<KeyAuthors, Error> {
     let wanted = fingerprints(ctx, fields);
     let mut authors = KeyAuthors::new();
-    let mut credit = |entity_id: &String, written: &[u32]| {
-        for (key, _) in wanted.iter().filter(|(_, fingerprint)| written.contains(fingerprint)) {
+    let mut credit = |entity_id: &String, written: BTreeSet<u32>| {
+        for (key, _) in wanted.iter().filter(|(_, fingerprint)| written.contains(*fingerprint)) {
             authors.entry(key.clone()).or_default().insert(entity_id.clone());
         }
     };
@@ -156,14 +162,14 @@ pub(crate) fn of_keys(
     for _ in 0..=DEPTH_MAX {
         let Some((mount, path, meta)) = next.take() else { break };
         for entry in ValueAuthors::of(&meta).entries {
-            credit(&entry.entity_id, &entry.fingerprints);
+            credit(&entry.entity_id, BTreeSet::from_iter(entry.fingerprints));
         }
 
         let runs = meta.authors();
         for number in meta.numbers().rev().take(VERSIONS_MAX) {
             if let Some(author) = runs.of(number).filter(|author| !author.entity_id.is_empty()) {
                 let written = fingerprints(ctx, &peek(ctx, mount, &path, number)?.0);
-                credit(&author.entity_id, &Vec::from_iter(written.into_values()));
+                credit(&author.entity_id, BTreeSet::from_iter(written.into_values()));
             }
         }
 
@@ -189,11 +195,15 @@ pub(super) fn note(
         return Ok(());
     }
 
-    // Most writes end here, because the next version has the same author as the pruned one.
+    // A pruned version's author needs no entry if it is unknown, or has also written the following or the new
+    // version. That holds for most writes, which then decrypt nothing.
     let runs = meta.authors();
     let entity_of = |number: u64| runs.of(number).map_or("", |run| run.entity_id.as_str());
     let is_forgotten = |number: &&u64| {
-        !["", author.entity_id.as_str(), entity_of(**number + 1)].contains(&entity_of(**number))
+        let entity_id = entity_of(**number);
+        !entity_id.is_empty()
+            && entity_id != author.entity_id.as_str()
+            && entity_id != entity_of(**number + 1)
     };
     let forgotten = Vec::from_iter(pruned.iter().filter(is_forgotten).take(VERSIONS_MAX));
     if forgotten.is_empty() && slot.copied_authors.is_empty() {
