@@ -1,6 +1,7 @@
 """Deliverers follow a change of their role, and replace what ends with their token: once, and in time."""
 
 import json
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -14,6 +15,23 @@ GATEWAY = Misbehaving(ADDRESS, CA_CERT, 0)
 PERSIST = {"persist": {"type": "file", "path": "cache"}}
 SERIAL = "{{ with secret `pki/issue/leased` `common_name=app` }}{{ .Data.serial_number }}{{ end }}"
 PEM = "{{ with pkiCert `pki/issue/leased` `common_name=app` }}{{ .Key }}{{ .Cert }}{{ end }}"
+
+
+class CachingLogins(Misbehaving):
+    """It repeats the response to the first login, as Vault's proxy does."""
+
+    login = b""
+
+    def _pass_on(self, request: bytes, client: socket.socket, is_cut_off: bool = False) -> None:
+        if b"/login " not in request.partition(b"\r\n")[0]:
+            return super()._pass_on(request, client, is_cut_off)
+        if not self.login:
+            near, far = socket.socketpair()
+            with near:
+                super()._pass_on(request, near)
+            with far, far.makefile("rb") as reader:
+                self.login = reader.read()
+        client.sendall(self.login)
 
 
 class Service(Run):
@@ -102,6 +120,16 @@ def a_failing_login_leaves_the_token() -> None:
     check("a new login fails" in service.text("log"), service.text("log"))
 
 
+def a_cached_login_is_not_revoked() -> None:
+    service, gateway = Service("cached", token_policies="a"), CachingLogins(ADDRESS, CA_CERT, 0)
+    service.address = gateway.open("cached")
+    service.run_watching(0, "a")
+    service.run_watching(2, "a", "b")
+    equal(gateway.asked("cached", "auth/approle/login"), 2, "logins: the first, and one after the refusal")
+    equal(gateway.asked("cached", "auth/token/revoke-self"), 0, "revocations of the token that is in use")
+    service.run_watching(0, "a")
+
+
 def a_certificate_is_replaced_with_its_token() -> None:
     service = Service("pem", token_policies="pki")
 
@@ -152,7 +180,7 @@ def main() -> None:
     with ThreadPoolExecutor(8) as pool:
         parts = [pool.submit(part) for part in (
             a_refusal_replaces_the_token_only_if_that_helps, a_failing_login_leaves_the_token, a_certificate_is_replaced_with_its_token,
-            a_batch_token_has_one_lease, the_log_says_why_nothing_is_renewed)]
+            a_batch_token_has_one_lease, a_cached_login_is_not_revoked, the_log_says_why_nothing_is_renewed)]
         parts.append(pool.submit(a_start_has_the_present_policies, "usual"))
         # This token may not look itself up, so only a refusal shows that it is outdated.
         parts.append(pool.submit(a_start_has_the_present_policies, "blind", token_no_default_policy=True))

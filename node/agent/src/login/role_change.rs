@@ -73,18 +73,28 @@ impl Login<'_> {
             );
         })?;
 
-        let client = self.upstream.client.with_token(&token.secret)?;
-        if let Some(present) = present
-            && let Ok(answer) = look_up(&client).await
-            && lenient::<TokenLookup>(answer.data()).policies == present.policies
-        {
-            // If the revocation fails, the unused token expires with its TTL.
-            let _is_revoked =
-                Box::pin(client.send(Request::post("auth/token/revoke-self", json!({})))).await.is_ok();
-            return Ok(None);
+        if let Some(present) = present {
+            let client = self.upstream.client.with_token(&token.secret)?;
+            match look_up(&client).await.map(|answer| lenient::<TokenLookup>(answer.data())) {
+                Ok(new) if new.policies == present.policies => {
+                    // A proxy that caches logins, as Vault's does, returns the present token again.
+                    if new.accessor != present.accessor {
+                        Box::pin(revoke_unused(&client)).await;
+                    }
+                    return Ok(None);
+                }
+                // Nothing shows yet that the role has changed, so no application is restarted.
+                Err(fault) if fault.cause == Cause::Outage && !present.outdated => return Err(fault),
+                Ok(_) | Err(_) => {}
+            }
         }
 
         info!("Logged in again, to get the present policies of the role");
         Ok(Some(token))
     }
+}
+
+/// Revokes the token of `client`. If that fails, the token expires with its TTL.
+async fn revoke_unused(client: &Client) {
+    let _is_revoked = client.send(Request::post("auth/token/revoke-self", json!({}))).await.is_ok();
 }
