@@ -78,7 +78,7 @@ struct Sender {
     client: Arc<ExternalClient>,
     name: String,
     console: Option<String>,
-    /// The key of the newest message that has been posted.
+    /// The key of the newest message that the receiver has accepted, or has refused for its content.
     last_tried: Option<Vec<u8>>,
 }
 
@@ -107,6 +107,7 @@ impl Sender {
             let (has_failed, retry_after) = match self.send_oldest().await {
                 Ok(Sent::Nothing) => return,
                 Ok(Sent::Accepted) => (false, None),
+                // A message that is to blame has been dropped, so the next one needs no backoff.
                 Ok(Sent::Rejected(rejection)) => (rejection.blame != Blame::Message, rejection.retry_after),
                 Err(Failed) => (true, None),
             };
@@ -143,7 +144,8 @@ impl Sender {
         };
 
         let mut rejection = post(&self.client, &request).await;
-        if rejection.as_ref().is_none_or(|rejection| rejection.blame != Blame::Receiver) {
+        let is_receiver_down = rejection.as_ref().is_some_and(|rejection| rejection.blame == Blame::Receiver);
+        if !is_receiver_down {
             self.last_tried = self.last_tried.take().max(Some(key.clone()));
         }
         if let Some(rejection) = &mut rejection {
@@ -153,6 +155,8 @@ impl Sender {
                 reason = rejection.reason,
                 "a receiver did not accept a message"
             );
+
+            // The receiver has just accepted another message, so the fault is in this one.
             if matches!(attempt, Attempt::OldestAgain) && rejection.blame == Blame::Unclear {
                 rejection.blame = Blame::Message;
             }

@@ -56,12 +56,17 @@ impl Lease {
     /// Returns when the lease is renewed or replaced. A new token causes a replacement too, so the lease waits
     /// for that if it can. Otherwise the application would be restarted twice in a row.
     pub fn due_with(&self, token: Option<TokenExpiry>) -> SystemTime {
-        let Some(token) = token.filter(|_| !self.is_renewable) else { return self.due_at };
+        let Some(token) = token else { return self.due_at };
+        if self.is_renewable {
+            return self.due_at;
+        }
+
         // A successor would end with the token, and so would gain no time.
         if token.expires_at <= self.ends_at + TTL_TOLERANCE {
             return self.ends_at;
         }
 
+        // The lease waits for half of its remaining time at most, which leaves the other half for an outage.
         let halfway = self.due_at + self.ends_at.duration_since(self.due_at).unwrap_or_default() / 2;
         if token.replace_at.is_some_and(|at| at <= halfway) { halfway } else { self.due_at }
     }

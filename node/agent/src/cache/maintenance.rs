@@ -193,6 +193,7 @@ impl<Q: Query> Store<Q> {
             let stays = match verdict {
                 Verdict::Revoked => false,
                 Verdict::Keep if !has_lease => true,
+                // A lease also stays if its state is unknown.
                 _ => self.confirm_lease(query, caller).await != Ok(false),
             };
             if stays {
@@ -277,7 +278,8 @@ impl<Q: Query> Store<Q> {
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(query) else { return Verdict::NotChecked };
         let Some(answer) = &mut entry.answer else { return Verdict::NotChecked };
-        // A certificate whose lease is not known may be revoked at any time, when its token ends.
+        // This certificate has a lease that the cache does not know. It is replaced, because it would be revoked
+        // without notice when its token ends.
         if status == Status::Leased && answer.kind == Kind::Certificate {
             return Verdict::NotChecked;
         }
@@ -339,7 +341,8 @@ impl<Q: Query> Store<Q> {
         if lease != before {
             entry.saved_at = None;
         }
-        let is_usable = !lease.is_exhausted() || !time_until(self.due_at(&lease)).is_zero();
+        let waits_for_new_token = !time_until(self.due_at(&lease)).is_zero();
+        let is_usable = !lease.is_exhausted() || waits_for_new_token;
         answer.lease = Some(lease);
         entry.due = self.next_check(answer);
         self.mark_verified(query, entry, count);

@@ -99,11 +99,15 @@ impl Persistence {
     }
 
     pub(super) fn partition(&self, answer: &Answer) -> Option<Partition> {
+        if !answer.is_read() {
+            return self.issued.clone();
+        }
+
         match &self.reads {
-            Some(reads) if answer.is_read() => Some(Partition::Disk(reads.clone())),
+            Some(reads) => Some(Partition::Disk(reads.clone())),
             // An answer with a countdown is needed after a restart, to recognise that nothing has changed.
-            None if answer.is_read() && !answer.counts_down => None,
-            _ => self.issued.clone(),
+            None if answer.counts_down => self.issued.clone(),
+            None => None,
         }
     }
 

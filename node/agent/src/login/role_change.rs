@@ -31,7 +31,8 @@ impl RoleCheck {
 impl Login<'_> {
     /// Returns a token with other policies, if a login gives one. `client` has the token that was refused.
     pub(super) async fn after_refusal(&mut self, client: &Client, check: &mut RoleCheck) -> Option<Token> {
-        if check.next_at? > Instant::now() {
+        let is_due = check.next_at.is_some_and(|at| at <= Instant::now());
+        if !is_due {
             return None;
         }
         check.next_at = Some(Instant::now() + CHECK_INTERVAL);
@@ -41,7 +42,8 @@ impl Login<'_> {
             Err(fault) if fault.cause == Cause::Outage => return None,
             Err(_) => None,
         };
-        if !check.is_resumed && !present.as_ref().is_some_and(|present| present.outdated) {
+        let is_outdated = present.as_ref().is_some_and(|present| present.outdated);
+        if !is_outdated && !check.is_resumed {
             // Repeated lookups that are refused would raise an alert.
             if present.is_none() {
                 check.next_at = None;

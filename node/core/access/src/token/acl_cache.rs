@@ -59,7 +59,8 @@ impl Equivalent<(Vec<String>, String)> for Holder<'_> {
 struct CallerAcl {
     /// The epoch of all policies: see [`policies::epoch_key`].
     epoch: u64,
-    /// The resolved entity that the ACL was compiled for: another revision of the entity may differ.
+    /// The resolved entity that the ACL was compiled for, which is compared by its address. The weak pointer keeps
+    /// that address from being reused for another revision of the entity.
     resolved: Option<Weak<ResolvedEntity>>,
     /// The ACL was compiled while a clock jump was pending. It lacks the rules that have expired by the
     /// jumped clocks, which may still be set back.

@@ -199,13 +199,14 @@ impl Comparison<'_> {
     fn compare(&mut self, ctx: &mut Context<'_>, former_path: &str, secret: &str) -> Result<(), Error> {
         // Most changes only give keys other values, which needs neither the earlier state nor any policy.
         let after = Reading::of(&on_view(ctx, self.preview), self.after.table, secret)?;
-        if let Reading::Readable(Readable { targets, unfit, unfit_for_kubernetes, deletion_ms: None }) =
-            &after
-            && unfit.is_empty()
-            && unfit_for_kubernetes.is_empty()
-            && (targets.is_empty() || (!self.changes_rights && self.written_referrers.is_empty()))
-        {
-            return Ok(());
+        if let Reading::Readable(read) = &after {
+            let are_values_fine =
+                read.unfit.is_empty() && read.unfit_for_kubernetes.is_empty() && read.deletion_ms.is_none();
+            let may_change_needs = self.changes_rights || !self.written_referrers.is_empty();
+            let may_lack_share = may_change_needs && !read.targets.is_empty();
+            if are_values_fine && !may_lack_share {
+                return Ok(());
+            }
         }
 
         let (before, was_broken) = match Reading::of(ctx, self.before.table, former_path)? {

@@ -273,6 +273,10 @@ impl View for RecordingView<'_> {
         self.view.format()
     }
 
+    fn is_consistent(&self) -> bool {
+        self.view.is_consistent()
+    }
+
     fn clock_jump(&self) -> ClockJump {
         self.view.clock_jump()
     }

@@ -37,7 +37,8 @@ pub(super) fn patch(
     let asked = write.options.references.get()?;
     let mut changes = WipedValue(patch.clone());
     let mut warnings = Vec::new();
-    if let Some(rights) = request.read_rights.filter(|_| earlier.has_references || asked == Some(true))
+    if (earlier.has_references || asked == Some(true))
+        && let Some(rights) = request.read_rights
         && rights
             .may_read(context, &rights.mounts().resolve_secret(&[mount.path(), path.as_str()].concat()))?
     {
