@@ -86,7 +86,7 @@ struct Sender {
 #[derive(Clone, Copy)]
 enum Attempt {
     Oldest,
-    /// The oldest message that has not been posted yet.
+    /// The oldest message that is newer than the one that was tried last.
     Untried,
     /// The oldest message, just after the receiver has accepted a newer one.
     OldestAgain,
@@ -129,7 +129,11 @@ impl Sender {
         }
 
         match self.send(Attempt::Untried).await? {
-            Sent::Nothing => Ok(Sent::Rejected(rejection)),
+            Sent::Nothing => {
+                // The receiver may have refused the newer messages while it was off, so they get another turn.
+                self.last_tried = None;
+                Ok(Sent::Rejected(rejection))
+            }
             Sent::Accepted => self.send(Attempt::OldestAgain).await,
             rejected @ Sent::Rejected(_) => Ok(rejected),
         }
