@@ -83,7 +83,9 @@ pub(crate) fn read(
     }
 
     let rights = rights.ok_or(Error::Denied)?;
-    let (json, Used { targets, .. }) = expand(ctx, rights, origin, WipedValue::parse(&value.json)?)?;
+    let mut expansion = Expansion::new(ctx, rights, origin, WipedValue::parse(&value.json)?);
+    let json = expansion.write_origin()?;
+    let targets = Targets(expansion.targets);
     for (mount, path) in targets.0.iter().filter_map(|target| rights.mounts().resolve(&target.path)) {
         rights.note_read(ctx, mount, path);
     }
@@ -106,52 +108,80 @@ pub(crate) fn check_write(
 }
 
 /// The path and the name of each key that only the right to inherit has resolved.
-type InheritedKeys = BTreeSet<(String, String)>;
+pub(crate) type InheritedKeys = BTreeSet<(String, String)>;
 
-/// The result of expanding a version.
-#[derive(Default)]
+/// The result of expanding a new version.
 pub(crate) struct Used {
-    targets: Targets,
+    /// An error is held back until `inherited` is checked, because it may reveal which keys a parent has.
+    targets: Result<Targets, Error>,
+    /// The keys that the expansion has asked for, whether or not they exist.
     inherited: InheritedKeys,
+    /// The targets that the writer may read, and that have references of their own.
+    readable_referrers: Vec<String>,
 }
 
 impl Used {
-    /// Refuses a version that would give a preview's service a key which the current version hides, overrides
-    /// or does not refer to. This is the second half of [`check_write`]. `ctx` must have the state before the
-    /// write.
+    fn nothing() -> Self {
+        Self {
+            targets: Ok(Targets::default()),
+            inherited: InheritedKeys::new(),
+            readable_referrers: Vec::new(),
+        }
+    }
+
+    /// Refuses a version that would give a preview's service a key which it gets neither through the current
+    /// version nor through a target that it may read. This is the second half of [`check_write`]. `ctx` must
+    /// have the state before the write.
     pub(crate) fn check_inherited(
         self,
         ctx: &Context<'_>,
         rights: Option<&dyn ReadRights>,
-        (mount, path): (&Mount, &SecretPath),
+        place: (&Mount, &SecretPath),
     ) -> Result<Targets, Error> {
         if self.inherited.is_empty() {
-            return Ok(self.targets);
+            return self.targets;
         }
 
-        let mut known = InheritedKeys::new();
-        let slot = Slot::load(ctx, mount, path)?;
-        if let Some(meta) = &slot.meta
-            && let Some(number) =
-                meta.readable_version(ctx.now_ms).filter(|number| meta.has_references(*number))
+        let rights = rights.ok_or(Error::Denied)?;
+        let mut known = inherited_keys(ctx, rights, place)?;
+        for (mount, path) in self.readable_referrers.iter().filter_map(|typed| rights.mounts().resolve(typed))
         {
-            let fields = WipedValue::parse(&data::read_version(ctx, &slot, number)?.payload)?;
-            let origin = Origin { mount, path, is_current: true };
-            let mut expansion = Expansion::new(ctx, rights.ok_or(Error::Denied)?, origin, fields);
-            // A version with a broken reference counts as far as it can be expanded, so that it can be repaired.
-            match expansion.write_origin() {
-                Ok(_) | Err(Error::Invalid(_) | Error::Refused(_)) => known = expansion.inherited,
-                Err(error) => return Err(error),
+            if !self.inherited.is_subset(&known)
+                && let Ok(path) = SecretPath::parse(path)
+            {
+                known.extend(inherited_keys(ctx, rights, (mount, &path))?);
             }
         }
-
-        match self.inherited.difference(&known).next() {
-            None => Ok(self.targets),
-            Some((target, _)) => Err(Error::refused(format!(
-                "permission denied: this would use keys of {target} that the secret does not inherit now. Ask \
-                 somebody who may read {target} to make the change"
-            ))),
+        if self.inherited.is_subset(&known) {
+            return self.targets;
         }
+
+        // The message names no target, because the targets that were reached depend on the parent's keys.
+        Err(Error::refused(
+            "permission denied: this would use a key that the secret does not inherit now. Refer to a key of the \
+             preview, or ask somebody who may read the preview's parent to make the change",
+        ))
+    }
+}
+
+/// Returns the keys that a secret's current version gives the caller only by a preview's right to inherit.
+pub(crate) fn inherited_keys(
+    ctx: &Context<'_>,
+    rights: &dyn ReadRights,
+    (mount, path): (&Mount, &SecretPath),
+) -> Result<InheritedKeys, Error> {
+    let slot = Slot::load(ctx, mount, path)?;
+    let Some(meta) = &slot.meta else { return Ok(InheritedKeys::new()) };
+    let Some(number) = meta.readable_version(ctx.now_ms).filter(|number| meta.has_references(*number)) else {
+        return Ok(InheritedKeys::new());
+    };
+
+    let fields = WipedValue::parse(&data::read_version(ctx, &slot, number)?.payload)?;
+    let mut expansion = Expansion::new(ctx, rights, Origin { mount, path, is_current: true }, fields);
+    // A version with a broken reference counts as far as it can be expanded, so that it can be repaired.
+    match expansion.write_origin() {
+        Ok(_) | Err(Error::Invalid(_) | Error::Refused(_)) => Ok(expansion.inherited),
+        Err(error) => Err(error),
     }
 }
 
@@ -163,12 +193,12 @@ pub(crate) fn check_references(
     value: &mut Value,
 ) -> Result<Used, Error> {
     if !value.has_references {
-        return Ok(Default::default());
+        return Ok(Used::nothing());
     }
     let fields = WipedValue::parse(&value.json)?;
     if reference_syntax::targets(&fields.0)?.is_none() {
         value.has_references = false;
-        return Ok(Default::default());
+        return Ok(Used::nothing());
     }
 
     if ctx.view.format() < format::TEAMS {
@@ -186,7 +216,17 @@ pub(crate) fn check_references(
     for reference in reference_syntax::references(&fields.0) {
         require_target(ctx, rights, &own, reference)?;
     }
-    Ok(expand(ctx, rights, Origin { mount, path, is_current: true }, fields)?.1)
+    let mut expansion = Expansion::new(ctx, rights, Origin { mount, path, is_current: true }, fields);
+    let expanded = expansion.write_origin();
+
+    let Expansion { sources, targets, inherited, .. } = expansion;
+    let readable_referrers = targets
+        .iter()
+        .zip(sources.iter().skip(1))
+        .filter(|(_, source)| source.is_readable && source.has_references)
+        .map(|(target, _)| target.path.clone())
+        .collect();
+    Ok(Used { targets: expanded.map(|_| Targets(targets)), inherited, readable_referrers })
 }
 
 /// Returns the fields of `value` together with those that it inherits, without expanding their references.
@@ -289,19 +329,6 @@ pub(crate) fn locate<'r>(
             "the reference to {typed} names no secret of a key-value mount: begin its path with the mount, or restore that"
         ))),
     }
-}
-
-/// Returns the JSON text of `fields` with inherited keys added and all references replaced, and the targets
-/// that were read.
-fn expand(
-    ctx: &Context<'_>,
-    rights: &dyn ReadRights,
-    origin: Origin<'_>,
-    fields: WipedValue,
-) -> Result<(JsonText, Used), Error> {
-    let mut expansion = Expansion::new(ctx, rights, origin, fields);
-    let json = expansion.write_origin()?;
-    Ok((json, Used { targets: Targets(expansion.targets), inherited: expansion.inherited }))
 }
 
 /// A secret that an expansion has loaded: the origin or a target.
@@ -612,6 +639,10 @@ impl<'a, 'c> Expansion<'a, 'c> {
         }
         if origin.is_current && path == *origin.path && mount.uuid() == origin.mount.uuid() {
             return Ok(ORIGIN);
+        }
+        // The key is noted before the lookup, so that a writer cannot tell which secrets the parent has.
+        if is_inherited {
+            self.inherited.insert((typed.clone().into_owned(), reference.field.to_owned()));
         }
         if self.targets.len() == TARGETS_MAX {
             return Err(too_much(TARGETS_MAX, "secrets"));
