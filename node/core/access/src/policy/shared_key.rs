@@ -61,6 +61,12 @@ impl Acl {
         (is_named && self.holds(&right)).then_some(grant)
     }
 
+    /// Whether any rule lets the caller inherit keys, as the services of a preview do.
+    pub fn inherits_keys(&self) -> bool {
+        self.grants_near([INHERITANCE_PREFIX])
+            .any(|grant| grant.sources.iter().any(|source| source.path.starts_with(INHERITANCE_PREFIX)))
+    }
+
     /// The API path and the key of each rule that may be a [`Acl::key_share`].
     pub fn named_keys(&self) -> impl Iterator<Item = (&str, &str)> {
         self.grants_near([PREFIX]).filter_map(|grant| split(&grant.sources.first()?.path))

@@ -21,7 +21,7 @@ use crate::reference_syntax::{self, Reference, target_of};
 use crate::rights::{self, Place};
 use crate::statements;
 use crate::store::{Location, Secret};
-use crate::v2::expansion::{self, DEPTH_MAX, Origin, Target};
+use crate::v2::expansion::{self, DEPTH_MAX, InheritedKeys, Origin, Target};
 use crate::v2::{Meta, referrers};
 use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
@@ -241,6 +241,29 @@ fn try_secret(ctx: &Context<'_>, rights: &Rights<'_>, secret: &Secret<'_>) -> Re
 pub fn targets(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Trial, Error> {
     let Some(secret) = find(ctx, table, typed)? else { return Ok(Some(Vec::new())) };
     try_secret(ctx, &Rights { caller: &Acl::root().into(), table }, &secret)
+}
+
+/// Returns the path and the name of each key that the caller gets only because a preview inherits it.
+pub(crate) fn inherited_keys(ctx: &Context<'_>, rights: &Rights<'_>) -> Result<InheritedKeys, Error> {
+    let mut keys = InheritedKeys::new();
+    if !rights.caller.acl().inherits_keys() {
+        return Ok(keys);
+    }
+
+    for mount in referrers::mounts(ctx, rights.table)? {
+        Location { mount, path: None }.each(ctx, None, |secret| {
+            if has_targets(&secret) && rights::could_read(rights.caller, &secret) {
+                match expansion::inherited_keys(ctx, rights, (secret.mount, &secret.path)) {
+                    // A damaged secret gives no keys, and must not prevent an offboarding.
+                    Err(Error::Corrupt(_)) => {}
+                    found => keys.extend(found?),
+                }
+            }
+            Ok(Continue(()))
+        })?;
+    }
+    keys.retain(|(_, key)| key != reference_syntax::ALL_KEYS);
+    Ok(keys)
 }
 
 /// Returns an event for each secret that a change of a target reaches, directly or through other secrets.

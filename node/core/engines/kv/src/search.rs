@@ -22,7 +22,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::last_read::{self, HOUR_MS};
-use crate::references::Rights;
+use crate::references::{self, Rights};
 use crate::rights::Place;
 use crate::store::{Location, Secret};
 use crate::v2::value_authors::{self, WRITTEN, WRITTEN_ELSEWHERE};
@@ -229,7 +229,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the secrets that at least one of `callers` could read. For other secrets, it lists the shared
-    /// keys as `PATH#KEY`.
+    /// and the inherited keys as `PATH#KEY`.
     pub fn readable_by(
         &self,
         ctx: &Context<'_>,
@@ -237,7 +237,8 @@ impl<'a> Scope<'a> {
         request: &Map<String, Value>,
     ) -> Result<Rows<String>, Error> {
         let mut page = SortedPage::parse(request)?;
-        let mut shared = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut shared = BTreeMap::<_, BTreeSet<String>>::new();
+        let mut inherited = BTreeMap::<_, BTreeSet<String>>::new();
         for caller in callers {
             let rights = Rights { caller, table: self.table };
             for (api_path, key) in caller.acl().named_keys() {
@@ -245,19 +246,28 @@ impl<'a> Scope<'a> {
                 if let Some(typed) = shared_key.path_of_values()
                     && rights.may_resolve(ctx, &shared_key)?
                 {
-                    shared.entry(typed).or_default().insert(key);
+                    shared.entry(typed).or_default().insert(key.to_owned());
                 }
+            }
+            for (typed, key) in references::inherited_keys(ctx, &rights)? {
+                inherited.entry(typed).or_default().insert(key);
             }
         }
 
         self.each(ctx, |secret| {
-            if callers.iter().any(|caller| rights::could_read(caller, &secret)) {
-                page.add(secret.shown(), || secret.shown());
-            } else if let Some(keys) = shared.get(&secret.shown()) {
-                for key in keys {
-                    let row = format!("{}#{key}", secret.shown());
-                    page.add(row.clone(), || row);
-                }
+            let path = secret.shown();
+            // No policy names the inherited keys. If the reviewer may not know them, the secret is listed.
+            let has_hidden_keys =
+                inherited.contains_key(&path) && !self.may_read(&secret, &["data", "subkeys"]);
+            if has_hidden_keys || callers.iter().any(|caller| rights::could_read(caller, &secret)) {
+                page.add(path.clone(), || path);
+                return Ok(());
+            }
+
+            let keys = shared.get(&path).into_iter().chain(inherited.get(&path)).flatten();
+            for key in BTreeSet::from_iter(keys) {
+                let row = format!("{path}#{key}");
+                page.add(row.clone(), || row);
             }
             Ok(())
         })?;
