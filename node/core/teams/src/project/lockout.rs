@@ -9,7 +9,7 @@ use conclave_kv::references::{self, Rights};
 use conclave_proto::log::Txn;
 
 use super::record::{Environment, Project, Shared};
-use super::share;
+use super::share::{self, RenamedShare};
 use super::startup::Verdict;
 use super::unshared::{Home, NAMED_MAX, command};
 use crate::actor::Actor;
@@ -43,10 +43,13 @@ impl Effects {
         }
 
         for key in &followed.keys {
-            for (receiver, is_moved) in share::follow_rename(ctx, actor, key, txn)? {
-                match is_moved {
-                    true => effects.updated.push(format!("the share with {receiver}")),
-                    false => effects.warnings.push(format!(
+            for (receiver, outcome) in share::follow_rename(ctx, actor, key, txn)? {
+                match outcome {
+                    RenamedShare::Moved => effects.updated.push(format!("the share with {receiver}")),
+                    RenamedShare::Redundant => effects.warnings.push(format!(
+                        "The new name is already shared with {receiver}. That share stays, and the share of the old name ends"
+                    )),
+                    RenamedShare::Unchanged => effects.warnings.push(format!(
                         "The share with {receiver} keeps the old name: ask a maintainer of both projects to replace it"
                     )),
                 }

@@ -249,14 +249,22 @@ impl ShareChange {
     }
 }
 
+/// What the rename of a key has done to one of the key's shares.
+pub(super) enum RenamedShare {
+    Moved,
+    /// The share has ended, because the new name was already shared with the same environment.
+    Redundant,
+    Unchanged,
+}
+
 /// Updates the shares of a renamed key, wherever the caller could do so by hand without approval. Returns
-/// each receiving `PROJECT/ENV`, and whether its share was updated. A share keeps its ID and its maker.
+/// each receiving `PROJECT/ENV`, and what has become of its share. A share keeps its ID and its maker.
 pub(super) fn follow_rename(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     key: &RenamedKey,
     txn: &mut Txn,
-) -> Result<Vec<(String, bool)>, Error> {
+) -> Result<Vec<(String, RenamedShare)>, Error> {
     let [old, new] = [&key.from, &key.to].map(|name| format!("{}#{name}", key.secret));
     let mut receivers = Vec::new();
     for project in Project::all(ctx)? {
@@ -273,11 +281,13 @@ pub(super) fn follow_rename(
             };
 
             let is_allowed = actor.acl().holds(&right) && !project.approves_changes(actor.mounts, name);
-            let is_moved = match is_allowed.then(|| append_planned(ctx, txn, replace)) {
-                None | Some(Err(Error::Refused(_) | Error::Invalid(_))) => false,
-                Some(planned) => planned.map(|()| true)?,
+            let outcome = match is_allowed.then(|| append_planned(ctx, txn, replace)) {
+                None | Some(Err(Error::Refused(_) | Error::Invalid(_))) => RenamedShare::Unchanged,
+                Some(Err(error)) => return Err(error),
+                Some(Ok(())) if shared.iter().any(|one| one.shown() == new) => RenamedShare::Redundant,
+                Some(Ok(())) => RenamedShare::Moved,
             };
-            receivers.push((project.folder(name), is_moved));
+            receivers.push((project.folder(name), outcome));
         }
     }
     Ok(receivers)

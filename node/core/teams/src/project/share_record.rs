@@ -126,9 +126,12 @@ impl Shares {
         share
     }
 
-    /// Gives the share at `from` another path, so that it is neither withdrawn nor granted anew.
+    /// Gives the share at `from` another path, so that it is neither withdrawn nor granted anew. If another share
+    /// has that path already, the other share stays with its ID and its maker, and this one ends.
     pub fn rename(&mut self, from: &Shared, to: Shared) {
-        if let Some(share) = self.remove(from) {
+        if let Some(share) = self.remove(from)
+            && !self.shared.contains(&to)
+        {
             self.insert(share.moved_to(to));
         }
     }
