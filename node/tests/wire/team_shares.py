@@ -81,6 +81,38 @@ def a_share_outlasts_the_rename_of_its_key() -> None:
     equal(shares("shop/prod"), [], "a withdrawal under the new name, after a restore")
 
 
+def a_rename_replaces_no_other_share() -> None:
+    create("bank", "kiosk")
+    ann, bob = member("bank", "maintainer"), member("kiosk", "maintainer")
+    run("project member add -role=maintainer kiosk bank-maintainer")
+    run("project member add -role=maintainer bank kiosk-maintainer")
+    write("bank/prod/app", OLD="first")
+    run("project share kiosk/prod secret/bank/prod/app#OLD", ann)
+    run("project share kiosk/prod secret/bank/prod/app#NEW", bob)
+    before = created("kiosk-maintainer")
+
+    rename = {"environment": "prod", "changes": [{"action": "rename", "key": "OLD", "to": "NEW"}]}
+    said = warnings(send("POST", "sys/projects/bank/changes", rename, ann))
+    check("already shared with kiosk/prod" in said, said)
+    equal(shares("kiosk/prod"), ["secret/bank/prod/app#NEW"], "the shares")
+    equal([created("bank-maintainer"), created("kiosk-maintainer")], [[], before], "their makers")
+
+
+def a_share_from_the_trash_opens_no_later_key() -> None:
+    create("mill", "baker")
+    write("mill/dev/app", GONE="1", REUSED="2", BACK="3", KEPT="4")
+    for key in "GONE", "REUSED", "BACK", "KEPT", "PLANNED":
+        run(f"project share baker/dev secret/mill/dev/app#{key}")
+    run("project delete baker")
+    for key, to in ("GONE", "A"), ("REUSED", "B"), ("BACK", "C"), ("C", "BACK"):
+        change("mill/dev", action="rename", key=key, to=to)
+    change("mill/dev", set={"REUSED": "another secret", "KEPT": "rotated"})
+
+    said = warnings(send("POST", "sys/trash/restore/sys/projects/baker", {}))
+    equal(shares("baker/dev"), [f"secret/mill/dev/app#{key}" for key in ("BACK", "KEPT", "PLANNED")], "the shares")
+    check(all(f"#{key} with dev does not come back" in said for key in ("GONE", "REUSED")), said)
+
+
 def a_restore_reports_real_gains_across_a_rename() -> None:
     create("mint")
     member("mint", "viewer")
@@ -205,6 +237,23 @@ def a_previews_service_reads_what_is_inherited() -> None:
         equal(request(NODE, "POST", f"/v1/secret/data/blog/pr-1/{secret}", body, token=job).status, 403, f"a write of {keys}")
     refused("key rollback -project=blog -env=pr-1 -version=1 PW", "permission denied", job)
 
+    # A review lists the inherited keys, because they are the ones to rotate.
+    accessor = send("GET", "auth/token/lookup-self", token=job)["data"]["accessor"]
+    reach = send("GET", f"sys/access/of/{accessor}?secrets=true")["data"]["secrets"]
+    equal([path for path in reach if "/dev/" in path], ["secret/blog/dev/app#URL", "secret/blog/dev/db#HOST"], "access of")
+
+    # A refusal does not say what the parent has.
+    refusals = set()
+    for target in "app#PW", "app#NONE", "later#KEY", "later#NONE", "none#KEY":
+        body = {"data": {"X": f"${{secret/blog/dev/{target}}}"}, "options": {"references": True}}
+        answer = request(NODE, "POST", "/v1/secret/data/blog/pr-1/new", body, token=job)
+        refusals.add((answer.status, *answer.json["errors"]))
+    equal([refusal[0] for refusal in refusals], [403], f"the refusals {refusals}")
+    write("blog/pr-1/new", job, X="${secret/blog/pr-1/app#URL}")
+    equal(read("blog/pr-1/new", job), {"X": "pg://db"}, "a reference to an inherited key of the preview")
+    body = {"data": {"X": "${secret/blog/pr-1/app#URL}${secret/blog/dev/app#PW}"}, "options": {"references": True}}
+    equal(request(NODE, "POST", "/v1/secret/data/blog/pr-1/new", body, token=job).status, 403, "a hidden key beside it")
+
     # A key stays hidden if the parent has inherited it too.
     write("blog/dev/base", PW="hidden", USER="blog")
     write("blog/dev/heir", **{"*": "${secret/blog/dev/base#*}"})
@@ -232,6 +281,8 @@ def a_leavers_receiver_is_listed_and_removed() -> None:
 
 
 a_share_outlasts_the_rename_of_its_key()
+a_rename_replaces_no_other_share()
+a_share_from_the_trash_opens_no_later_key()
 a_restore_reports_real_gains_across_a_rename()
 older_state_shares_no_released_name()
 a_guarded_name_stays_guarded()

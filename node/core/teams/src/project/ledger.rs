@@ -31,7 +31,7 @@ pub struct Entry {
     /// The share as it was at the last decision about it. Release 0.5 drops the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     share: Option<Share>,
-    changed_ms: u64,
+    pub changed_ms: u64,
 }
 
 /// One decision that gave a grant a higher role than `from`.

@@ -7,9 +7,11 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, MountTable};
+use conclave_kv::key_names::was_key_lost;
 
+use super::held::Grant;
 use super::record::Project;
-use super::{generated, index, moved, settings};
+use super::{Share, generated, index, ledger, moved, settings};
 
 pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::Project, "projects", Class::Configuration(&PROJECT, Merge::Backup))
@@ -66,6 +68,7 @@ fn follow_shares(
     present: Option<&Project>,
 ) -> Result<Vec<String>, Error> {
     let mut warnings = Vec::new();
+    let fixed_name = earlier.fixed_name().to_owned();
     for one in &mut earlier.environments {
         let now = present.and_then(|present| present.fixed_environment(one.fixed_name()));
         let held = now.map(|now| now.shared.clone()).unwrap_or_default();
@@ -74,7 +77,17 @@ fn follow_shares(
             if let Some(same) = held.by_id(&share.id) {
                 one.shared.insert(same);
             } else if let Some(share) = share.with_present_path(ctx, mounts)? {
-                one.shared.insert(held.at(&share.shared).unwrap_or(share));
+                if let Some(same) = held.at(&share.shared) {
+                    one.shared.insert(same);
+                } else if has_lost_key(ctx, mounts, (&fixed_name, &Grant::of_share(one, &share)), &share)? {
+                    warnings.push(format!(
+                        "The share of {stored_path} with {} does not come back, since that key was renamed or removed. \
+                         If it is needed, share the present key with 'conclave project share'",
+                        one.name
+                    ));
+                } else {
+                    one.shared.insert(share);
+                }
             } else {
                 warnings.push(format!(
                     "The share of {stored_path} with {} does not come back, since a name in that path was released. \
@@ -85,6 +98,19 @@ fn follow_shares(
         }
     }
     Ok(warnings)
+}
+
+/// Whether the shared key was renamed or removed after the share was granted. A rename does not reach a share
+/// in the trash or the history, which would then open a later key of the old name.
+fn has_lost_key(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    (project, grant): (&str, &Grant),
+    share: &Share,
+) -> Result<bool, Error> {
+    let (secret, Some(key)) = share.shared.split() else { return Ok(false) };
+    let granted_ms = ledger::load(ctx, project, grant)?.map_or(0, |entry| entry.changed_ms);
+    was_key_lost(ctx, mounts, (&secret, key), granted_ms)
 }
 
 /// Returns the earlier settings, with the identity, names, previews and services that the project has now.

@@ -114,9 +114,14 @@ fn fingerprints(ctx: &Context<'_>, fields: &Json) -> BTreeMap<String, u32> {
     all
 }
 
-/// Loads the fields of a version through a cursor. No value leaves this module, so the load must not count as
+/// Loads the fields of a version through a cursor. No value reaches the caller of the request, so the load must not count as
 /// a read by a caller with temporary access.
-fn peek(ctx: &Context<'_>, mount: &Mount, path: &SecretPath, number: u64) -> Result<WipedValue, Error> {
+pub(crate) fn peek(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    number: u64,
+) -> Result<WipedValue, Error> {
     let key = Address::of_version(ctx.barrier, mount.uuid(), path, number).key;
     let found = ctx.view.cursor_below(&key).seek(&key)?;
     let Some((_, record)) = found.filter(|(found, _)| *found == key) else {
