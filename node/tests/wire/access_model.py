@@ -299,7 +299,11 @@ class Model:
         name, value = self.now.key_of(secret), self.read(service.name, secret).value
         return None if value is None or "=" in name or "\0" in value else f"{name}={value}"
 
-    def stopped(self) -> set[Key]:
+    def locked_out(self) -> set[Key]:
+        return {service for service in self.granted("service") if self.read(service.name, f"{service.place}/app").value is None}
+
+    def without_variable(self) -> set[Key]:
+        """Returns the services that are locked out, and those that start without their key."""
         return {service for service in self.granted("service") if self.variable_of(service) is None}
 
     def referrers(self, secret: str) -> list[str]:
@@ -400,7 +404,7 @@ class Model:
         """Whether a service outside the preview would stop without it."""
         after = self.copy()
         after._drop_preview(project)
-        return bool(after.stopped() - self.stopped())
+        return bool(after.locked_out() - self.locked_out())
 
     def remove_preview(self, actor: str, project: str) -> Verdict:
         self._drop_preview(project)

@@ -143,7 +143,7 @@ class Trial:
         """Every service starts, unless a warning has said otherwise."""
         model = self.model
         warnings = [canonical(line) for line in warnings if GAINS not in line]
-        for service in sorted(model.stopped() - before.stopped()):
+        for service in sorted((model.locked_out() - before.locked_out()) | (model.without_variable() - before.without_variable())):
             # An environment may get a service before it has a secret.
             if service not in before.granted("service") and model.now.versions[f"{service.place}/app"].id in model.now.destroyed:
                 continue

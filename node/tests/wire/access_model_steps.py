@@ -117,6 +117,8 @@ def is_other_grant(model: Model, share: Key) -> bool:
 
 def upkeep(model: Model, number: int) -> Iterator[Step]:
     now = model.now
+    # The design leaves open whether an expiry waits for a reference that no service can use.
+    expiring = [project for project in sorted(now.previews) if not model.referrers(f"{project}/pr/app") or model.is_preview_needed(project)]
     for actor in ROOT, *model.valid():
         yield from product(["rename"], [actor], filter(model.exists, (*PROJECTS, *ENVIRONMENTS)))
         yield from product(["release"], [actor], sorted(now.names.with_former))
@@ -124,7 +126,8 @@ def upkeep(model: Model, number: int) -> Iterator[Step]:
         yield from (("add_preview", actor, place) for place in filter(model.exists, ENVIRONMENTS)
                     if project_of(place) not in now.previews and now.versions[f"{place}/app"].id not in now.destroyed
                     and not model.referrers(f"{project_of(place)}/pr/app"))
-        yield from product(["remove_preview", "expire_preview"], [actor], sorted(now.previews))
+        yield from product(["remove_preview"], [actor], sorted(now.previews))
+        yield from product(["expire_preview"], [actor], expiring)
         yield from (("rotate", actor, key.place, key.name, number) for key in model.granted("service")
                     if not key.name.startswith("pod") and model.has_proof(key.name))
         if model.logs_in(IN_TEAM):
