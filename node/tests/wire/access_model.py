@@ -502,7 +502,7 @@ class Model:
         return verdict(allowed)
 
     def rename_key(self, actor: str, secret: str, to: str, number: int) -> Verdict:
-        """References follow where the actor may write them, and shares where the actor maintains both projects and needs no approval."""
+        """References follow where the actor may write them, and shares where the actor could add them without approval."""
         now, old = self.now, self.now.versions[secret]
         result = verdict(self._can_write(actor, secret), self.read(actor, secret).value is None)
         for name in self.referrers(secret):
@@ -510,8 +510,8 @@ class Model:
             if referrer.target_key == old.key and now.names.works(referrer.target_path) and self._can_write(actor, name):
                 now.versions[name] = replace(referrer, id=f"follows{number}-{name}", target_key=to)
         for key in self.granted("share"):
-            maintains_both = self.role(actor, key.place) == self.role(actor, secret) == MAINTAINER
-            if key.name == secret + KEY and now.shared_as[key] == old.key and maintains_both and key.place not in now.guarded:
+            can_follow = self._can_share(actor, key.place, secret) and key.place not in now.guarded
+            if key.name == secret + KEY and now.shared_as[key] == old.key and can_follow:
                 now.shared_as[key] = to
         now.versions[secret] = replace(old, id=f"renamed{number}", key=to)
         return result
