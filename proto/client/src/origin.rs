@@ -49,8 +49,12 @@ pub(crate) fn is_api_error(status: u16, body: &Value) -> bool {
     }
 
     let has_messages = body["errors"].as_array().is_some_and(|errors| errors.iter().all(Value::is_string));
+    // A gateway's error may have a list of that name too, but has other members beside it.
+    let mut members = body.as_object().into_iter().flat_map(|body| body.keys());
+    let is_vaults = members.all(|name| matches!(name.as_str(), "errors" | "data" | "warnings"));
+
     // The 404 for a deleted version has an envelope instead.
-    has_messages || (body["request_id"].is_string() && is_envelope(body))
+    (has_messages && is_vaults) || (body["request_id"].is_string() && is_envelope(body))
 }
 
 /// Returns the code of an error that the API has sent.
@@ -88,6 +92,7 @@ mod tests {
             (404, ""),
             (404, r#"{"message":"no Route matched with those values","request_id":"a"}"#),
             (403, r#"{"errors":[{"message":"blocked"}]}"#),
+            (403, r#"{"errors":["Forbidden by gateway"],"status":403}"#),
             (401, r#"{"errors":["log in"]}"#),
             (302, ""),
             (200, PAGE),
