@@ -41,6 +41,7 @@ EXCEPTIONS = {
     ("common/change.rs", "conclave trash restore"): "a pattern to search for",
     ("verify/keys.rs", "conclave import vault -verify"): "a sample to encrypt",
     ("audit/words.rs", "conclave 2026"): "the context of a key",
+    ("audit/reads.rs", "conclave 2027"): "the context of a key",
     ("storage/src/format.rs", "conclave storage"): "the header of a file",
     ("operator/pgp_keys.rs", "-dq"): "a flag of gpg",
     ("cloud/src/azure.rs", "-clcerts"): "a flag of openssl",
