@@ -111,7 +111,9 @@ impl Fetched {
             Query::List { .. } => Answer { paths: vec![format!("{}/", self.secret_path.path)], ..answer },
             Query::Write { .. } => {
                 let revocable = self.revocable(at + answer.refresh_after);
-                Answer { kind: cache::Kind::Issued, revocable, ..answer }
+                let outlives_token = revocable.is_some() && answer.lease.is_none();
+                let kind = if outlives_token { cache::Kind::Certificate } else { cache::Kind::Issued };
+                Answer { kind, revocable, ..answer }
             }
             // Reading a CRL needs no permission, so a policy may reveal only the events below `cert/`. The
             // answer therefore watches `cert/crls` too.

@@ -5,8 +5,9 @@ use serde_json::{Value as Json, json};
 use super::persistence::fingerprint;
 
 /// The fields of the data that differ between two reads of the same credential. The time of the last rotation
-/// is among them, because each node converts it by its own clock.
-pub const FIELDS: [&str; 2] = ["ttl", "last_vault_rotation"];
+/// is among them, because each node converts it by its own clock. So is the schedule, which an operator may change.
+pub const FIELDS: [&str; 5] =
+    ["ttl", "last_vault_rotation", "rotation_period", "rotation_schedule", "rotation_window"];
 
 /// Whether this data is a static role's account or a token's lookup, which have a countdown. The data of KV
 /// must not be passed, because its fields may have any names.
@@ -53,6 +54,7 @@ mod tests {
         for (response, field, counts) in [
             (&static_role, "/request_id", false),
             (&static_role, "/data/ttl", false),
+            (&static_role, "/data/rotation_period", false),
             (&static_role, "/data/password", true),
             (&kv, "/data/ttl", true),
             (&login, "/auth/client_token", true),
