@@ -44,9 +44,8 @@ impl Epochs {
         self.is_blank.store(is_blank, Ordering::Release);
 
         // The first epoch needs no file. But a copy of this directory must overwrite the file of an older copy.
-        if !data_dir.join(EPOCH_FILE).exists()
-            && let Err(error) = self.check_disk()
-        {
+        let has_file = data_dir.join(EPOCH_FILE).metadata().is_ok_and(|file| file.len() > 0);
+        if !has_file && let Err(error) = self.check_disk() {
             tracing::warn!(%error, "the file {EPOCH_FILE} could not be written");
         }
         Ok(())
@@ -201,7 +200,12 @@ fn checksum(record: &[u8]) -> [u8; 4] {
 /// The record in a data directory, or in a folder of data that was set aside.
 pub fn record_at(directory: &Path) -> io::Result<EpochRecord> {
     let path = directory.join(EPOCH_FILE);
-    let Some(content) = durable::read(&path)? else { return Ok(EpochRecord::default()) };
+    // A file that was emptied counts as one that was deleted.
+    let content = durable::read(&path)?.unwrap_or_default();
+    if content.is_empty() {
+        return Ok(EpochRecord::default());
+    }
+
     decode(&content).ok_or_else(|| {
         let advice = "move the data directory away, and join the node again";
         io::Error::other(format!("{} is damaged: {advice}", path.display()))
