@@ -43,6 +43,7 @@ EXCEPTIONS = {
     ("audit/words.rs", "conclave 2026"): "the context of a key",
     ("audit/reads.rs", "conclave 2027"): "the context of a key",
     ("storage/src/format.rs", "conclave storage"): "the header of a file",
+    ("iam/lint.rs", "-xxxxxx"): "the ending of an ARN",
     ("operator/pgp_keys.rs", "-dq"): "a flag of gpg",
     ("cloud/src/azure.rs", "-clcerts"): "a flag of openssl",
     ("vault-storage/src/folder.rs", "-empty"): "a flag of find",
