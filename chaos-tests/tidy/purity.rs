@@ -7,7 +7,7 @@ use crate::sources::{check, is_program};
 use crate::{assert_clean, read, root, rules};
 
 /// The folders of the pure rules. Each holds one crate or several, and a `.clippy.toml`.
-const PURE: &[&str] = &["node/core/"];
+const PURE: &[&str] = &["node/rules/"];
 
 /// Libraries that the pure rules must not even be able to name: IO, tasks, the web, storage.
 const IMPURE_LIBRARIES: &[&str] =
@@ -39,7 +39,7 @@ fn pure_rules_and_apply_know_neither_clock_nor_chance() {
         is_program(name)
             && (is_pure(name)
                 || name.starts_with("storage/src/apply")
-                || name.starts_with("node/raft/machine/"))
+                || name.starts_with("node/cluster/consensus/"))
     };
     check(pure, |text| rules::banned_words(text, CLOCK_AND_CHANCE, "is an argument here, never a call (I2)"));
 }
@@ -57,7 +57,7 @@ fn the_pure_rules_know_no_web_and_no_tasks() {
 #[test]
 fn engines_make_keys_only_from_their_record_types() {
     check(
-        |name| is_program(name) && name.starts_with("node/core/engines/"),
+        |name| is_program(name) && name.starts_with("node/rules/engines/"),
         |text| rules::banned_words(text, &["EngineRecord"], "declare a row, and call `RecordType::key`"),
     );
 }

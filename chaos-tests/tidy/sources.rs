@@ -89,7 +89,7 @@ fn no_secret_is_compared_sign_by_sign() {
 
 #[test]
 fn only_the_call_that_trims_the_heap_is_unsafe() {
-    let is_checked = |name: &str| is_rust(name) && name != "node/src/heap.rs";
+    let is_checked = |name: &str| is_rust(name) && name != "node/server/src/heap.rs";
     check(is_checked, |text| {
         text.matches(concat!("unsafe", "_code")).map(|lint| format!("names {lint}")).collect()
     });
@@ -122,18 +122,18 @@ fn rocksdb_is_named_only_in_storage() {
 fn servers_log_and_do_not_print() {
     let server = |name: &str| {
         let rooms = [
-            "node/src/",
-            "node/audit/src/",
-            "node/certificates/src/",
-            "node/raft/src/",
-            "node/drivers/src/",
-            "node/runtime/src/",
+            "node/server/src/",
+            "node/outside/audit/src/",
+            "node/cluster/certificates/src/",
+            "node/cluster/raft/src/",
+            "node/outside/drivers/src/",
+            "node/outside/runtime/src/",
             "storage/src/",
             "proto/src/",
             "proto/client/src/",
         ];
         // The entry says why a node cannot start, before there is a log.
-        let entry = matches!(name, "node/src/main.rs" | "node/src/server.rs");
+        let entry = matches!(name, "node/src/main.rs" | "node/server/src/server/mod.rs");
         is_program(name) && !entry && (is_pure(name) || rooms.iter().any(|room| name.starts_with(room)))
     };
     check(server, |text| {

@@ -13,17 +13,17 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 pub(crate) fn main() -> ExitCode {
     let server = conclave_cli::Server {
-        main: conclave_node::server::main,
-        recover: conclave_node::recover::run,
-        examine_data: conclave_node::recover::inventory::examine,
-        recover_root: conclave_node::recover_root::run,
-        audit_search: conclave_node::audit::search::run,
-        audit_verify: conclave_node::audit::verify::run,
-        vault_seal: conclave_node::config::seal::of_vault,
-        backup_verify: conclave_node::backup::run,
+        main: conclave_server::server::main,
+        recover: conclave_server::recover::run,
+        examine_data: conclave_server::recover::inventory::examine,
+        recover_root: conclave_server::recover_root::run,
+        audit_search: conclave_server::audit::search::run,
+        audit_verify: conclave_server::audit::verify::run,
+        vault_seal: conclave_server::config::seal::of_vault,
+        backup_verify: conclave_server::backup::run,
     };
     let local = conclave_cli::Local {
-        version: conclave_node::version::current(),
+        version: conclave_server::version::current(),
         server: Some(server),
         policy_format: |text| conclave_access::policy::format(text).map_err(|error| error.to_string()),
     };

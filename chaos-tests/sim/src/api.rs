@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::Bytes;
-use conclave_node::config::formation::Target;
-use conclave_node::formation::transport::{Exchanged, Transport};
-use conclave_node::service::Body;
+use conclave_server::config::formation::Target;
+use conclave_server::formation::transport::{Exchanged, Transport};
+use conclave_server::service::Body;
 use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
-use conclave_node::config::Block;
-use conclave_node::config::formation::{self, Blocks, Formation};
+use conclave_server::config::Block;
+use conclave_server::config::formation::{self, Blocks, Formation};
 
 use crate::api::{Api, url};
 use crate::database::SimDatabase;

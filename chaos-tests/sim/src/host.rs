@@ -9,18 +9,18 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail};
 use conclave_drivers::ExternalExecutor;
-use conclave_node::auto_seal::Seal;
-use conclave_node::certificates::{ClusterCa, Identity, NodeKey, PeerIdentity};
-use conclave_node::cluster::Cluster;
-use conclave_node::config::formation::Formation;
-use conclave_node::config::{ApiTls, Config};
-use conclave_node::formation::transport::Transport;
-use conclave_node::logging::LogFormat;
-use conclave_node::node::{Loss, Node, StartError};
-use conclave_node::raft::{Environment, RaftError};
-use conclave_node::service::peer::PeerService;
-use conclave_node::service::{Answer, Call, Service};
-use conclave_node::{rejoin, task};
+use conclave_server::auto_seal::Seal;
+use conclave_server::certificates::{ClusterCa, Identity, NodeKey, PeerIdentity};
+use conclave_server::cluster::Cluster;
+use conclave_server::config::formation::Formation;
+use conclave_server::config::{ApiTls, Config};
+use conclave_server::formation::transport::Transport;
+use conclave_server::logging::LogFormat;
+use conclave_server::node::{Loss, Node, StartError};
+use conclave_server::raft::{Environment, RaftError};
+use conclave_server::service::peer::PeerService;
+use conclave_server::service::{Answer, Call, Service};
+use conclave_server::{rejoin, task};
 use conclave_proto::secret::Secret;
 use conclave_storage::durable;
 use conclave_storage::types::Suffrage;
@@ -403,7 +403,7 @@ impl Host {
             snapshot_after_entries: Some(settings.snapshot_after_entries),
             entries_kept: Some(settings.entries_kept),
             cache: conclave_storage::CacheBudget::default(),
-            audit: conclave_node::audit::settings::Settings::default(),
+            audit: conclave_server::audit::settings::Settings::default(),
             backup: None,
             log_level: String::new(),
             log_format: LogFormat::Text,

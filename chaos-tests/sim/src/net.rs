@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_node::raft::Services;
-use conclave_node::raft::transport::dial::{DialError, Purpose};
+use conclave_server::raft::Services;
+use conclave_server::raft::transport::dial::{DialError, Purpose};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use http::{Request, Response, request, response};
@@ -554,7 +554,7 @@ pub struct Transport {
     node_id: u64,
 }
 
-impl conclave_node::raft::Transport for Transport {
+impl conclave_server::raft::Transport for Transport {
     fn call(
         &self,
         to: u64,
@@ -590,7 +590,7 @@ impl conclave_node::raft::Transport for Transport {
     }
 }
 
-impl conclave_node::raft::ServerTransport for Transport {
+impl conclave_server::raft::ServerTransport for Transport {
     fn serve(&self, services: Services, stopped: BoxFuture<'static, ()>) {
         let (net, machine) = (Arc::clone(&self.net), self.node_id);
         let since_us = net.0.lock().now_us;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use conclave_node::envelope;
-use conclave_node::http::parse_head;
-use conclave_node::service::{Answer, AnswerBody, Body, Call, Consistency};
+use conclave_server::envelope;
+use conclave_server::http::parse_head;
+use conclave_server::service::{Answer, AnswerBody, Body, Call, Consistency};
 use conclave_oracle::history::{self, Action, Freshness, Outcome};
 use conclave_proto::wire::{HEADER_IDEMPOTENCY_KEY, HEADER_TOKEN};
 use http::{HeaderMap, HeaderValue, Method, Uri};
@@ -16,7 +16,7 @@ use crate::host::ROOT_TOKEN;
 /// Statuses with which the server reports: outcome unknown, not available, removed from the cluster.
 const STATUS_UNKNOWN: u16 = 504;
 const STATUS_UNAVAILABLE: u16 = 503;
-const STATUS_REMOVED: u16 = conclave_node::failure::STATUS_REMOVED;
+const STATUS_REMOVED: u16 = conclave_server::failure::STATUS_REMOVED;
 
 /// Builds a call with the root token, parsed as the server would parse it.
 ///

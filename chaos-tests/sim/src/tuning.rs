@@ -1,6 +1,6 @@
 //! The settings of Raft that an operator may change at any restart.
 
-use conclave_node::raft::ReadProof;
+use conclave_server::raft::ReadProof;
 
 use crate::random::Dice;
 

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use conclave_core::backup_schedule::Destination;
-use conclave_core::seal::join_token::JoinToken;
+use conclave_system::backup_schedule::Destination;
+use conclave_system::seal::join_token::JoinToken;
 use rustix::fs::Access;
 use serde_json::json;
 

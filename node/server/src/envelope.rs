@@ -74,7 +74,7 @@ pub fn parse(status: u16, body: &[u8]) -> Result<Reply, Failure> {
         FIELD_RENAMED_PATHS,
     ];
     let [id, data, auth, wrap_info, warnings, lease_id, duration_s, renewable, access_ttl, renamed_paths] =
-        conclave_core::audit::members(body, names);
+        conclave_system::audit::members(body, names);
     let text = |part: Option<&[u8]>| {
         part.filter(|part| part.trim_ascii() != b"null").map(|part| Zeroizing::new(part.to_vec()))
     };

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use conclave_core::restore::Recovery;
+use conclave_system::restore::Recovery;
 use conclave_kernel::fields::moment_ms_of;
 use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use conclave_core::doctor::{Finding, quoted};
+use conclave_system::doctor::{Finding, quoted};
 use conclave_kernel::time::time_text;
 
 use crate::cluster::Cluster;

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use conclave_node::certificates::NodeKey;
+use conclave_server::certificates::NodeKey;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

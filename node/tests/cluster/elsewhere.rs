@@ -5,7 +5,7 @@ use std::process::Command;
 
 use conclave_kernel::Barrier;
 use conclave_kernel::crypto::{Keyring, Kind};
-use conclave_node::backup::{self, Meta};
+use conclave_server::backup::{self, Meta};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 

@@ -1,6 +1,6 @@
 //! These need an outside server, a browser or root. `make test-external` runs them, and installs what they need.
 
-use conclave_node::registry::{ENGINES, METHODS, RECORD_TYPES};
+use conclave_server::registry::{ENGINES, METHODS, RECORD_TYPES};
 
 use crate::suite::Suite::External;
 use crate::suite::installed;
@@ -110,7 +110,7 @@ fn the_image_the_chart_and_the_compose_file_are_well_formed() {
 /// The script fails for a type that has no row in its table.
 #[test]
 fn every_type_of_credential_ends_or_is_named_and_stays_ended() {
-    let types = conclave_core::credentials::types(ENGINES, METHODS);
+    let types = conclave_system::credentials::types(ENGINES, METHODS);
     let names: Vec<&str> = types.iter().map(|kind| kind.name).collect();
     External.run_on_one_node(&[&format!("credential_table.py {}", names.join(" "))]);
 }

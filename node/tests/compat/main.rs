@@ -5,13 +5,10 @@
 //! The scripts of one test share a cluster. A script has a test of its own if it kills nodes, compares
 //! lists, changes settings of the whole cluster, or takes long.
 
-#[path = "compat/extended.rs"]
 mod extended;
-#[path = "compat/external.rs"]
 mod external;
-#[path = "compat/scripts.rs"]
 mod scripts;
-#[path = "common/suite.rs"]
+#[path = "../common/suite.rs"]
 mod suite;
 
 use suite::Suite::Basic;

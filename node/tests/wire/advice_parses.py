@@ -168,7 +168,7 @@ def all_advice_parses() -> None:
     commands, flags = collect(program_files())
     if sys.argv[1:] == ["list"]:
         print("\n".join(f"{advice.file}:{advice.line}: {advice.command}" for advice in sorted(commands)))
-    for folder, least in (("node/cli/", 100), ("node/core/", 100), ("node/src/", 80), ("node/console/", 10)):
+    for folder, least in (("node/tools/cli/", 100), ("node/rules/", 100), ("node/server/src/", 80), ("node/console/", 10)):
         check(sum(advice.file.startswith(folder) for advice in commands) >= least, f"fewer than {least} commands were found in {folder}")
     unused = set(EXCEPTIONS)
     report = []

@@ -15,12 +15,11 @@ fn root() -> PathBuf {
 fn sources() -> String {
     let mut all = String::new();
     let mut folders = [
-        "node/src",
-        "node/audit/src",
-        "node/certificates/src",
-        "node/raft",
-        "node/drivers/src",
-        "node/core",
+        "node/server/src",
+        "node/outside/audit/src",
+        "node/cluster",
+        "node/outside/drivers/src",
+        "node/rules",
         "storage/src",
     ]
     .map(|folder| root().join(folder))

@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn each_code_has_its_own_name_and_a_row_in_the_manual() {
-        let manual = include_str!("../../node/docs/reference/errors.md");
+        let manual = include_str!("../../../node/docs/reference/errors.md");
         for code in ErrorCode::ALL {
             assert_eq!(ErrorCode::parse(code.name()), Some(*code));
             assert!(manual.contains(&format!("\n| `{}` |", code.name())), "{code:?}");

@@ -1,6 +1,6 @@
 //! The server's configuration files, in each of their languages.
 
-use conclave_node::config::check_text;
+use conclave_server::config::check_text;
 
 use crate::canary;
 

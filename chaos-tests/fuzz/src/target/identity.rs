@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_node::certificates::ca::{CSR_BYTES_MAX, NAMES_MAX, fingerprint_of_pem};
-use conclave_node::certificates::{
+use conclave_server::certificates::ca::{CSR_BYTES_MAX, NAMES_MAX, fingerprint_of_pem};
+use conclave_server::certificates::{
     ClusterCa, ClusterId, IdentityError, NodeKey, PeerIdentity, public_key_of_request,
 };
 use rustls_pki_types::CertificateDer;

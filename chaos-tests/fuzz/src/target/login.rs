@@ -11,7 +11,7 @@ use conclave_kernel::crypto::Carried;
 use conclave_kernel::effect::{Effect, EffectResults};
 use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Task};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Request};
-use conclave_node::registry::METHODS;
+use conclave_server::registry::METHODS;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rustls_pki_types::CertificateDer;
@@ -97,7 +97,7 @@ impl Door {
             agreed_ms: START_MS,
             rng: &mut self.rng,
         };
-        conclave_core::mount::enable_auth(&mut ctx, &permit, &table, path, body)
+        conclave_system::mount::enable_auth(&mut ctx, &permit, &table, path, body)
             .expect("nothing is there yet")
     }
 

@@ -20,8 +20,8 @@ pub mod storage;
 pub mod vault_storage;
 pub mod x509;
 
-use conclave_node::failure::Failure;
-use conclave_node::service::{Reservation, parse_object};
+use conclave_server::failure::Failure;
+use conclave_server::service::{Reservation, parse_object};
 use serde_json::{Map, Value};
 
 use crate::canary;

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
 use conclave_access::token::{self as tokens, TokenCaches};
-use conclave_core::seal::join_token::JoinToken;
-use conclave_core::seal::{
+use conclave_system::seal::join_token::JoinToken;
+use conclave_system::seal::{
     self, Initialized, Parameters, Progress, SealConfig, Share, StaticKey, UnsealProgress,
 };
 use conclave_kernel::crypto::{Keyring, Kind, RootKey};

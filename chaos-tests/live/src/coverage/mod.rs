@@ -277,5 +277,4 @@ fn is_between(moments: &[u64], first: &Operation, then: &Operation) -> bool {
 }
 
 #[cfg(test)]
-#[path = "coverage_tests.rs"]
 mod tests;

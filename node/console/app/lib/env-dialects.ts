@@ -1,4 +1,4 @@
-//! Where the loaders of `.env` files disagree, by the rules of `node/toolkit/src/dialects.rs`.
+//! Where the loaders of `.env` files disagree, by the rules of `node/tools/toolkit/src/dialects.rs`.
 
 /** Backticks as quotes, and a `$` that some loader expands or unescapes, also in single quotes. */
 const IN_ANY_VALUE = /^`|\$[\w($]|\\\$/;

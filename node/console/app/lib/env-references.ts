@@ -1,6 +1,6 @@
 //! Converts `${OTHER}` in a `.env` file to references, by the rules of `conclave import -references`.
 //!
-//! A value is converted only where the dotenv libraries agree on it. Both sides test `node/toolkit/src/interpolation.json`.
+//! A value is converted only where the dotenv libraries agree on it. Both sides test `node/tools/toolkit/src/interpolation.json`.
 
 import { type EnvEntry, envEntries, escapeReferences, type Fields } from "./fields.ts";
 

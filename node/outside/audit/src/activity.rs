@@ -198,7 +198,7 @@ impl ClientActivity {
 impl Observed<'_> {
     /// Returns the request as an example for an alert: its ID, and its path without any tokens.
     fn act(&self) -> Act {
-        let path = conclave_core::audit::without_tokens(self.path, None);
+        let path = conclave_system::audit::without_tokens(self.path, None);
         let path = &path[..path.floor_char_boundary(PATH_BYTES_MAX)];
         Act { path: path.to_owned(), request_id: self.request_id.to_owned() }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use conclave_core::audit::{Chain, Head, LogHead, members};
+use conclave_system::audit::{Chain, Head, LogHead, members};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::ResolvedPath;
 use metrics::gauge;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use conclave_core::audit::Head;
+use conclave_system::audit::Head;
 
 use super::*;
 

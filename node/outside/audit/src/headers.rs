@@ -1,6 +1,6 @@
 //! The request headers that audit records contain.
 
-use conclave_core::audit::AuditedHeader;
+use conclave_system::audit::AuditedHeader;
 use hyper::HeaderMap;
 
 use super::Devices;

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use conclave_core::audit::Head;
+use conclave_system::audit::Head;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 

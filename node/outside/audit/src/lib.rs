@@ -37,7 +37,7 @@ use std::sync::{Arc, Weak};
 use crate::settings::options;
 pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use arc_swap::ArcSwapOption;
-use conclave_core::audit::{
+use conclave_system::audit::{
     AuditedHeaders, AuditedRequest, DeviceTable, Enabled, LogHead, Salt, operation_name,
 };
 use conclave_kernel::{Barrier, Operation, ResolvedPath};

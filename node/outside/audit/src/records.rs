@@ -1,6 +1,6 @@
 //! The records of a request that a device gets at once.
 
-use conclave_core::audit::{Memory, shortened};
+use conclave_system::audit::{Memory, shortened};
 
 /// One record, or a request's record followed by its response's.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use conclave_core::audit::Head;
+use conclave_system::audit::Head;
 use serde_json::Value;
 use tokio::net::TcpSocket;
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use conclave_core::audit::{Head, LinePosition, Verifier};
+use conclave_system::audit::{Head, LinePosition, Verifier};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! A backend's input and result for each item in a batch of an import. `conclave_core::import` keeps the
+//! A backend's input and result for each item in a batch of an import. `conclave_system::import` keeps the
 //! journal.
 
 use serde_json::{Map, Value};

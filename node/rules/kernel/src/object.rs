@@ -1,7 +1,7 @@
 //! Objects: configuration and key material that has a path in the API, such as a policy, a role or an issuer.
 //!
 //! An [`ObjectType`] says which objects a record holds, and how one is put back. History, trash, protection
-//! and the restore of a single object are built on that (`conclave_core::undo`), so handlers can write and
+//! and the restore of a single object are built on that (`conclave_system::undo`), so handlers can write and
 //! delete records without knowing about these features.
 
 use conclave_proto::log::Txn;

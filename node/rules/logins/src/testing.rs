@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 use conclave_access::identity::{self, Alias};
 use conclave_access::token::TokenEntry;
-use conclave_core::testing::logins;
+use conclave_system::testing::logins;
 use conclave_kernel::{Context, Error};
 
 pub struct World(logins::World);

@@ -29,5 +29,5 @@ pub const GRANT_TYPES: &[conclave_kernel::credential::CredentialType] = &[
     grant::SERVICE,
     grant::SHARE,
     request::revoke::REQUEST,
-    conclave_core::alert::outbox::credential::RECEIVER,
+    conclave_system::alert::outbox::credential::RECEIVER,
 ];

@@ -11,7 +11,7 @@ use conclave_access::review::Review;
 use conclave_access::review::moved::{self as access, MovedRequest};
 use conclave_access::review::preview::Preview;
 use conclave_api::teams::{ReleaseNameRequest, RenameRequest};
-use conclave_core::undo::on_view;
+use conclave_system::undo::on_view;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
 use conclave_kernel::mount::{SECRET_ROUTES, is_at_or_below};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};

@@ -14,8 +14,8 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use conclave_core::seal::slot::STATIC;
-use conclave_core::seal::{NewSlot, SealConfig, Slot, StaticKey};
+use conclave_system::seal::slot::STATIC;
+use conclave_system::seal::{NewSlot, SealConfig, Slot, StaticKey};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{
     ClusterId, KEY_BYTES, NONCE_BYTES, RootKey, cipher, decrypt_in_place, derive_key, encrypt_in_place,
@@ -388,7 +388,7 @@ fn open_static(key: &StaticKey, config: &SealConfig, slot: &Slot) -> Option<Root
 #[cfg(test)]
 mod tests {
     use base64::engine::general_purpose::STANDARD;
-    use conclave_core::seal::{Initialized, Parameters, initialize};
+    use conclave_system::seal::{Initialized, Parameters, initialize};
 
     use super::*;
 

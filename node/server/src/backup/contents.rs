@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::LazyLock;
 
-use conclave_core::seal::SealConfig;
+use conclave_system::seal::SealConfig;
 use conclave_kernel::Barrier;
 use conclave_kernel::crypto::{Backup, Keyring, Kind, Recipient};
 

@@ -5,7 +5,7 @@ use std::io::BufReader;
 use std::path::Path;
 
 use conclave_api::cluster::offline::{BackupSeal, BackupSealConfig, VerifiedBackup};
-use conclave_core::seal::{SealConfig, Slot};
+use conclave_system::seal::{SealConfig, Slot};
 use conclave_kernel::time::time_text;
 use conclave_schema::Encode as _;
 use serde_json::Value;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A record at [`Kind::RestoreMarker`] says which of them is in use, so a restore takes effect, on every node
-//! at the same point of the log, by one write. The rules in `conclave-core` do not know of slots: their keys
+//! at the same point of the log, by one write. The rules in `conclave-system` do not know of slots: their keys
 //! are translated here when the state is read or written. Every transaction requires the marker that it was
 //! planned with, so that none writes to the slot that is no longer in use.
 

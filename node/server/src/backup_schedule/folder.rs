@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use conclave_core::backup_schedule::file::Series;
+use conclave_system::backup_schedule::file::Series;
 use rustix::fs::{Advice, fadvise};
 use tempfile::NamedTempFile;
 

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use conclave_core::backup_schedule::file::Series;
-use conclave_core::backup_schedule::status::Outcome;
-use conclave_core::backup_schedule::{Destination, Schedule};
+use conclave_system::backup_schedule::file::Series;
+use conclave_system::backup_schedule::status::Outcome;
+use conclave_system::backup_schedule::{Destination, Schedule};
 use tokio::runtime::Handle;
 
 use super::folder::Folder;

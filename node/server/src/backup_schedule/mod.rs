@@ -7,7 +7,7 @@
 //! s3:       a bucket; `request` signs, sends and repeats
 //! ```
 //!
-//! `conclave_core::backup_schedule::status` decides which node makes a backup, and when. `task/backup.rs`
+//! `conclave_system::backup_schedule::status` decides which node makes a backup, and when. `task/backup.rs`
 //! acts on that decision.
 
 mod folder;

@@ -6,8 +6,8 @@ use std::io::{self, Read, Write};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_cloud::http::Method;
-use conclave_core::backup_schedule::file::Series;
-use conclave_core::backup_schedule::{Encryption, S3};
+use conclave_system::backup_schedule::file::Series;
+use conclave_system::backup_schedule::{Encryption, S3};
 use md5::{Digest as _, Md5};
 use tokio::runtime::Handle;
 

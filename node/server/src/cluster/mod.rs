@@ -25,9 +25,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::backup_schedule::Schedule;
-use conclave_core::restore::Recovery;
-use conclave_core::seal::{self, SealConfig};
+use conclave_system::backup_schedule::Schedule;
+use conclave_system::restore::Recovery;
+use conclave_system::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::{Barrier, Context, View};

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use conclave_core::restore::{Lineage, Merger, Mode};
+use conclave_system::restore::{Lineage, Merger, Mode};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::restore::kept_state_key;
 use conclave_kernel::{Error, View, format};

@@ -9,7 +9,7 @@
 
 use std::sync::{Arc, Weak};
 
-use conclave_core::event::{self, Event};
+use conclave_system::event::{self, Event};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::event::TypePattern;
 use conclave_runtime::yielding::yield_now;

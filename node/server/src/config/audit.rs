@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use conclave_core::audit::Enabled;
+use conclave_system::audit::Enabled;
 use serde_json::Value;
 
 use crate::audit::settings::{DeviceSection, Stream, check_device, options};

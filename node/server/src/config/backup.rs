@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use conclave_core::backup_schedule::Schedule;
+use conclave_system::backup_schedule::Schedule;
 use conclave_kernel::Error;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -93,7 +93,7 @@ impl BackupSettings {
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::backup_schedule::{Destination, FIELDS};
+    use conclave_system::backup_schedule::{Destination, FIELDS};
     use conclave_schema::field::Fields;
 
     use super::*;

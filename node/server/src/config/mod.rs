@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use conclave_core::backup_schedule::Schedule;
+use conclave_system::backup_schedule::Schedule;
 use conclave_kernel::mount::MountDefaults;
 use conclave_proto::secret::Secret;
 use conclave_storage::CacheBudget;

@@ -18,7 +18,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use conclave_access::token::Identified;
-use conclave_core::alert::Client;
+use conclave_system::alert::Client;
 use conclave_faults::{Bug, planted};
 use parking_lot::Mutex;
 use tokio::time::Instant;

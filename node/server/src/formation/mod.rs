@@ -12,7 +12,7 @@ pub mod vote;
 
 use std::sync::{Arc, OnceLock};
 
-use conclave_core::seal::config::share_lock::Opening;
+use conclave_system::seal::config::share_lock::Opening;
 use conclave_storage::types::Suffrage;
 use parking_lot::Mutex;
 

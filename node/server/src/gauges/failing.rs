@@ -2,8 +2,8 @@
 //! them, because they read many records.
 
 use crate::registry::ENGINES;
-use conclave_core::hold::Backlog;
-use conclave_core::lease;
+use conclave_system::hold::Backlog;
+use conclave_system::lease;
 use conclave_kernel::failing::{Work, overview};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::{Error, due};
@@ -41,7 +41,7 @@ pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
         }
 
         let backlog = match Hold::load(view, barrier)? {
-            Some(hold) => conclave_core::hold::backlog(&hold, ctx, ENGINES)?,
+            Some(hold) => conclave_system::hold::backlog(&hold, ctx, ENGINES)?,
             None => Backlog { late_ms: due::late_ms(view, now_ms)?, ..Backlog::default() },
         };
         gauge!(LATE_SECONDS).set(seconds(backlog.late_ms));

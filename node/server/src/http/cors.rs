@@ -1,6 +1,6 @@
 //! Cross-origin requests of browsers: preflights, and the headers that let a page read an answer.
 
-use conclave_core::cors::Cors;
+use conclave_system::cors::Cors;
 use conclave_kernel::Error;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,

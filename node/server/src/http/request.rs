@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_core::audit;
+use conclave_system::audit;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::cloud_apis::Api;
 use conclave_kernel::{Operation, Query};

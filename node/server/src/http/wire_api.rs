@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_core::audit;
-use conclave_core::cloud_api::access_key::AccessKey;
+use conclave_system::audit;
+use conclave_system::cloud_api::access_key::AccessKey;
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Operation, Query, Reply};
 use conclave_proto::wire::{HEADER_ACCESS_TTL, HEADER_CONSISTENCY, HEADER_MAX_STALE};

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use conclave_core::quota::{Quotas, record_key};
+use conclave_system::quota::{Quotas, record_key};
 use conclave_kernel::{Error, ResolvedPath};
 
 use self::counter::Counter;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use conclave_core::doctor::shown;
+use conclave_system::doctor::shown;
 use conclave_proto::peer::{DataSummary, Epoch, Recovery};
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::recover::{make_sole_voter, newest_membership};

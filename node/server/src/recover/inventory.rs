@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use conclave_api::cluster::offline::{DataExtent, DataInventory, DataSet, RecoveryAdvice};
-use conclave_core::doctor::{Finding, described, quoted, shown};
+use conclave_system::doctor::{Finding, described, quoted, shown};
 use conclave_proto::peer::DataSummary;
 use conclave_schema::Encode as _;
 use conclave_storage::recover::OfflineStore;

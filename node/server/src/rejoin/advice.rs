@@ -1,7 +1,7 @@
 //! Tells an operator what to do at a node that cannot serve. Every node that gives commands gives the same
 //! ones, so that running them at each node leaves one cluster.
 
-use conclave_core::doctor::quoted;
+use conclave_system::doctor::quoted;
 
 use crate::node::comparison::Advice;
 use crate::raft::comparison::recovery::{Survey, Verdict, has_withdrawn, serves};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use conclave_core::seal::Slot;
+use conclave_system::seal::Slot;
 use parking_lot::Mutex;
 
 use crate::auto_seal::SealError;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::Parser as _;
 use conclave_cli::service_manager::{self, State};
-use conclave_core::seal::join_token::JoinToken;
+use conclave_system::seal::join_token::JoinToken;
 use conclave_faults::{failpoint, planted};
 use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind, signal};

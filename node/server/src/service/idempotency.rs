@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use conclave_core::cloud_api::signature::SKEW_MS_MAX;
+use conclave_system::cloud_api::signature::SKEW_MS_MAX;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{Kind, NONCE_BYTES, TAG_BYTES, cipher, decrypt_in_place, encrypt_in_place};
 use conclave_kernel::plan::RawBody;

@@ -10,7 +10,7 @@
 //!   Leader:     the leader acts on the cluster itself                    (forward.rs, sys/)
 //! ```
 //!
-//! The decision itself is pure and lives in `conclave-core`; this module brings it a view, the time and randomness, and
+//! The decision itself is pure and lives in `conclave-system`; this module brings it a view, the time and randomness, and
 //! commits its plan.
 
 mod access;

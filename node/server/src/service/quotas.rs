@@ -1,7 +1,7 @@
 //! The data that quotas need about a request and the mounts.
 
 use conclave_access::token::Method;
-use conclave_core::quota::api::QuotaMount;
+use conclave_system::quota::api::QuotaMount;
 use conclave_kernel::{Context, Error, MountTable};
 
 use super::call::Call;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::lease::revoke::{Irrevocable, Progress, is_progress_warning, progress};
-use conclave_core::lease::waits;
+use conclave_system::lease::revoke::{Irrevocable, Progress, is_progress_warning, progress};
+use conclave_system::lease::waits;
 use conclave_kernel::{Error, Reply};
 use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;

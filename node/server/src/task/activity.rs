@@ -8,7 +8,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::alert::{Client, Rule, Settings};
+use conclave_system::alert::{Client, Rule, Settings};
 use conclave_kernel::{MountTable, Operation};
 use conclave_proto::peer::{Act, Activity, ReportActivityRequest};
 use conclave_runtime::blocking::run_blocking;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::alert::outbox::Topic;
-use conclave_core::alert::{Alert, Detector, SINCE_FORMAT, Settings, queue};
-use conclave_core::audit::write_alert;
+use conclave_system::alert::outbox::Topic;
+use conclave_system::alert::{Alert, Detector, SINCE_FORMAT, Settings, queue};
+use conclave_system::audit::write_alert;
 use conclave_kernel::Context;
 use conclave_kernel::format::OUTBOX;
 use conclave_proto::peer::Activity;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::audit::plan_anchors;
+use conclave_system::audit::plan_anchors;
 use tokio::time::Instant;
 
 use super::background_job::commit;

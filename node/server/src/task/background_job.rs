@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use conclave_access::{identity, mfa, token};
-use conclave_core::lease;
+use conclave_system::lease;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
@@ -104,11 +104,11 @@ fn piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
 /// Deletes the records that disabled mounts left behind and rewrites upgraded ones.
 fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
-    if let Some(txn) = conclave_core::mount::purged::next_batch(ctx, ENGINES, METHODS, &table)? {
+    if let Some(txn) = conclave_system::mount::purged::next_batch(ctx, ENGINES, METHODS, &table)? {
         return Ok(Some(txn));
     }
 
-    let mut batch = conclave_core::mount::housekeeping::next_batch(ctx, ENGINES, &table)?;
+    let mut batch = conclave_system::mount::housekeeping::next_batch(ctx, ENGINES, &table)?;
     if let Some(txn) = &mut batch {
         txn.require(MountTable::record_key(ctx.barrier), table.revision());
     }

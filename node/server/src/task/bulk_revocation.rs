@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::lease::bulk::{self, Page};
+use conclave_system::lease::bulk::{self, Page};
 use conclave_drivers::ExternalExecutor;
 use conclave_kernel::due::{Entry, Item};
 use conclave_kernel::external_change::ExternalChange;

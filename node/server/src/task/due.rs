@@ -293,7 +293,7 @@ impl DueWork {
     ) -> Result<(Step, Vec<WrittenVersion>), Error> {
         let mut versions = Vec::new();
         let marker = RestoreMarker::load(ctx.view)?;
-        let mut step = conclave_core::due::decide(ctx, ENGINES, &self.entry, results, &self.revoked)?;
+        let mut step = conclave_system::due::decide(ctx, ENGINES, &self.entry, results, &self.revoked)?;
         if let Step::Commit(txn) | Step::Blocked(txn, _) = &mut step
             && !txn.is_empty()
         {

@@ -73,7 +73,7 @@ impl DueQueue {
             }
             ControlFlow::Continue(())
         };
-        run_blocking(|| conclave_core::hold::scan(&hold, ctx, ENGINES, after.as_deref(), visit))?;
+        run_blocking(|| conclave_system::hold::scan(&hold, ctx, ENGINES, after.as_deref(), visit))?;
         Ok(entries)
     }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::policy::Acl;
-use conclave_core::alert::Settings;
-use conclave_core::alert::outbox::Topic;
-use conclave_core::alert::outbox::findings::{self, Scope, identity};
-use conclave_core::doctor::{examine_work, failing_rotations};
+use conclave_system::alert::Settings;
+use conclave_system::alert::outbox::Topic;
+use conclave_system::alert::outbox::findings::{self, Scope, identity};
+use conclave_system::doctor::{examine_work, failing_rotations};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 use conclave_runtime::blocking::run_blocking;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::seal::{self, SEALS_RESERVED_AT_ONCE};
+use conclave_system::seal::{self, SEALS_RESERVED_AT_ONCE};
 use conclave_kernel::Error;
 use conclave_proto::log::Txn;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::alert::Settings;
-use conclave_core::alert::outbox::{Blame, Message, Queue, REQUESTS_WEBHOOK, Receiver, Rejection, Topic};
+use conclave_system::alert::Settings;
+use conclave_system::alert::outbox::{Blame, Message, Queue, REQUESTS_WEBHOOK, Receiver, Rejection, Topic};
 use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::Error;
 use conclave_kernel::external_call::ExternalRequest;

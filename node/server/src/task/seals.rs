@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::seal::slot::STATIC;
-use conclave_core::seal::{SealConfig, Slot};
+use conclave_system::seal::slot::STATIC;
+use conclave_system::seal::{SealConfig, Slot};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::seal;
+use conclave_system::seal;
 use conclave_kernel::crypto::RootKey;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser as _;
-use conclave_core::seal::join_token::JoinToken;
+use conclave_system::seal::join_token::JoinToken;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};

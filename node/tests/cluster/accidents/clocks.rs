@@ -67,7 +67,7 @@ async fn a_year_by_mistake_purges_nothing_revives_nothing_and_lengthens_nothing(
             let pem =
                 std::fs::read_to_string(cluster.nodes[0].data_dir.join("tls/node.pem")).unwrap_or_default();
             let in_a_year = std::time::SystemTime::now() + std::time::Duration::from_secs(365 * 86_400);
-            conclave_node::certificates::validity_of(&pem).is_ok_and(|(_, until)| until > in_a_year)
+            conclave_server::certificates::validity_of(&pem).is_ok_and(|(_, until)| until > in_a_year)
         })
         .await;
 

@@ -12,7 +12,7 @@ mod restores;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use conclave_node::certificates::{KeyOrigin, KeyPin};
+use conclave_server::certificates::{KeyOrigin, KeyPin};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -99,7 +99,7 @@ fn recover_as_advised(cluster: &Cluster, nodes: &[usize]) -> usize {
 }
 
 fn folders_aside(cluster: &Cluster, node: usize) -> Vec<String> {
-    conclave_node::node::aside::folders(&cluster.nodes[node].data_dir).unwrap()
+    conclave_server::node::aside::folders(&cluster.nodes[node].data_dir).unwrap()
 }
 
 async fn token(cluster: &Cluster) -> String {

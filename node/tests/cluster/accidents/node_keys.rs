@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use conclave_node::certificates::{IdentityStore, LiveTls};
-use conclave_node::raft::roster::progress::LocalProgress;
-use conclave_node::raft::transport::dial::Dialer;
-use conclave_node::raft::{Fence, PeerBook, Peers, Roster};
+use conclave_server::certificates::{IdentityStore, LiveTls};
+use conclave_server::raft::roster::progress::LocalProgress;
+use conclave_server::raft::transport::dial::Dialer;
+use conclave_server::raft::{Fence, PeerBook, Peers, Roster};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use conclave_access::policy::{Acl, Caller};
 use conclave_kernel::{Error, Plan, Request};
 use conclave_kv::cloud::Indexes;
 use conclave_kv::{aws, dialects};
-use conclave_node::registry::ENGINES;
+use conclave_server::registry::ENGINES;
 use serde_json::{Map, Value, json};
 
 use super::{LINES_MAX, MOUNTED, Script, root};

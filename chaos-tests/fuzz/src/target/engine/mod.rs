@@ -11,15 +11,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::policy::{Access, Permit, authorize};
 use conclave_access::token::{self, TokenCaches};
-use conclave_core::mount;
+use conclave_system::mount;
 use conclave_kernel::due::{self, Step};
 use conclave_kernel::effect::{Effect, EffectResult, EffectResults, RsaKey};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Request};
-use conclave_node::failure::Failure;
-use conclave_node::http::parse_head;
-use conclave_node::registry::ENGINES;
-use conclave_node::service::{Call, route};
+use conclave_server::failure::Failure;
+use conclave_server::http::parse_head;
+use conclave_server::registry::ENGINES;
+use conclave_server::service::{Call, route};
 use conclave_proto::log::Txn;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use http::{HeaderMap, Method, Uri};
@@ -261,7 +261,7 @@ impl Script {
         let mut results = EffectResults::default();
         loop {
             let request = Request { requester, results: &results, engines: ENGINES, ..request };
-            match conclave_core::dispatch::permitted(&mut self.context(), permit, mount, &request)? {
+            match conclave_system::dispatch::permitted(&mut self.context(), permit, mount, &request)? {
                 PlanOutcome::Ready(plan) => return Ok(plan),
                 PlanOutcome::Blocked(intent, effect) => results.add(self.run(intent, effect)),
                 PlanOutcome::Denied(txn, error) => {
@@ -294,7 +294,7 @@ impl Script {
             let Some(entry) = due::next(&self.context(), None).expect("the state is whole") else { return };
             let mut results = EffectResults::default();
             loop {
-                let step = conclave_core::due::decide(
+                let step = conclave_system::due::decide(
                     &mut self.context(),
                     ENGINES,
                     &entry,

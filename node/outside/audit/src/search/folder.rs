@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use conclave_api::system::SearchedNode;
-use conclave_core::audit::Retention;
+use conclave_system::audit::Retention;
 use conclave_runtime::clock::wall_clock_ns;
 use serde::{Deserialize, Serialize};
 

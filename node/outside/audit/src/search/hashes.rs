@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use conclave_core::audit::Salt;
+use conclave_system::audit::Salt;
 use memchr::memmem::Finder;
 
 use crate::lines::Stamp;

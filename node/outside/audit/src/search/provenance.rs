@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use conclave_api::system::{AuditProvenance, AuditSighting};
-use conclave_core::audit::Salt;
+use conclave_system::audit::Salt;
 use serde::{Deserialize, Serialize};
 
 use super::hashes::{LogSalts, SaltSource, hashed, hashes_in};

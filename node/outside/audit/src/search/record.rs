@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use conclave_access::token::live::ACCESS_KEY_PREFIX;
-use conclave_core::audit::{RETENTION, Salt, members};
+use conclave_system::audit::{RETENTION, Salt, members};
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::backend::read_rights::TargetRead;
 use memchr::memmem::Finder;

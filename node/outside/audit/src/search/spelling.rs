@@ -1,6 +1,6 @@
 //! The different paths by which requests name one object.
 
-use conclave_core::audit::Salt;
+use conclave_system::audit::Salt;
 
 use super::hashes::{hashed, hashes_in};
 use super::record::Record;

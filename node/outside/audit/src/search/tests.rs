@@ -2,7 +2,7 @@ use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 
-use conclave_core::audit::{AuditedRequest, AuditedResponse, Chain, MountPoint, Salt};
+use conclave_system::audit::{AuditedRequest, AuditedResponse, Chain, MountPoint, Salt};
 use conclave_schema::Encode as _;
 use serde_json::{Value, json};
 

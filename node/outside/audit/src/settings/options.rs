@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use conclave_core::audit::Enabled;
+use conclave_system::audit::Enabled;
 use conclave_proto::duration;
 use reqwest::Url;
 

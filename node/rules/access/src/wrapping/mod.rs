@@ -301,5 +301,4 @@ fn unreadable() -> Error {
 }
 
 #[cfg(test)]
-#[path = "wrapping_tests.rs"]
 mod tests;

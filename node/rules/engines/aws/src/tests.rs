@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::lease::secret;
 use conclave_kernel::plan::Requester;

@@ -362,7 +362,7 @@ fn number(given: &mut BTreeMap<String, String>, field: &str, allowed: &[u32]) ->
 #[cfg(test)]
 mod tests {
     use base64::Engine as _;
-    use conclave_core::testing::engines::{Answer, Harness};
+    use conclave_system::testing::engines::{Answer, Harness};
     use conclave_kernel::external_change::{ChangeResult, ExternalChange};
     use conclave_kernel::plan::Requester;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};

@@ -45,7 +45,7 @@ pub fn announced(
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::testing::engines::Harness;
+    use conclave_system::testing::engines::Harness;
     use conclave_kernel::crypto::Kind;
     use conclave_kernel::event::Announcement;
 

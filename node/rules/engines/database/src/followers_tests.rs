@@ -1,7 +1,7 @@
 //! KV secrets that follow a static role.
 
 use crate::static_role::tests::{Fake, send, settle, with_role};
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 use conclave_kernel::failing::Work;
 use serde_json::{Value, json};
 

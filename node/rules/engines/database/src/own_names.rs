@@ -134,7 +134,7 @@ fn is_drawn(shape: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::testing::engines::Harness;
+    use conclave_system::testing::engines::Harness;
 
     use super::super::dialect;
     use super::*;

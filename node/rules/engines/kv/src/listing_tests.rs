@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 use conclave_kernel::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::listing::{Listing, Names, keys_reply};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use conclave_access::policy::testing::acl;
 use conclave_access::policy::{Acl, Caller};
-use conclave_core::mount::{protection, trash as mount_trash};
-use conclave_core::testing::engines::Harness;
+use conclave_system::mount::{protection, trash as mount_trash};
+use conclave_system::testing::engines::Harness;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::DAY_MS;
@@ -444,7 +444,7 @@ fn an_import_needs_the_rights_of_the_single_requests() {
     ];
     let request = object(json!({ "overwrite": true, "items": items.map(|data| json!({ "data": data })) }));
     let answer = cluster.apply(|ctx, caller, table| {
-        conclave_core::import::batch(ctx, &request, &mut |ctx, txn, item| {
+        conclave_system::import::batch(ctx, &request, &mut |ctx, txn, item| {
             crate::import::secret(ctx, txn, (caller, Requester::default()), table, item, &mut Vec::new())
         })
     });

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::lease;
 use conclave_kernel::plan::Requester;

@@ -1,4 +1,4 @@
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 use serde_json::json;
 
 /// Of RFC 6238, appendix B: `12345678901234567890`.

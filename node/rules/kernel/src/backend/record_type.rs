@@ -48,7 +48,7 @@ pub type IgnoredCaFn = fn(&Source<'_>) -> Result<Option<(String, IgnoredCa)>, Er
 pub type RestoreWarningsFn = fn(&mut Context<'_>, &dyn View) -> Result<Vec<String>, Error>;
 
 /// Adds writes to a transaction so that withdrawals and safeguards still hold after it is applied
-/// (`conclave_core::gate`).
+/// (`conclave_system::gate`).
 pub type GateRule = fn(&mut Context<'_>, &mut Txn, &Replay<'_>) -> Result<Vec<Kept>, Error>;
 
 /// A write of old or foreign state: a restore, a return from the trash, a rollback or an import.

@@ -1,6 +1,6 @@
 //! The contract for everything that grants access. Each engine and login method declares its types of
 //! credentials, and offboarding and the response to a leak are implemented once for all types
-//! (`conclave_core::credentials`).
+//! (`conclave_system::credentials`).
 
 pub mod revocation;
 

@@ -2,7 +2,7 @@
 //! runs in.
 //!
 //! ```text
-//! decide -> Halt::Blocked -> the server runs it (node/drivers) -> decide again, with its outcome
+//! decide -> Halt::Blocked -> the server runs it (node/outside/drivers) -> decide again, with its outcome
 //! ```
 //!
 //! This keeps a decision a pure function of its arguments, however often it is repeated.

@@ -2,7 +2,7 @@
 //!
 //! A mount's records are stored under its uuid, never under its path. So moving a mount copies nothing, and
 //! disabling it makes all its records unreachable at once. A background task deletes them later
-//! (`conclave_core::mount::housekeeping`). Every plan of an engine requires the table's revision, so a write
+//! (`conclave_system::mount::housekeeping`). Every plan of an engine requires the table's revision, so a write
 //! can never land in a mount that is gone or has changed.
 
 mod approval;

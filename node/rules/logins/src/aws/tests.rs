@@ -1,6 +1,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_core::testing::logins::Answer;
+use conclave_system::testing::logins::Answer;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::external_call::{ExternalResult, Task};

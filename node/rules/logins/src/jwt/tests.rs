@@ -1,5 +1,5 @@
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
-use conclave_core::testing::logins::Answer;
+use conclave_system::testing::logins::Answer;
 use conclave_kernel::Error;
 use conclave_kernel::external_call::Task;
 use conclave_keys::jose::testing::Signer;

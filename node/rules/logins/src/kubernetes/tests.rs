@@ -1,4 +1,4 @@
-use conclave_core::testing::logins::Answer;
+use conclave_system::testing::logins::Answer;
 use conclave_kernel::Error;
 use conclave_kernel::external_call::{ExternalRequest, Task};
 use conclave_keys::jose::testing::Signer;

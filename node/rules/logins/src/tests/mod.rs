@@ -1,7 +1,7 @@
 use conclave_access::policy::testing::permit;
 use conclave_access::token::{self, clear, tidy};
-use conclave_core::mount::{self, housekeeping};
-use conclave_core::testing::logins::renew;
+use conclave_system::mount::{self, housekeeping};
+use conclave_system::testing::logins::renew;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Error, Operation};

@@ -135,5 +135,4 @@ fn list(ctx: &Context<'_>, owner: &Identified, request: &Request<'_>) -> Result<
 }
 
 #[cfg(test)]
-#[path = "cubbyhole_tests.rs"]
 mod tests;

@@ -2,7 +2,7 @@
 
 use conclave_access::identity::{self, timed};
 use conclave_access::review::preview::{Preview, append_step};
-use conclave_core::undo::on_view;
+use conclave_system::undo::on_view;
 use conclave_kernel::backend::{Engines, RecordTypes};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Operation, Reply};
@@ -17,7 +17,7 @@ use crate::project::{self, Project, Role};
 
 /// The record types of the objects that grants consist of.
 const TYPES: RecordTypes = RecordTypes {
-    common: &[project::RECORD_TYPES, identity::RECORD_TYPES, conclave_core::record_types::OWN],
+    common: &[project::RECORD_TYPES, identity::RECORD_TYPES, conclave_system::record_types::OWN],
     engines: Engines(&[]),
     of_login_mount: |mount| METHODS.of(mount).map(|method| method.record_types()).unwrap_or_default(),
 };

@@ -2,7 +2,7 @@
 
 use conclave_access::mfa::enrolment::{Enrolment, fingerprint_in};
 use conclave_api::teams::{AcceptedInvitation, InvitationCode, OpenInvitation};
-use conclave_core::invitation::Invitation;
+use conclave_system::invitation::Invitation;
 use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::plan::Requester;

@@ -6,7 +6,7 @@ use conclave_access::mfa::enrolment::Enrolment;
 use conclave_access::policy::{self, Rule};
 use conclave_access::{mfa, person, principals};
 use conclave_api::identity::EntitySettings;
-use conclave_core::invitation::Invitation;
+use conclave_system::invitation::Invitation;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 
 use super::standing::ADMINISTRATOR;

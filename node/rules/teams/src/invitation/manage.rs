@@ -8,7 +8,7 @@ use conclave_access::policy::terms::Terms;
 use conclave_access::policy::{self, Acl, Subject};
 use conclave_access::review::lock_out;
 use conclave_api::teams::{InvitationFilter, InvitationLink, Invitations, InviteRequest};
-use conclave_core::invitation::{CODE_PREFIX, Invitation};
+use conclave_system::invitation::{CODE_PREFIX, Invitation};
 use conclave_kernel::restore::end_rolled_back;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62};
 use conclave_proto::log::Txn;

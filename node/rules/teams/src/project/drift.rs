@@ -3,7 +3,7 @@
 use conclave_access::identity;
 use conclave_access::policy::{Right, store};
 use conclave_access::review::Review;
-use conclave_core::doctor::Examiner;
+use conclave_system::doctor::Examiner;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use conclave_access::identity::{self, Group};
 use conclave_access::review::preview::{Preview, append_step};
-use conclave_core::gate::writes_any;
-use conclave_core::undo::on_view;
+use conclave_system::gate::writes_any;
+use conclave_system::undo::on_view;
 use conclave_kernel::credential::{Maker, revocation};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Difference;

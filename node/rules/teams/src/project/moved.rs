@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
-use conclave_core::undo::on_view;
+use conclave_system::undo::on_view;
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, View};
 use conclave_proto::log::Txn;

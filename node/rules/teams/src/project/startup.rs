@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::review::preview::Preview;
-use conclave_core::undo::on_view;
+use conclave_system::undo::on_view;
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::shown;

@@ -1,8 +1,8 @@
 //! Messages about requests, for the outbox. No message contains a secret's value.
 
 use conclave_api::teams::Approval;
-use conclave_core::alert::Settings;
-use conclave_core::alert::outbox::{self, Message, Topic, quoted};
+use conclave_system::alert::Settings;
+use conclave_system::alert::outbox::{self, Message, Topic, quoted};
 use conclave_kernel::{Context, Error};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;

@@ -4,7 +4,7 @@ use conclave_access::identity::ResolvedEntity;
 use conclave_access::identity::timed::{self, TimedAccess};
 use conclave_access::policy::Caller;
 use conclave_api::teams::{AccessRequest, ApprovalDetails, DecisionRequest};
-use conclave_core::alert::{self, Client};
+use conclave_system::alert::{self, Client};
 use conclave_kernel::backend::read_rights;
 use conclave_kernel::{Context, Error, Plan, Reply, base62};
 use conclave_kv::proposal::Proposal;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use conclave_core::cloud_api::signature::Rejected;
+use conclave_system::cloud_api::signature::Rejected;
 use conclave_kernel::Error;
 use conclave_kv::cloud::Refusal;
 

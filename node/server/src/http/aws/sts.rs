@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use conclave_core::cloud_api::session::{Session, WebIdentity};
+use conclave_system::cloud_api::session::{Session, WebIdentity};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Operation, Query};
 use serde::Deserialize;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_core::cloud_api::access_key::Credential;
+use conclave_system::cloud_api::access_key::Credential;
 use conclave_keys::jose::{Algorithm, Compact, Expected, Key, Leeways, audiences};
 use conclave_proto::secret::Secret;
 use conclave_runtime::clock::wall_clock_ms;

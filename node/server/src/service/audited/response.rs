@@ -1,6 +1,6 @@
 //! Extracts the data for a response's audit record from the answer itself.
 
-use conclave_core::audit::{self, AuditedResponse, Record, Salt};
+use conclave_system::audit::{self, AuditedResponse, Record, Salt};
 use conclave_kernel::Reply;
 use conclave_kernel::backend::read_rights::targets_json;
 use conclave_kernel::cloud_apis::VERSION_HEADER;

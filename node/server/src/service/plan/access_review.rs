@@ -5,7 +5,7 @@ use conclave_access::review::who::Probe;
 use conclave_access::review::{reach, who};
 use conclave_access::token;
 use conclave_api::review::{ReachReport, ReachRequest, ReadableSecrets};
-use conclave_core::cloud_api::access_key::AccessKey;
+use conclave_system::cloud_api::access_key::AccessKey;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_kv::references::{self, Rights};

@@ -3,7 +3,7 @@
 use conclave_access::policy::{Acl, Named, Subject, api};
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
-use conclave_core::gate::Gate;
+use conclave_system::gate::Gate;
 use conclave_kernel::backend::Replay;
 use conclave_kernel::view::View;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome};

@@ -1,7 +1,7 @@
 //! Applies the history, the trash and the protection of objects to requests.
 
 use conclave_access::token::Identified;
-use conclave_core::undo::{Realm, Tracker, Undo, VersionCause};
+use conclave_system::undo::{Realm, Tracker, Undo, VersionCause};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, MountTable, PlanOutcome};
 use conclave_proto::log::Txn;

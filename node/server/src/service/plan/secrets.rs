@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use conclave_access::policy::{Permit, Scope};
 use conclave_access::token::Identified;
-use conclave_core::{cubbyhole, dispatch};
+use conclave_system::{cubbyhole, dispatch};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::read_rights::ReadRights as _;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Request};

@@ -4,8 +4,8 @@
 use conclave_access::token::Identified;
 use conclave_api::kv::WriteSecretRequest;
 use conclave_api::system::RemountRequest;
-use conclave_core::lease::warnings;
-use conclave_core::mount::UPGRADE_WARNING;
+use conclave_system::lease::warnings;
+use conclave_system::mount::UPGRADE_WARNING;
 use conclave_kernel::mount::with_slash;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan};
 use conclave_kv::references::Rights;

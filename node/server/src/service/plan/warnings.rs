@@ -3,9 +3,9 @@
 use conclave_access::policy::Right;
 use conclave_access::review::{Review, lock_out, tokens};
 use conclave_access::token::Identified;
-use conclave_core::credentials::Credentials;
-use conclave_core::offboard::Ended;
-use conclave_core::warnings;
+use conclave_system::credentials::Credentials;
+use conclave_system::offboard::Ended;
+use conclave_system::warnings;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::backend::schema::Fields;

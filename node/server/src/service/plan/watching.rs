@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use conclave_core::event::{Event, SealedChange};
+use conclave_system::event::{Event, SealedChange};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{MountTable, Operation, ResolvedPath, View};
 use conclave_kv::{references, statements};

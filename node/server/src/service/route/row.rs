@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use conclave_access::policy::Caller;
-use conclave_core::seal::ceremony::{self, Step};
+use conclave_system::seal::ceremony::{self, Step};
 use conclave_kernel::backend::schema::{Body, Fields, Groups, PAGE};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Reply};
 use conclave_schema::response::{Response, Schema};

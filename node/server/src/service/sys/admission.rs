@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use conclave_core::seal::join_token::{self, Holder, JoinProof, Redemption};
+use conclave_system::seal::join_token::{self, Holder, JoinProof, Redemption};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;

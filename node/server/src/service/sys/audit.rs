@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_api::system::{AuditDevice, AuditDevices};
-use conclave_core::audit::{self, Enabled};
+use conclave_system::audit::{self, Enabled};
 use conclave_kernel::{Context, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;

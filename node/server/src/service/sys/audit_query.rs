@@ -23,8 +23,8 @@ use conclave_access::policy::Acl;
 use conclave_access::review::Review;
 use conclave_access::review::principal::PrincipalKind;
 use conclave_api::system::{AUDIT_ROWS_MAX, AuditQueryResponse, LackingNode, SearchedNode};
-use conclave_core::leak::Leak;
-use conclave_core::undo::Realm;
+use conclave_system::leak::Leak;
+use conclave_system::undo::Realm;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
@@ -181,7 +181,7 @@ fn removed_nodes(
     since_ns: Option<i64>,
 ) -> Result<Lacking, Error> {
     let since_ms = since_ns.and_then(|since_ns| u64::try_from(since_ns / 1_000_000).ok()).unwrap_or(0);
-    let (anchors, _) = conclave_core::audit::anchors(ctx)?;
+    let (anchors, _) = conclave_system::audit::anchors(ctx)?;
     // The newest anchor of a node comes last.
     let mut ends_ms: BTreeMap<_, _> =
         anchors.into_iter().map(|anchor| (anchor.head.node, anchor.noted_ms + ANCHOR_LAG_MS)).collect();

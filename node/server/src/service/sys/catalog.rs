@@ -1,7 +1,7 @@
 //! The rows of all route and endpoint tables in one form, for the code that describes the API: OpenAPI and
 //! `path-help`.
 
-use conclave_core::cubbyhole;
+use conclave_system::cubbyhole;
 use conclave_kernel::Operation;
 use conclave_kernel::Operation::{List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;

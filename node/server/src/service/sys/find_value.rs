@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use conclave_access::policy::{Acl, Right};
 use conclave_api::kv::{FindValueRequest, ValueMatch, ValueMatches};
-use conclave_core::credentials::Credentials;
+use conclave_system::credentials::Credentials;
 use conclave_kernel::object::{Object, Secrets, Source};
 use conclave_kernel::scan::scan;
 use conclave_kernel::sorted_page::{Rows, SortedPage};

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use conclave_core::seal::config::share_lock::ShareLock;
+use conclave_system::seal::config::share_lock::ShareLock;
 use conclave_schema::{Invalid, Object, Request, Response};
 use futures::future::join_all;
 use serde::de::DeserializeOwned;

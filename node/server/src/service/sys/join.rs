@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave_api::cluster::join::{RaftJoinRequest, RaftJoinResult};
-use conclave_core::seal::join_token::JoinToken;
+use conclave_system::seal::join_token::JoinToken;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_schema::Encode as _;
 use conclave_storage::types::Suffrage;

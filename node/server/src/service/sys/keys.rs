@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use conclave_api::cluster::seals::EncryptionKeyStatus;
-use conclave_core::seal;
+use conclave_system::seal;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::{Kind, SEALS_PER_TERM_MAX};
 use conclave_kernel::{Context, Error};

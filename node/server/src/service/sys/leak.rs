@@ -17,9 +17,9 @@ use conclave_api::review::{
     CredentialCounts, LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential,
 };
 use conclave_api::system::AuditQueryResponse;
-use conclave_core::credentials::{Found, owned_counts};
-use conclave_core::leak::{Extent, Leak};
-use conclave_core::lease::credential::{LEASE, ONLY_THE_LEASE};
+use conclave_system::credentials::{Found, owned_counts};
+use conclave_system::leak::{Extent, Leak};
+use conclave_system::lease::credential::{LEASE, ONLY_THE_LEASE};
 use conclave_kernel::{Context, Error, Operation, Reply, format, restore};
 use conclave_proto::log::Txn;
 use conclave_runtime::clock::wall_clock_ns;

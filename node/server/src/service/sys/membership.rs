@@ -9,7 +9,7 @@ use conclave_api::cluster::members::{
     RemovePeerRequest,
 };
 use conclave_api::cluster::node::NodeProblem;
-use conclave_core::seal::join_token;
+use conclave_system::seal::join_token;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};

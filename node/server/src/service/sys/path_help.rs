@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use conclave_access::policy::Acl;
-use conclave_core::audit::operation_name;
+use conclave_system::audit::operation_name;
 use conclave_kernel::backend::schema::{Body, Field, Type};
 use conclave_kernel::{Mount, MountTable, Operation, Reply};
 use serde_json::json;

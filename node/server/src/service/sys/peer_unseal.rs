@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use conclave_core::alert::{self, Rule};
+use conclave_system::alert::{self, Rule};
 use conclave_kernel::format;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;

@@ -1,8 +1,8 @@
 //! Settles a promotion or a recovery: one transaction prepares the state for the case that another history has
 //! gone on, or still does.
 
-use conclave_core::doctor::shown;
-use conclave_core::seal;
+use conclave_system::doctor::shown;
+use conclave_system::seal;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::hold::{Hold, Scope};
 use conclave_kernel::{Context, Error, promotion};

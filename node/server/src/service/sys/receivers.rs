@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use conclave_core::alert::outbox::{Queue, Rejection, api};
+use conclave_system::alert::outbox::{Queue, Rejection, api};
 use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::Reply;
 use conclave_kernel::external_call::ExternalRequest;

@@ -2,7 +2,7 @@
 //! others. The request only gives the order. The nodes carry it out by themselves ([`crate::rejoin`]).
 
 use conclave_api::cluster::site::{ClusterRecovery, ClusterRecoveryRequest, RemainingData};
-use conclave_core::doctor::{Finding, quoted, shown};
+use conclave_system::doctor::{Finding, quoted, shown};
 use conclave_proto::peer::DataReport;
 use conclave_schema::field::Fields;
 

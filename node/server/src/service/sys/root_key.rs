@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use conclave_api::cluster::seals::{RootKeyRotation, RootKeyRotationRequest};
-use conclave_core::seal::root_key::Replacement;
-use conclave_core::seal::wrap::{unwrap_root_key, wrap_key};
-use conclave_core::seal::{NewSlot, SealConfig, Slot};
+use conclave_system::seal::root_key::Replacement;
+use conclave_system::seal::wrap::{unwrap_root_key, wrap_key};
+use conclave_system::seal::{NewSlot, SealConfig, Slot};
 use conclave_kernel::crypto::RootKey;
 use conclave_kernel::{Reply, format};
 use conclave_proto::txn::Outcome;

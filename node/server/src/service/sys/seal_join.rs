@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_api::cluster::join::RaftJoinRequest;
-use conclave_core::seal::config::share_lock::{Opened, Opening};
+use conclave_system::seal::config::share_lock::{Opened, Opening};
 use conclave_faults::{Bug, planted};
 use serde_json::json;
 use tokio::time::Instant;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_api::cluster::seals::{SealChangeRequest, SealList, TestedSeal};
-use conclave_core::doctor::Finding;
-use conclave_core::seal::ceremony::plan_seal_change;
-use conclave_core::seal::slot::SINCE_FORMAT;
-use conclave_core::seal::{self, NewSlot, SealConfig, Slot};
+use conclave_system::doctor::Finding;
+use conclave_system::seal::ceremony::plan_seal_change;
+use conclave_system::seal::slot::SINCE_FORMAT;
+use conclave_system::seal::{self, NewSlot, SealConfig, Slot};
 use conclave_kernel::{Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;

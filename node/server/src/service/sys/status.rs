@@ -2,9 +2,9 @@
 
 use conclave_api::cluster::init::SealStatus;
 use conclave_api::cluster::node::{ClusterIdentity, Readiness};
-use conclave_core::hold;
-use conclave_core::seal::SealConfig;
-use conclave_core::seal::slot::STATIC;
+use conclave_system::hold;
+use conclave_system::seal::SealConfig;
+use conclave_system::seal::slot::STATIC;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_schema::{Encode as _, Invalid, Object, Request, Response, Value};
 

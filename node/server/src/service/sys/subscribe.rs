@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_core::event::Event;
+use conclave_system::event::Event;
 use conclave_kernel::event::TypePattern;
 use conclave_proto::secret::Secret;
 use conclave_runtime::yielding::yield_now;

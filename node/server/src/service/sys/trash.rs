@@ -1,8 +1,8 @@
 //! `sys/trash` and `sys/protected`: one set of routes for mounts, secrets and objects.
 
 use conclave_api::kv::{FolderRequest, TrashBatch, TrashList, TrashRestoreRequest, TrashSelection};
-use conclave_core::mount::{protection, trash as mounts};
-use conclave_core::undo::{self, Batch};
+use conclave_system::mount::{protection, trash as mounts};
+use conclave_system::undo::{self, Batch};
 use conclave_kernel::mount::record::TrashedMount;
 use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::{Rows, SortedPage};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, UnsealRequest};
-use conclave_core::seal::load_config;
+use conclave_system::seal::load_config;
 use conclave_kernel::{Error, Reply};
 use tokio::time::Instant;
 

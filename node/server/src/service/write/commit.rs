@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_core::cubbyhole;
+use conclave_system::cubbyhole;
 use conclave_drivers::external_client;
 use conclave_kernel::Operation;
 use conclave_kernel::effect::Effect;

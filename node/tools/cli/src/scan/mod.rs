@@ -89,10 +89,10 @@ enum Sources {
 pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
     match args.print_rules {
         Some(Scanner::Gitleaks) => {
-            return Ok(Report::text(include_str!("../../../../deploy/scanners/gitleaks.toml")));
+            return Ok(Report::text(include_str!("../../../../../deploy/scanners/gitleaks.toml")));
         }
         Some(Scanner::Kingfisher) => {
-            return Ok(Report::text(include_str!("../../../../deploy/scanners/kingfisher.yml")));
+            return Ok(Report::text(include_str!("../../../../../deploy/scanners/kingfisher.yml")));
         }
         None => {}
     }

@@ -423,5 +423,4 @@ impl Compiler<'_> {
 }
 
 #[cfg(test)]
-#[path = "acl_tests.rs"]
 mod tests;

@@ -329,5 +329,4 @@ fn is_globbed(pattern: &str, text: &str) -> bool {
 }
 
 #[cfg(test)]
-#[path = "constraint_tests.rs"]
 mod tests;

@@ -333,5 +333,4 @@ fn moment_ms(setting: &Entry) -> Result<u64, DocumentError> {
 }
 
 #[cfg(test)]
-#[path = "parse_tests.rs"]
 mod tests;

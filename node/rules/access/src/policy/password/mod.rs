@@ -193,5 +193,4 @@ fn is_printable(character: char) -> bool {
 }
 
 #[cfg(test)]
-#[path = "password_tests.rs"]
 mod tests;

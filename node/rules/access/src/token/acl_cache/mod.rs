@@ -366,5 +366,4 @@ fn compile(
 }
 
 #[cfg(test)]
-#[path = "acl_cache_tests.rs"]
 mod tests;

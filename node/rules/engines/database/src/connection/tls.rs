@@ -104,7 +104,7 @@ pub fn parameter(system: &ExternalSystem, name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use conclave_core::testing::engines::Harness;
+    use conclave_system::testing::engines::Harness;
     use conclave_kernel::plan::Requester;
     use conclave_kernel::stored;
     use conclave_proto::log::Txn;

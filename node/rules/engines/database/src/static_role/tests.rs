@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::due;
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{Overview, Work};

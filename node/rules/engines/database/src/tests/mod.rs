@@ -2,8 +2,8 @@ mod restores;
 
 use std::collections::BTreeSet;
 
-use conclave_core::lease::{self, revoke};
-use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_system::lease::{self, revoke};
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_credentials::username;
 use conclave_kernel::backend::Engine as _;
 use conclave_kernel::external_change::{

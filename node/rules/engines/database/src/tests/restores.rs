@@ -1,6 +1,6 @@
 //! What a restore does to users and leases.
 
-use conclave_core::restore::Mode;
+use conclave_system::restore::Mode;
 
 use super::*;
 

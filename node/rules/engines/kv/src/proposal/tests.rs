@@ -2,7 +2,7 @@
 
 use conclave_access::policy::Acl;
 use conclave_access::policy::testing::acl;
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 use conclave_schema::Encode;
 use serde_json::Value as Json;
 

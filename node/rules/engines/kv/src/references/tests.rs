@@ -2,7 +2,7 @@
 
 use conclave_access::policy::testing::acl;
 use conclave_access::review::preview::Preview;
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Plan, Query, Request};
 use serde_json::json;

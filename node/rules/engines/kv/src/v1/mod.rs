@@ -215,5 +215,4 @@ fn address(context: &Context<'_>, mount: &Mount, path: SecretPath) -> Address {
 }
 
 #[cfg(test)]
-#[path = "v1_tests.rs"]
 mod tests;

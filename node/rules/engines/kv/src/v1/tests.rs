@@ -1,7 +1,7 @@
 //! KV v1 as its clients see it; every line was compared with OpenBao 2.7.2, except where a test
 //! says that it differs.
 
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 
 #[test]
 fn a_secret_is_written_read_overwritten_and_deleted() {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use conclave_core::dispatch;
+use conclave_system::dispatch;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{self, Step};
 use conclave_kernel::external_call::ExternalResponse;

@@ -10,7 +10,7 @@ mod revocation;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use conclave_core::testing::engines::{Answer, Harness, settle_with};
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::time::DAY_MS;

@@ -1,7 +1,7 @@
 //! Revocations, CRLs, OCSP and leases.
 
-use conclave_core::event::{Event, KINDS, SealedChange};
-use conclave_core::lease::{self, LeaseRequest};
+use conclave_system::event::{Event, KINDS, SealedChange};
+use conclave_system::lease::{self, LeaseRequest};
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Operation, PlanOutcome, Query, Request, due};
 

@@ -401,5 +401,4 @@ pub fn refuse_unless_default(body: &Map<String, Value>, names: &[&str], why: &st
 }
 
 #[cfg(test)]
-#[path = "client_tests.rs"]
 mod tests;

@@ -320,5 +320,4 @@ impl<'a> Authorization<'a> {
 }
 
 #[cfg(test)]
-#[path = "signed_tests.rs"]
 mod tests;

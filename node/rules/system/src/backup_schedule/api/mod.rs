@@ -179,5 +179,4 @@ fn describe_status(status: &Status, now_ms: u64) -> BackupScheduleStatus {
 }
 
 #[cfg(test)]
-#[path = "api_tests.rs"]
 mod tests;

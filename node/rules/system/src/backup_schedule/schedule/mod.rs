@@ -382,5 +382,4 @@ fn is_metadata() -> Error {
 }
 
 #[cfg(test)]
-#[path = "schedule_tests.rs"]
 mod tests;

@@ -283,5 +283,4 @@ pub fn plan_end(
 }
 
 #[cfg(test)]
-#[path = "status_tests.rs"]
 mod tests;

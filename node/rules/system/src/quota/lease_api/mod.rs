@@ -132,5 +132,4 @@ fn parse(
 }
 
 #[cfg(test)]
-#[path = "lease_tests.rs"]
 mod tests;

@@ -1,6 +1,6 @@
 //! The keys, certificates and connections of another server's secrets engines.
 
-use conclave_core::import::{BatchRequest, BatchResponse};
+use conclave_system::import::{BatchRequest, BatchResponse};
 use conclave_kernel::Operation::Write;
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
@@ -28,5 +28,5 @@ fn import(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error>
     let (undo, "") = request.undo(ctx, &mount)? else {
         return Err(Error::invalid("the path must end with that of a mount"));
     };
-    conclave_core::import::batch(ctx, request.fields, &mut |ctx, txn, item| undo.import(ctx, txn, item))
+    conclave_system::import::batch(ctx, request.fields, &mut |ctx, txn, item| undo.import(ctx, txn, item))
 }

@@ -1,6 +1,6 @@
 //! The journal of imports, and batches of secrets from another server.
 
-use conclave_core::import::{
+use conclave_system::import::{
     self, AdvanceRequest, BatchRequest, BatchResponse, EntriesRequest, GroupRequest, IdsRequest, Journal,
     JournalDeletion, JournalHead, JournalPage,
 };

@@ -6,7 +6,7 @@ use conclave_access::identity::{Offboarded, OffboardedList};
 use conclave_access::mfa;
 use conclave_access::policy::Right;
 use conclave_api::identity::LoginEnforcementRequest;
-use conclave_core::import::{BatchRequest, BatchResponse};
+use conclave_system::import::{BatchRequest, BatchResponse};
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::import::{Item, Outcome};
@@ -181,7 +181,7 @@ fn batch(
     handler: Handler<'_>,
 ) -> Result<Plan, Error> {
     let acl = request.rights(ctx)?.acl();
-    conclave_core::import::batch(ctx, request.fields, &mut |ctx, txn, item| {
+    conclave_system::import::batch(ctx, request.fields, &mut |ctx, txn, item| {
         acl.require(&Right::new(Write, fill(ordinary, item.fields)?))?;
         handler(ctx, txn, item)
     })

@@ -8,8 +8,8 @@ use conclave_api::cluster::seals::{
     ClusterCaStatus, EncryptionKeyStatus, RootKeyRotation, RootKeyRotationRequest, SealChangeRequest,
     SealChangeStatus, SealList, StaticSealRequest,
 };
-use conclave_core::seal::ceremony::Form::{OpenBao, Vault};
-use conclave_core::seal::ceremony::{Step, Target};
+use conclave_system::seal::ceremony::Form::{OpenBao, Vault};
+use conclave_system::seal::ceremony::{Step, Target};
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply};
 use conclave_schema::{Either, Object};

@@ -4,9 +4,9 @@ use conclave_access::token_import::TokenImport;
 use conclave_api::system::{
     FailingResponse, LeaseIdRequest, LeaseIncrementRequest, LeaseInfo, LeaseRenewRequest, LeaseRevokeRequest,
 };
-use conclave_core::import::{BatchRequest, BatchResponse, batch};
-use conclave_core::lease::import::LeaseImport;
-use conclave_core::lease::{
+use conclave_system::import::{BatchRequest, BatchResponse, batch};
+use conclave_system::lease::import::LeaseImport;
+use conclave_system::lease::{
     self, CountQuery, FailingQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest,
     LeaseRequest as L,
 };

@@ -5,7 +5,7 @@ use conclave_api::system::{
     MountInfo, MountRequest, Mounts, RemountRequest, RemountResponse, RemountStatus, ServingMount,
     TuneRequest, VisibleMounts,
 };
-use conclave_core::mount::{self, AccessorRequest, TuneResponse};
+use conclave_system::mount::{self, AccessorRequest, TuneResponse};
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::trash::{DELETION, Deletion};

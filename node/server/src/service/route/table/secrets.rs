@@ -8,7 +8,7 @@ use conclave_api::kv::{
     TransferResponse, TrashBatch, TrashConfig, TrashConfigRequest, TrashList, TrashRestoreRequest,
     TrashSelection, ValueMatches,
 };
-use conclave_core::mount::trash::{plan_config, read_config};
+use conclave_system::mount::trash::{plan_config, read_config};
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::sorted_page::PageRequest;
 use conclave_kernel::trash::SINCE_FORMAT;

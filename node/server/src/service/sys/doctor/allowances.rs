@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use conclave_core::audit::Enabled;
-use conclave_core::backup_schedule::{CONFIGURED, Destination, Schedules, status};
-use conclave_core::doctor::{Finding, quoted};
+use conclave_system::audit::Enabled;
+use conclave_system::backup_schedule::{CONFIGURED, Destination, Schedules, status};
+use conclave_system::doctor::{Finding, quoted};
 use tokio::sync::Semaphore;
 
 use crate::audit::settings::{ROTATE_BYTES_MIN, Stream};

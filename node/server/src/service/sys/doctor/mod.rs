@@ -1,4 +1,4 @@
-//! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_core::doctor`]).
+//! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_system::doctor`]).
 
 pub mod allowances;
 mod jobs;
@@ -15,7 +15,7 @@ use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
 use conclave_api::cluster::node::DoctorReport;
-use conclave_core::doctor::{Examiner, Finding, described, examine_contents, examine_work, quoted, shown};
+use conclave_system::doctor::{Examiner, Finding, described, examine_contents, examine_work, quoted, shown};
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_runtime::clock::wall_clock_ms;

@@ -1,7 +1,7 @@
 //! The findings about zones.
 
 use conclave_api::cluster::members::Zone;
-use conclave_core::doctor::{Finding, quoted};
+use conclave_system::doctor::{Finding, quoted};
 
 use crate::cluster::Cluster;
 use crate::service::sys::autopilot::Settings;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use conclave_core::doctor::Finding;
+use conclave_system::doctor::Finding;
 
 use crate::cluster::Cluster;
 use crate::connections::{OPEN_FILES_ADVISED, open_files_max};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use conclave_api::cluster::site::LostFolderExtent;
-use conclave_core::lost::Cut;
+use conclave_system::lost::Cut;
 use conclave_faults::plant;
 use conclave_kernel::View;
 use conclave_kernel::time::time_text;

@@ -13,9 +13,9 @@ use conclave_access::policy::Right;
 use conclave_api::cluster::site::{
     LostChanges, LostFolder, LostFolderQuery, LostFolderSummary, LostFolders, UnansweredMember,
 };
-use conclave_core::lost::{Comparison, Cut, Guard, Loss, Replay};
-use conclave_core::seal;
-use conclave_core::undo::may_name;
+use conclave_system::lost::{Comparison, Cut, Guard, Loss, Replay};
+use conclave_system::seal;
+use conclave_system::undo::may_name;
 use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
 use conclave_kernel::scan::right_after;
 use conclave_kernel::sorted_page::{Rows, SortedPage};

@@ -186,12 +186,12 @@ fn with(mut schema: Value, keyword: &str, value: impl Into<Value>) -> Value {
 fn component_name(path: &str) -> String {
     let segments: Vec<&str> = path.trim_start_matches("conclave_").split("::").collect();
     let (area, name) = match segments[..] {
-        ["api" | "schema" | "kernel" | "node", .., name] => ("", name),
+        ["api" | "schema" | "kernel" | "server", .., name] => ("", name),
         // Some engines have the names of login methods.
         ["logins", method, .., name] => return format!("{}Auth{name}", capitalized_words(method)),
         ["access", "identity", area @ "oidc", .., name]
         | ["pki", area @ "acme", .., name]
-        | ["access" | "core", area, .., name]
+        | ["access" | "system", area, .., name]
         | [area, .., name] => (area, name),
         _ => ("", path),
     };

@@ -19,7 +19,7 @@ use conclave_access::policy::Right;
 use conclave_api::cluster::backup::{
     KeptStateDeletion, RestoreDryRunQuery, RestoreOptions, RestoreQuery, RestoreReport,
 };
-use conclave_core::restore::{Lineage, Merger, Mode, Report};
+use conclave_system::restore::{Lineage, Merger, Mode, Report};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::restore::{kept_state_key, kept_state_warning};
 use conclave_kernel::time::time_text;

@@ -9,8 +9,8 @@ use std::io::BufReader;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_core::restore::{Lineage, Merger};
-use conclave_core::seal;
+use conclave_system::restore::{Lineage, Merger};
+use conclave_system::seal;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{Backup, Kind, plain_key};

@@ -4,8 +4,8 @@ mod one_store;
 
 use conclave_access::policy::testing::permit;
 use conclave_access::policy::{Acl, Caller};
-use conclave_core::mount::{protection, trash as mount_trash};
-use conclave_core::testing::engines::Harness;
+use conclave_system::mount::{protection, trash as mount_trash};
+use conclave_system::testing::engines::Harness;
 use conclave_kernel::due;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::time::DAY_MS;

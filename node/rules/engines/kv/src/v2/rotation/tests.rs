@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_core::testing::engines::{Answer, Harness};
+use conclave_system::testing::engines::{Answer, Harness};
 use conclave_credentials::schedule::Schedule;
 use conclave_kernel::backend::NextRotation;
 use conclave_kernel::due::{self, Entry};

@@ -1,7 +1,7 @@
 //! KV v2 as its clients see it. The scripts were compared with OpenBao 2.7.2; where Conclave
 //! differs, a test says so.
 
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Operation, PlanOutcome, Query, Request};
 use serde_json::json;
@@ -425,7 +425,7 @@ fn a_read_costs_two_gets_and_a_write_one_get_and_two_seals() {
         let query = Query::default();
         let request =
             Request { engines: crate::ENGINES, ..Request::new(operation, "data/a/b/c", &query, &body) };
-        let outcome = conclave_core::dispatch::permitted(&mut context, &permit, mount, &request).unwrap();
+        let outcome = conclave_system::dispatch::permitted(&mut context, &permit, mount, &request).unwrap();
         assert!(matches!(outcome, PlanOutcome::Ready(plan) if plan.reply.status == 200));
         let sealed = context.barrier.seals_done() - sealed_before;
         assert_eq!((counted.gets.get(), counted.seeks.get(), sealed), (gets, 0, seals), "{operation:?}");
@@ -442,7 +442,7 @@ fn a_permit_is_good_for_its_own_operation_only() {
     let query = Query::default();
     let request =
         Request { engines: crate::ENGINES, ..Request::new(Operation::Write, "data/foo", &query, &body) };
-    let refused = conclave_core::dispatch::permitted(&mut harness.context(), &permit, mount, &request);
+    let refused = conclave_system::dispatch::permitted(&mut harness.context(), &permit, mount, &request);
     assert_eq!(refused.err(), Some(conclave_kernel::Error::Denied));
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! The settings of mounts and secrets, and what they do: compared with OpenBao 2.7.2 like the other scripts.
 
-use conclave_core::testing::engines::Harness;
+use conclave_system::testing::engines::Harness;
 use serde_json::json;
 
 use super::version_of;

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use conclave_api::cluster::backup::RestoredPart;
-use conclave_core::mount::{purged, trash};
+use conclave_system::mount::{purged, trash};
 use conclave_kernel::backend::{Class, RecordIndex};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{self, Item};
