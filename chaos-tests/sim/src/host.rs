@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail};
 use conclave_drivers::ExternalExecutor;
+use conclave_proto::secret::Secret;
 use conclave_server::auto_seal::Seal;
 use conclave_server::certificates::{ClusterCa, Identity, NodeKey, PeerIdentity};
 use conclave_server::cluster::Cluster;
@@ -21,7 +22,6 @@ use conclave_server::raft::{Environment, RaftError};
 use conclave_server::service::peer::PeerService;
 use conclave_server::service::{Answer, Call, Service};
 use conclave_server::{rejoin, task};
-use conclave_proto::secret::Secret;
 use conclave_storage::durable;
 use conclave_storage::types::Suffrage;
 use parking_lot::Mutex;

@@ -3,12 +3,12 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use conclave_system::restore::Recovery;
 use conclave_kernel::fields::moment_ms_of;
 use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::durable;
 use conclave_storage::types::Node;
+use conclave_system::restore::Recovery;
 use serde_json::Value;
 
 /// One line of JSON for each recovery of this directory, the newest last.

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use conclave_system::doctor::{Finding, quoted};
 use conclave_kernel::time::time_text;
+use conclave_system::doctor::{Finding, quoted};
 
 use crate::cluster::Cluster;
 use crate::cluster::clock::ACCEPT_COMMAND;

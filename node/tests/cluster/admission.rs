@@ -1,9 +1,9 @@
 //! Joining: a node that lost an answer, and two nodes that join at the same time.
 
-use conclave_system::seal::join_token::JoinToken;
 use conclave_server::certificates::NodeKey;
 use conclave_server::service::sys::admission::JoinRequest;
 use conclave_storage::format;
+use conclave_system::seal::join_token::JoinToken;
 use futures::future::join_all;
 use serde_json::{Value, json};
 

@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use conclave_access::token::Method;
-use conclave_system::cubbyhole;
 use conclave_kernel::Operation;
 use conclave_kernel::backend::endpoint::example;
 use conclave_server::registry::{ENGINES, METHODS};
 use conclave_server::service::routes;
+use conclave_system::cubbyhole;
 use serde_json::{Value, json};
 
 use super::harness::{Cluster, eventually};

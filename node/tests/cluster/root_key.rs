@@ -1,10 +1,10 @@
 //! The root key is replaced while the cluster serves: the old key shares open nothing newer, and no node is locked out.
 //! Keys that were replaced stay so after a restore.
 
-use conclave_system::seal::{Progress, UnsealProgress};
 use conclave_kernel::Barrier;
 use conclave_kernel::crypto::Keyring;
 use conclave_server::backup;
+use conclave_system::seal::{Progress, UnsealProgress};
 use serde_json::{Value, json};
 
 use super::harness::{CONCLAVE, Cluster, eventually};

@@ -39,6 +39,12 @@ impl Body {
         }
     }
 
+    /// Returns the same body, but with its other fields left to the handler.
+    pub const fn unchecked(self) -> Self {
+        let Self::Checked(fields) = self else { panic!("only a body with declared fields is checked") };
+        Self::Unchecked(fields)
+    }
+
     /// Returns the fields that the server must check a request against, or `None` if it does not check.
     pub fn checked(self) -> Option<Fields> {
         if let Self::Checked(fields) = self { Some(fields) } else { None }

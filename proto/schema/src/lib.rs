@@ -8,8 +8,8 @@
 //!     ttl: Option<u64>,                                   note: String,
 //! }                                                   }
 //!
-//! row.fields(&[LeaseRequest::FIELDS])                 on(Read, read).returns::<Lease>()
-//! LeaseRequest::parse(body)?                          Reply::of(&lease), Lease::from_json(answer.data())?
+//! fn renew(.., payload: Payload<'_, LeaseRequest>) -> Result<Plan<Lease>, Error>
+//! payload.parse()?                                    Reply::of(&lease), Lease::from_json(answer.data())?
 //! ```
 //!
 //! The first paragraph of a field's doc comment is its help for users.
@@ -36,7 +36,7 @@
 //! | `default = VALUE` | for an absent field |
 //! | `bytes_max = N` | longer text is refused |
 //! | `with = FUNCTION` | reads the field instead: `fn(&Object, name: &str) -> Result<FieldType, Invalid>` |
-//! | `required`, `choice = "a b"` | for the description. The handler checks, since clients match Vault's messages |
+//! | `required` | for the description. The handler checks, since clients match Vault's messages |
 //! | `secret`, `kind = Objects` | the described [`field::Type`], where it does not follow from Rust's |
 //! | `hidden` | read, but not described |
 //! | `only_for = List` | a query parameter of one operation |
@@ -51,29 +51,36 @@
 //!
 //! # Both
 //!
+//! A field with a fixed set of values is a [`OneOf`] of an enum with `#[derive(Choice)]`. A variant's name on the wire is in snake
+//! case, unless it has `#[api(rename = "name")]`.
+//!
 //! `rename = "name"` and `flatten` are as in serde. One struct can be the request, the response and the stored record: `read_only`
 //! keeps a field out of the request, `write_only` out of the response, and `skip` out of both.
 
 // The derived code refers to `::conclave_schema`, so that name must also resolve inside this crate.
 extern crate self as conclave_schema;
 
+mod choice;
 pub mod encode;
 pub mod field;
 pub mod input;
 pub mod lenient;
 pub mod list;
 mod operation;
+pub mod payload;
 pub mod response;
 #[cfg(test)]
 mod tests;
 
-pub use conclave_schema_derive::{Request, Response};
+pub use conclave_schema_derive::{Choice, Request, Response};
 pub use serde_json::Value;
 
+pub use self::choice::{Choice, OneOf};
 pub use self::encode::Encode;
 pub use self::input::Deferred;
 pub use self::lenient::Invalid;
 pub use self::operation::Operation;
+pub use self::payload::{AnyFields, Payload};
 pub use self::response::{Either, Mismatch, Response};
 
 pub type Object = serde_json::Map<String, Value>;

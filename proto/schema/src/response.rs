@@ -16,6 +16,22 @@ pub trait Response: Encode + Sized {
     fn from_json(json: &Value) -> Result<Self, Mismatch>;
 }
 
+/// What a handler's signature can name as the `data` of its reply: a [`Response`], or [`Undeclared`].
+pub trait ReplyData {
+    const DECLARED: Option<&'static Schema>;
+}
+
+impl<T: Response> ReplyData for T {
+    const DECLARED: Option<&'static Schema> = Some(T::SCHEMA);
+}
+
+/// Stands for a reply that has no `data`, or whose `data` has no declared type.
+pub enum Undeclared {}
+
+impl ReplyData for Undeclared {
+    const DECLARED: Option<&'static Schema> = None;
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Schema {
     Any,

@@ -1,11 +1,11 @@
 //! What a client of AWS's APIs sends before it is known: the signature, a session token, and STS's form.
 
-use conclave_system::cloud_api::session::{Session, WebIdentity};
-use conclave_system::cloud_api::signature::{Authorization, Headers, SigningKeys};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Operation, Query};
 use conclave_server::request_syntax::parse_query;
 use conclave_server::service::{Call, route};
+use conclave_system::cloud_api::session::{Session, WebIdentity};
+use conclave_system::cloud_api::signature::{Authorization, Headers, SigningKeys};
 
 use super::{check_refusal, first_line};
 use crate::canary::{self, CANARY, planted};

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conclave_kernel::crypto::{Kind, key_len_of};
+use conclave_proto::duration;
+use conclave_proto::path::{PATH_BYTES_MAX, PATH_SEGMENTS_MAX, SecretPath, decode_percent};
 use conclave_server::http::parse_head;
 use conclave_server::request_syntax::canonical_path;
 use conclave_server::service::sys::admission::JoinRequest;
 use conclave_server::service::sys::handshake::{self, Challenge, Signed};
 use conclave_server::service::{Call, forwarded_call, route, to_wire};
-use conclave_proto::duration;
-use conclave_proto::path::{PATH_BYTES_MAX, PATH_SEGMENTS_MAX, SecretPath, decode_percent};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use serde_json::Value;
 

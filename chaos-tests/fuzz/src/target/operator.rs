@@ -5,11 +5,11 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_system::seal::shamir::check_split;
-use conclave_system::seal::{self, SealConfig, StaticKey};
 use conclave_kernel::Context;
 use conclave_keys::pgp::Recipient;
 use conclave_server::service::sys::{init, keys};
+use conclave_system::seal::shamir::check_split;
+use conclave_system::seal::{self, SealConfig, StaticKey};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value};

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use conclave_kernel::Reply;
+use conclave_proto::peer;
+use conclave_proto::wire::IDEMPOTENCY_KEY_BYTES_MAX;
 use conclave_server::envelope::{self, Shape};
 use conclave_server::raft::promotion::shared_index;
 use conclave_server::raft::roster::epoch;
 use conclave_server::raft::transport::wire;
 use conclave_server::request_syntax::is_request_id;
 use conclave_server::service::{forwarded_call, to_wire};
-use conclave_proto::peer;
-use conclave_proto::wire::IDEMPOTENCY_KEY_BYTES_MAX;
 use conclave_storage::convert;
 use prost::Message;
 use serde_json::Value;

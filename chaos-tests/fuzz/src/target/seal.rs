@@ -5,13 +5,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
 use conclave_access::token::{self as tokens, TokenCaches};
+use conclave_kernel::crypto::{Keyring, Kind, RootKey};
+use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
 use conclave_system::seal::join_token::JoinToken;
 use conclave_system::seal::{
     self, Initialized, Parameters, Progress, SealConfig, Share, StaticKey, UnsealProgress,
 };
-use conclave_kernel::crypto::{Keyring, Kind, RootKey};
-use conclave_kernel::{Context, Error};
-use conclave_proto::log::Txn;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 

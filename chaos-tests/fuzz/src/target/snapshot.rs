@@ -4,9 +4,9 @@ use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use conclave_server::backup::{self, FormatError, Meta, read_record, write_record};
 use conclave_proto::peer::snapshot_part::Part;
 use conclave_proto::peer::{FileChunk, SnapshotHeader, SnapshotPart};
+use conclave_server::backup::{self, FormatError, Meta, read_record, write_record};
 use conclave_storage::snapshot::SnapshotStore;
 use conclave_storage::snapshot_writer::SNAPSHOT_CHUNK_BYTES_MAX;
 use conclave_storage::{SnapshotInbox, StorageError};

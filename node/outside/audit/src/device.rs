@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use conclave_system::audit::{Chain, Head, LogHead, members};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::ResolvedPath;
+use conclave_system::audit::{Chain, Head, LogHead, members};
 use metrics::gauge;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use conclave_system::audit::{Head, newest};
 use conclave_runtime::clock::wall_clock_ns;
+use conclave_system::audit::{Head, newest};
 use jiff::Timestamp;
 use rustix::fs::{Access, Advice, OFlags, fadvise};
 

@@ -37,11 +37,11 @@ use std::sync::{Arc, Weak};
 use crate::settings::options;
 pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use arc_swap::ArcSwapOption;
+use conclave_kernel::{Barrier, Operation, ResolvedPath};
+use conclave_runtime::clock::wall_clock_ns;
 use conclave_system::audit::{
     AuditedHeaders, AuditedRequest, DeviceTable, Enabled, LogHead, Salt, operation_name,
 };
-use conclave_kernel::{Barrier, Operation, ResolvedPath};
-use conclave_runtime::clock::wall_clock_ns;
 use device::Device;
 pub use device::LimitedLog;
 pub use file::writable_folder;

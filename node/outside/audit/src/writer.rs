@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use conclave_system::audit::{Chain, Head, Retention};
 use conclave_runtime::clock::wall_clock_ns;
 use conclave_runtime::yielding::yield_now;
+use conclave_system::audit::{Chain, Head, Retention};
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;

@@ -121,7 +121,7 @@ pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Val
             "{typed:?} has never logged in, and so has no entity and is in no group"
         )));
     }
-    let reply = Reply::of(&PersonEntity { id: entity.id, name: entity.name, created: !txn.is_empty() });
+    let reply = Reply::legacy(&PersonEntity { id: entity.id, name: entity.name, created: !txn.is_empty() });
     Ok(Plan { txn, reply })
 }
 

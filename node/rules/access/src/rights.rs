@@ -105,7 +105,7 @@ pub fn handle(
             let found = found.ok_or_else(|| Error::invalid("invalid accessor"))?;
             capabilities(ctx, &holder(ctx, paths, &found)?, question, paths)
         }
-        RightsRequest::ResultantAcl => Ok(Reply::of(&caller.acl().resultant()).into()),
+        RightsRequest::ResultantAcl => Ok(Reply::legacy(&caller.acl().resultant()).into()),
         RightsRequest::Explain => explain(ctx, caller, body, paths),
     }
 }
@@ -149,7 +149,7 @@ fn capabilities(
         }
         data.insert(path.clone(), owned(granted));
     }
-    Ok(Reply::of(&data).into())
+    Ok(Reply::legacy(&data).into())
 }
 
 /// Explains why a request would be allowed or denied: for the caller's token, or, for callers with
@@ -243,7 +243,7 @@ fn explain(
     explanation.path.clone_from(&api_path);
     note_approval(&mut explanation, operation, &resolved);
     note_former_name(&mut explanation, operation, &resolved, paths);
-    Ok(Reply::of(&explanation).into())
+    Ok(Reply::legacy(&explanation).into())
 }
 
 /// Adds a note to the explanation if the change needs approval. Only callers whom policies allow the change

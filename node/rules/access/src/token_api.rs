@@ -117,7 +117,7 @@ pub fn handle(
         }
         R::Accessors => {
             let keys = store::accessors(ctx.view, ctx.barrier, ctx.now_ms)?;
-            Ok(Reply::of(&Keys { keys }).into())
+            Ok(Reply::legacy(&Keys { keys }).into())
         }
         R::Tidy => tidy::plan_start(ctx),
         R::RoleList => role_api::list(ctx),

@@ -60,7 +60,7 @@ pub use context::Context;
 pub use crypto::Barrier;
 pub use error::Error;
 pub use mount::{Mount, MountTable, ResolvedPath};
-pub use plan::{Plan, PlanOutcome, Reply};
+pub use plan::{Plan, PlanOutcome, Planned, Reply};
 pub use query::Query;
 pub use stored::Stored;
 pub use view::View;

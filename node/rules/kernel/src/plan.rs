@@ -1,8 +1,11 @@
 //! The result of a decision: what to commit, and what to answer once that is applied.
 
+use std::marker::PhantomData;
+
 use conclave_proto::log::Txn;
 use conclave_proto::path_names::PathNames;
 use conclave_schema::Encode;
+use conclave_schema::response::{ReplyData, Schema, Undeclared};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -65,14 +68,23 @@ impl Requester<'_> {
 }
 
 /// The transaction to commit, and the answer once it is applied. An empty transaction is a read.
-pub struct Plan {
+///
+/// `T` is the type of the reply's `data`, as in [`Reply`].
+pub struct Plan<T = Undeclared> {
     pub txn: Txn,
-    pub reply: Reply,
+    pub reply: Reply<T>,
+}
+
+impl<T> Plan<T> {
+    /// See [`Reply::erase_type`].
+    pub fn erase_type(self) -> Plan {
+        Plan { txn: self.txn, reply: self.reply.erase_type() }
+    }
 }
 
 /// The result of a decision of an engine or of a login method.
-pub enum PlanOutcome {
-    Ready(Plan),
+pub enum PlanOutcome<T = Undeclared> {
+    Ready(Plan<T>),
     /// The request is denied, and the transaction records the attempt.
     Denied(Txn, Error),
     /// The decision needs the result of an effect. The transaction, which may be empty, records the intent: it is committed first.
@@ -80,7 +92,16 @@ pub enum PlanOutcome {
     Blocked(Txn, Effect),
 }
 
-impl PlanOutcome {
+impl<T> PlanOutcome<T> {
+    /// See [`Reply::erase_type`].
+    pub fn erase_type(self) -> PlanOutcome {
+        match self {
+            Self::Ready(plan) => PlanOutcome::Ready(plan.erase_type()),
+            Self::Denied(txn, error) => PlanOutcome::Denied(txn, error),
+            Self::Blocked(intent, effect) => PlanOutcome::Blocked(intent, effect),
+        }
+    }
+
     /// Requests an effect for which no intent has to be committed first.
     pub fn needs(effect: impl Into<Effect>) -> Self {
         Self::Blocked(Txn::default(), effect.into())
@@ -95,7 +116,7 @@ impl PlanOutcome {
     ///
     /// # Errors
     /// [`Error`]: the request is denied, and nothing is recorded.
-    pub fn of(planned: Result<Plan, Halt>) -> Result<Self, Error> {
+    pub fn of(planned: Result<Plan<T>, Halt>) -> Result<Self, Error> {
         match planned {
             Ok(plan) => Ok(Self::Ready(plan)),
             Err(Halt::Refused(error)) => Err(error),
@@ -104,9 +125,42 @@ impl PlanOutcome {
     }
 }
 
-impl From<Plan> for PlanOutcome {
-    fn from(plan: Plan) -> Self {
+impl<T> From<Plan<T>> for PlanOutcome<T> {
+    fn from(plan: Plan<T>) -> Self {
         Self::Ready(plan)
+    }
+}
+
+/// What a handler can return: a [`Reply`], a [`Plan`] or a [`PlanOutcome`]. A row of a table takes its
+/// description of the response from this type.
+pub trait Planned {
+    /// The description of the reply's `data`.
+    const RESPONSE: Option<&'static Schema>;
+
+    fn into_outcome(self) -> PlanOutcome;
+}
+
+impl<T: ReplyData> Planned for Reply<T> {
+    const RESPONSE: Option<&'static Schema> = T::DECLARED;
+
+    fn into_outcome(self) -> PlanOutcome {
+        PlanOutcome::Ready(self.erase_type().into())
+    }
+}
+
+impl<T: ReplyData> Planned for Plan<T> {
+    const RESPONSE: Option<&'static Schema> = T::DECLARED;
+
+    fn into_outcome(self) -> PlanOutcome {
+        PlanOutcome::Ready(self.erase_type())
+    }
+}
+
+impl<T: ReplyData> Planned for PlanOutcome<T> {
+    const RESPONSE: Option<&'static Schema> = T::DECLARED;
+
+    fn into_outcome(self) -> PlanOutcome {
+        self.erase_type()
     }
 }
 
@@ -138,7 +192,10 @@ pub struct RawBody {
 }
 
 /// A reply that is independent of the wire API: each API encodes it for its clients.
-pub struct Reply {
+///
+/// `T` is the type that `data` was made from, so that a handler's signature declares its response. A type that
+/// borrows is named with the lifetime `'static`.
+pub struct Reply<T = Undeclared> {
     pub status: u16,
     /// A body that is sent instead of all JSON fields. It is neither wiped from memory nor hashed in audit
     /// records, so it must contain only public data.
@@ -164,9 +221,24 @@ pub struct Reply {
     /// Whether this plan does only a part of the request. Once the part is committed, the request is decided
     /// again if time remains. Otherwise this reply is sent.
     pub has_more_steps: bool,
+    /// `T` is an argument here, so that a reply made from borrowed data counts as one of the `'static` type.
+    pub data_type: PhantomData<fn(T)>,
 }
 
 impl Reply {
+    pub fn legacy(data: &dyn Encode) -> Self {
+        Self { data: Some(Zeroizing::new(data.view().to_bytes())), ..Self::empty(200) }
+    }
+
+    /// Returns a 200 reply whose data has no declared type, such as users' own data or the formats of other
+    /// APIs.
+    pub fn json(data: &impl serde::Serialize) -> Self {
+        let text = serde_json::to_vec(data).expect("replies are built from maps with string keys");
+        Self { data: Some(Zeroizing::new(text)), ..Self::empty(200) }
+    }
+}
+
+impl<T> Reply<T> {
     pub fn no_content() -> Self {
         Self::empty(204)
     }
@@ -186,19 +258,35 @@ impl Reply {
             access_ttl_ms: None,
             renamed_paths: Vec::new(),
             has_more_steps: false,
+            data_type: PhantomData,
         }
     }
 
-    /// Returns a 200 reply with `data`. The endpoint's row must declare the type of `data` with `returns`.
-    pub fn of(data: &dyn Encode) -> Self {
+    /// Returns a 200 reply with `data`.
+    pub fn of(data: &T) -> Self
+    where
+        T: Encode,
+    {
         Self { data: Some(Zeroizing::new(data.view().to_bytes())), ..Self::empty(200) }
     }
 
-    /// Returns a 200 reply whose data has no declared type, such as users' own data or the formats of other
-    /// APIs.
-    pub fn json(data: &impl serde::Serialize) -> Self {
-        let text = serde_json::to_vec(data).expect("replies are built from maps with string keys");
-        Self { data: Some(Zeroizing::new(text)), ..Self::empty(200) }
+    /// Forgets the type of `data`, for the pipeline, which handles the replies of all endpoints alike.
+    pub fn erase_type(self) -> Reply {
+        Reply {
+            status: self.status,
+            raw: self.raw,
+            headers: self.headers,
+            data: self.data,
+            auth: self.auth,
+            granted: self.granted,
+            wrap_info: self.wrap_info,
+            warnings: self.warnings,
+            lease: self.lease,
+            access_ttl_ms: self.access_ttl_ms,
+            renamed_paths: self.renamed_paths,
+            has_more_steps: self.has_more_steps,
+            data_type: PhantomData,
+        }
     }
 
     pub fn raw(content_type: &str, bytes: Vec<u8>) -> Self {
@@ -229,8 +317,8 @@ impl Reply {
     }
 }
 
-impl From<Reply> for Plan {
-    fn from(reply: Reply) -> Self {
+impl<T> From<Reply<T>> for Plan<T> {
+    fn from(reply: Reply<T>) -> Self {
         Self { txn: Txn::default(), reply }
     }
 }

@@ -102,7 +102,7 @@ fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Resul
     ctx.rng.fill_bytes(&mut bytes);
     let warnings = if source == "seal" { vec![NO_SEAL_ENTROPY.to_owned()] } else { Vec::new() };
     let response = RandomResponse { random_bytes: format.encode(&bytes) };
-    Ok(Reply { warnings, ..Reply::of(&response) }.into())
+    Ok(Reply { warnings, ..Reply::legacy(&response) }.into())
 }
 
 /// Handles `hash` and `hash/ALGORITHM`, which hash the body's base64 `input`.
@@ -120,7 +120,7 @@ fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
             "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3",
         )
     })?;
-    Ok(Reply::of(&HashResponse { sum: format.encode(&hash.digest(&input)) }).into())
+    Ok(Reply::legacy(&HashResponse { sum: format.encode(&hash.digest(&input)) }).into())
 }
 
 /// Describes where a text stops being valid base64, without repeating the text.

@@ -77,7 +77,7 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
         show: fn(&Self) -> S,
     ) -> Result<Plan, Error> {
         let found = named::load::<Self>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-        Ok(Reply::of(&show(&found.value)).into())
+        Ok(Reply::legacy(&show(&found.value)).into())
     }
 
     pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -87,7 +87,7 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
             Ok(())
         })?;
         names.sort_unstable();
-        Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
+        Ok(Reply::legacy(&Keys { keys: paging::page(names, request.query)? }).into())
     }
 
     /// Returns the object for a mapping's record.

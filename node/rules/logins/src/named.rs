@@ -136,7 +136,7 @@ pub(crate) fn list<T: Named>(
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
     let names = stored::names_below(ctx.view, ctx.barrier, &prefix::<T>(ctx, mount.uuid()), ctx.now_ms)?;
-    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
+    Ok(Reply::legacy(&Keys { keys: paging::page(names, request.query)? }).into())
 }
 
 /// Calls `visit` with the name and the record of each user or role of a mount.

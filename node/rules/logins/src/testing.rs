@@ -4,8 +4,8 @@ use std::ops::{Deref, DerefMut};
 
 use conclave_access::identity::{self, Alias};
 use conclave_access::token::TokenEntry;
-use conclave_system::testing::logins;
 use conclave_kernel::{Context, Error};
+use conclave_system::testing::logins;
 
 pub struct World(logins::World);
 

@@ -123,7 +123,7 @@ pub fn handle(ctx: &mut Context<'_>, request: CorsRequest, body: &Map<String, Va
     match request {
         CorsRequest::Read => {
             let cors = Cors::load(ctx.view, ctx.barrier)?;
-            return Ok(Reply::of(&CorsResponse { enabled: cors.is_some(), cors }).into());
+            return Ok(Reply::legacy(&CorsResponse { enabled: cors.is_some(), cors }).into());
         }
         CorsRequest::Write => stored::put(ctx, &mut txn, &key, PATH, &Cors::from_request(body)?, 0)?,
         CorsRequest::Delete => txn.delete(key),

@@ -229,7 +229,7 @@ impl<'a> Journal<'a> {
     }
 
     pub fn read(self, ctx: &Context<'_>) -> Result<Plan, Error> {
-        Ok(Reply::of(&self.head(ctx)?.ok_or(Error::NotFound)?.value).into())
+        Ok(Reply::legacy(&self.head(ctx)?.ok_or(Error::NotFound)?.value).into())
     }
 
     /// Ends the newest run, and begins the next.
@@ -239,7 +239,7 @@ impl<'a> Journal<'a> {
         let head = JournalHead { run: run + 1, state: request.state.cloned().unwrap_or_default() };
         let key = self.head_key(ctx);
         stored::put(ctx, &mut txn, &key, self.0, &head, 0)?;
-        Ok(Plan { txn, reply: Reply::of(&head) })
+        Ok(Plan { txn, reply: Reply::legacy(&head) })
     }
 
     /// Deletes a part of the journal. The source is listed until the last part is gone.
@@ -248,7 +248,7 @@ impl<'a> Journal<'a> {
         let prefix = ctx.barrier.key(Kind::ImportJournal, [self.0]);
         let removals = ctx.barrier.key(Kind::ImportJournal, [REMOVED, self.0]);
         let is_done = delete_below(ctx.view, &mut txn, [prefix, removals, self.head_key(ctx)], DELETES_MAX)?;
-        Ok(Plan { txn, reply: Reply::of(&JournalDeletion { done: is_done }) })
+        Ok(Plan { txn, reply: Reply::legacy(&JournalDeletion { done: is_done }) })
     }
 
     /// Writes the entries of `items`, and deletes those that have no note.
@@ -305,7 +305,7 @@ impl<'a> Journal<'a> {
             })?;
         }
 
-        Ok(Reply::of(&JournalPage { items: found, next: next.map(hex::encode) }).into())
+        Ok(Reply::legacy(&JournalPage { items: found, next: next.map(hex::encode) }).into())
     }
 }
 
@@ -315,7 +315,7 @@ pub fn sources(ctx: &Context<'_>) -> Result<Plan, Error> {
     if names.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::of(&Keys { keys: names }).into())
+    Ok(Reply::legacy(&Keys { keys: names }).into())
 }
 
 fn items<'a>(body: &'a Fields, name: &str) -> Result<Vec<&'a Fields>, Invalid> {
@@ -372,7 +372,7 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
         }
     }
 
-    let reply = Reply::of(&BatchResponse { results });
+    let reply = Reply::legacy(&BatchResponse { results });
     if request.dry_run {
         return Ok(reply.into());
     }

@@ -93,7 +93,7 @@ pub fn handle(
         request: opened,
     };
 
-    let mut reply = Reply { warnings, ..Reply::of(&result) };
+    let mut reply = Reply { warnings, ..Reply::legacy(&result) };
     reply.warnings.extend(proposal.warnings().chain(effects.warnings));
     // The rows of a pending request already contain these warnings, for its approvers.
     if !asked.from.is_empty() && outcome != "proposed" {

@@ -6,8 +6,6 @@ use conclave_access::mfa;
 use conclave_access::policy::{Right, authorize};
 use conclave_access::review::preview::{Preview, append_step};
 use conclave_api::identity::GroupRequest;
-use conclave_system::mount;
-use conclave_system::undo::{Realm, Tracker, VersionCause, on_view};
 use conclave_kernel::backend::{RecordTypes, endpoint};
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::plan::Requester;
@@ -17,6 +15,8 @@ use conclave_kernel::{
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
 use conclave_schema::Response;
+use conclave_system::mount;
+use conclave_system::undo::{Realm, Tracker, VersionCause, on_view};
 use serde_json::{Map, Value};
 
 use crate::actor::Actor;

@@ -74,7 +74,11 @@ pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>
     }
     project::put(ctx, &mut draft, &project)?;
     inherit(ctx, actor, &mut draft, &project, name, &parent.name)?;
-    Ok(draft.finish(Reply::of(&api::show_environment(actor.mounts, &project, project.environment(name)?))))
+    Ok(draft.finish(Reply::legacy(&api::show_environment(
+        actor.mounts,
+        &project,
+        project.environment(name)?,
+    ))))
 }
 
 /// Loads the project and begins a draft, if the caller may manage the previews of any environment. The

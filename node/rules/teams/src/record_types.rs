@@ -1,9 +1,9 @@
 //! All record types of a server.
 
-use conclave_system::record_types::COMMON as OF_CORE;
 use conclave_kernel::backend::{Engines, RecordType, RecordTypes};
 use conclave_kernel::crypto::{Backup, Kind, Owner};
 use conclave_logins::METHODS;
+use conclave_system::record_types::COMMON as OF_CORE;
 
 use crate::{grant, project};
 

@@ -11,7 +11,6 @@ use conclave_access::review::Review;
 use conclave_access::review::moved::{self as access, MovedRequest};
 use conclave_access::review::preview::Preview;
 use conclave_api::teams::{ReleaseNameRequest, RenameRequest};
-use conclave_system::undo::on_view;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
 use conclave_kernel::mount::{SECRET_ROUTES, is_at_or_below};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
@@ -19,6 +18,7 @@ use conclave_kv::folder::Folder;
 use conclave_kv::statements::Lookup;
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
+use conclave_system::undo::on_view;
 use serde_json::{Map, Value};
 
 use crate::actor::Actor;
@@ -70,7 +70,7 @@ pub fn rename(
     move_contents(ctx, &mut draft, &mounts, &project, &new)?;
 
     let shown = api::summary(ctx, &Actor { mounts: &mounts, ..*actor }, &project)?;
-    let mut plan = draft.finish(Reply::of(&shown));
+    let mut plan = draft.finish(Reply::legacy(&shown));
     if old != new {
         let differences = compare_access(ctx, actor, &plan.txn, mount, [&old, &new])?;
         plan.reply.warnings.extend(admit(actor, &asked, &differences)?);
@@ -282,7 +282,7 @@ pub fn release_name(
     }
 
     project::put(ctx, &mut draft, &project)?;
-    Ok(draft.finish(Reply::of(&api::summary(ctx, actor, &project)?)))
+    Ok(draft.finish(Reply::legacy(&api::summary(ctx, actor, &project)?)))
 }
 
 /// Refuses to release a former folder that a secret still refers to.

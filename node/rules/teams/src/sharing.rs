@@ -105,7 +105,7 @@ fn plan(
     } else {
         reply = Reply {
             warnings: opened.warnings,
-            ..Reply::of(&ProposedShare { outcome: "proposed".to_owned(), id })
+            ..Reply::legacy(&ProposedShare { outcome: "proposed".to_owned(), id })
         };
     }
     Ok(Plan { txn, reply })

@@ -2,10 +2,10 @@
 
 use conclave_access::policy::Right;
 use conclave_access::token::plan_root_token;
-use conclave_system::testing::logins::World;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::{Context, Error, Operation, Plan, Reply};
 use conclave_logins::METHODS;
+use conclave_system::testing::logins::World;
 use serde_json::{Value, json};
 
 use crate::actor::Actor;

@@ -14,8 +14,6 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use conclave_system::seal::slot::STATIC;
-use conclave_system::seal::{NewSlot, SealConfig, Slot, StaticKey};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{
     ClusterId, KEY_BYTES, NONCE_BYTES, RootKey, cipher, decrypt_in_place, derive_key, encrypt_in_place,
@@ -24,6 +22,8 @@ use conclave_kernel::crypto::{
 use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kms::{Kms, Wrapped};
 use conclave_proto::secret::Secret;
+use conclave_system::seal::slot::STATIC;
+use conclave_system::seal::{NewSlot, SealConfig, Slot, StaticKey};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use zeroize::Zeroizing;

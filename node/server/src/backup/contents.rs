@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::LazyLock;
 
-use conclave_system::seal::SealConfig;
 use conclave_kernel::Barrier;
 use conclave_kernel::crypto::{Backup, Keyring, Kind, Recipient};
+use conclave_system::seal::SealConfig;
 
 use super::file::{self, FormatError, Meta, Signed};
 use super::slot::Slot;

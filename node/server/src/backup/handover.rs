@@ -7,11 +7,11 @@
 //! the backup's root key encrypts them with the new keys. Until that is committed, no node counts as
 //! unsealed, and this cluster's own key shares undo the restore.
 
-use conclave_system::seal::{self, SealConfig};
 use conclave_kernel::crypto::{Backup, Kind, Recipient, RootKey, plain_key};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
+use conclave_system::seal::{self, SealConfig};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 

@@ -5,9 +5,9 @@ use std::io::BufReader;
 use std::path::Path;
 
 use conclave_api::cluster::offline::{BackupSeal, BackupSealConfig, VerifiedBackup};
-use conclave_system::seal::{SealConfig, Slot};
 use conclave_kernel::time::time_text;
 use conclave_schema::Encode as _;
+use conclave_system::seal::{SealConfig, Slot};
 use serde_json::Value;
 
 use super::contents::{Contents, verify};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use conclave_cloud::aws::{Chain, Credentials, Options};
 use conclave_cloud::http::{self, Answer, Backoff, Client, DOCUMENT_BYTES_MAX, Method, Settings};
 use conclave_cloud::{ErrorKind, Variables};
-use conclave_system::backup_schedule::S3;
 use conclave_proto::aws_signature::{self, encode};
+use conclave_system::backup_schedule::S3;
 use tokio::runtime::Handle;
 use url::Url;
 

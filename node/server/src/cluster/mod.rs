@@ -25,9 +25,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::backup_schedule::Schedule;
-use conclave_system::restore::Recovery;
-use conclave_system::seal::{self, SealConfig};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::{Barrier, Context, View};
@@ -36,6 +33,9 @@ use conclave_proto::peer::{ProposeRequest, Reason, StateHash, StatusResponse};
 use conclave_proto::txn::Outcome;
 use conclave_storage::types::{Node as Address, RaftMetrics};
 use conclave_storage::{LogReader, Opened, StateReader, StateView, StorageError};
+use conclave_system::backup_schedule::Schedule;
+use conclave_system::restore::Recovery;
+use conclave_system::seal::{self, SealConfig};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 

@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use conclave_system::restore::{Lineage, Merger, Mode};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::restore::kept_state_key;
 use conclave_kernel::{Error, View, format};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
+use conclave_system::restore::{Lineage, Merger, Mode};
 use tokio::time::Instant;
 
 use super::Cluster;

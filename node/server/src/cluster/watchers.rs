@@ -9,11 +9,11 @@
 
 use std::sync::{Arc, Weak};
 
-use conclave_system::event::{self, Event};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::event::TypePattern;
 use conclave_runtime::yielding::yield_now;
 use conclave_storage::{Change, Position};
+use conclave_system::event::{self, Event};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 

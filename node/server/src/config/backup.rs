@@ -2,8 +2,8 @@
 
 use std::convert::Infallible;
 
-use conclave_system::backup_schedule::Schedule;
 use conclave_kernel::Error;
+use conclave_system::backup_schedule::Schedule;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -93,8 +93,8 @@ impl BackupSettings {
 
 #[cfg(test)]
 mod tests {
-    use conclave_system::backup_schedule::{Destination, FIELDS};
     use conclave_schema::field::Fields;
+    use conclave_system::backup_schedule::{Destination, FIELDS};
 
     use super::*;
 

@@ -22,11 +22,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use conclave_system::backup_schedule::Schedule;
 use conclave_kernel::mount::MountDefaults;
 use conclave_proto::secret::Secret;
 use conclave_storage::CacheBudget;
 use conclave_storage::types::Suffrage;
+use conclave_system::backup_schedule::Schedule;
 
 pub use self::block::{Block, ConfigError};
 use self::declared::Declared;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use conclave_system::seal::slot::{SLOTS_MAX, STATIC, is_name};
 use conclave_kms::{KINDS, Kms, SettingError};
 use conclave_proto::secret::Secret;
+use conclave_system::seal::slot::{SLOTS_MAX, STATIC, is_name};
 use conclave_vault_storage::Unwrap;
 
 use super::block::{Block, ConfigError};

@@ -18,8 +18,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use conclave_access::token::Identified;
-use conclave_system::alert::Client;
 use conclave_faults::{Bug, planted};
+use conclave_system::alert::Client;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

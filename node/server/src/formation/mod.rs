@@ -12,8 +12,8 @@ pub mod vote;
 
 use std::sync::{Arc, OnceLock};
 
-use conclave_system::seal::config::share_lock::Opening;
 use conclave_storage::types::Suffrage;
+use conclave_system::seal::config::share_lock::Opening;
 use parking_lot::Mutex;
 
 use self::proof::Prover;

@@ -1,8 +1,8 @@
 //! Gauges of scheduled backups. The values come from the replicated state, so they are the same at every node
 //! and survive restarts, and the age keeps growing while no backup succeeds.
 
-use conclave_system::backup_schedule::{Schedules, status};
 use conclave_kernel::Error;
+use conclave_system::backup_schedule::{Schedules, status};
 use metrics::{counter, gauge};
 
 use crate::cluster::Cluster;

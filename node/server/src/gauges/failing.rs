@@ -2,11 +2,11 @@
 //! them, because they read many records.
 
 use crate::registry::ENGINES;
-use conclave_system::hold::Backlog;
-use conclave_system::lease;
 use conclave_kernel::failing::{Work, overview};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::{Error, due};
+use conclave_system::hold::Backlog;
+use conclave_system::lease;
 use metrics::gauge;
 
 use crate::cluster::Cluster;

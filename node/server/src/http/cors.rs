@@ -1,7 +1,7 @@
 //! Cross-origin requests of browsers: preflights, and the headers that let a page read an answer.
 
-use conclave_system::cors::Cors;
 use conclave_kernel::Error;
+use conclave_system::cors::Cors;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_MAX_AGE, HOST, HeaderMap, HeaderValue, ORIGIN, VARY,

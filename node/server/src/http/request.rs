@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_system::audit;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::cloud_apis::Api;
 use conclave_kernel::{Operation, Query};
 use conclave_proto::secret::Secret;
 use conclave_proto::wire;
+use conclave_system::audit;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use hyper::http::uri::PathAndQuery;

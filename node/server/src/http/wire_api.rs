@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_system::audit;
-use conclave_system::cloud_api::access_key::AccessKey;
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Operation, Query, Reply};
 use conclave_proto::wire::{HEADER_ACCESS_TTL, HEADER_CONSISTENCY, HEADER_MAX_STALE};
+use conclave_system::audit;
+use conclave_system::cloud_api::access_key::AccessKey;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Request, Response};

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use conclave_system::quota::{Quotas, record_key};
 use conclave_kernel::{Error, ResolvedPath};
+use conclave_system::quota::{Quotas, record_key};
 
 use self::counter::Counter;
 use crate::cluster::Cluster;

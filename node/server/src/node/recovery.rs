@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use conclave_system::doctor::shown;
 use conclave_proto::peer::{DataSummary, Epoch, Recovery};
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::recover::{make_sole_voter, newest_membership};
 use conclave_storage::{Opened, marker};
+use conclave_system::doctor::shown;
 use futures::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;

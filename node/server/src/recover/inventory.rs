@@ -4,11 +4,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use conclave_api::cluster::offline::{DataExtent, DataInventory, DataSet, RecoveryAdvice};
-use conclave_system::doctor::{Finding, described, quoted, shown};
 use conclave_proto::peer::DataSummary;
 use conclave_schema::Encode as _;
 use conclave_storage::recover::OfflineStore;
 use conclave_storage::{DirectoryLock, StorageError};
+use conclave_system::doctor::{Finding, described, quoted, shown};
 use serde_json::Value;
 
 use crate::certificates::{Identity, IdentityStore, PeerIdentity};

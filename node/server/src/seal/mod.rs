@@ -13,8 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::{ArcSwapOption, Guard};
 use conclave_access::review::lock_out::LastSearch;
 use conclave_access::token::TokenCaches;
-use conclave_system::cloud_api::signature::SigningKeys;
-use conclave_system::seal::{self, Progress, SealConfig, StaticKey, UnsealProgress};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{Kind, RootKey, plain_key};
@@ -23,6 +21,8 @@ use conclave_kernel::{Barrier, Error, MountTable, View};
 use conclave_proto::log::Txn;
 use conclave_runtime::per_cpu::PerCpu;
 use conclave_storage::{CacheBudget, durable, marker};
+use conclave_system::cloud_api::signature::SigningKeys;
+use conclave_system::seal::{self, Progress, SealConfig, StaticKey, UnsealProgress};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

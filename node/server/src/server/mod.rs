@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use clap::Parser as _;
 use conclave_cli::service_manager::{self, State};
-use conclave_system::seal::join_token::JoinToken;
 use conclave_faults::{failpoint, planted};
+use conclave_system::seal::join_token::JoinToken;
 use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;

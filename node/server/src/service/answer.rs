@@ -139,7 +139,7 @@ impl Answer {
     }
 
     pub fn data(data: &dyn Encode, shape: Shape) -> Self {
-        Self::of(Reply::of(data), shape, None)
+        Self::of(Reply::legacy(data), shape, None)
     }
 
     pub fn failure(failure: &Failure) -> Self {

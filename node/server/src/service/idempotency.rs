@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use conclave_system::cloud_api::signature::SKEW_MS_MAX;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{Kind, NONCE_BYTES, TAG_BYTES, cipher, decrypt_in_place, encrypt_in_place};
 use conclave_kernel::plan::RawBody;
 use conclave_kernel::{Context, Error, Plan, Reply, format};
+use conclave_system::cloud_api::signature::SKEW_MS_MAX;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;

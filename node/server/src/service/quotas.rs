@@ -1,8 +1,8 @@
 //! The data that quotas need about a request and the mounts.
 
 use conclave_access::token::Method;
-use conclave_system::quota::api::QuotaMount;
 use conclave_kernel::{Context, Error, MountTable};
+use conclave_system::quota::api::QuotaMount;
 
 use super::call::Call;
 use crate::cluster::Cluster;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::lease::revoke::{Irrevocable, Progress, is_progress_warning, progress};
-use conclave_system::lease::waits;
 use conclave_kernel::{Error, Reply};
 use conclave_runtime::blocking::run_blocking;
+use conclave_system::lease::revoke::{Irrevocable, Progress, is_progress_warning, progress};
+use conclave_system::lease::waits;
 use tokio::time::Instant;
 
 use super::Service;

@@ -8,10 +8,10 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::alert::{Client, Rule, Settings};
 use conclave_kernel::{MountTable, Operation};
 use conclave_proto::peer::{Act, Activity, ReportActivityRequest};
 use conclave_runtime::blocking::run_blocking;
+use conclave_system::alert::{Client, Rule, Settings};
 use prost::Message as _;
 use tokio::time::Instant;
 

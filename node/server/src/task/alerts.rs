@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::alert::outbox::Topic;
-use conclave_system::alert::{Alert, Detector, SINCE_FORMAT, Settings, queue};
-use conclave_system::audit::write_alert;
 use conclave_kernel::Context;
 use conclave_kernel::format::OUTBOX;
 use conclave_proto::peer::Activity;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::clock::wall_clock_ns;
+use conclave_system::alert::outbox::Topic;
+use conclave_system::alert::{Alert, Detector, SINCE_FORMAT, Settings, queue};
+use conclave_system::audit::write_alert;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

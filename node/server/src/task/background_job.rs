@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use conclave_access::{identity, mfa, token};
-use conclave_system::lease;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
+use conclave_system::lease;
 use tokio::time::Instant;
 
 use crate::backup::slot::RestoreMarker;

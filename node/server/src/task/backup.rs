@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::backup_schedule::status::{self, CLAIM_MS, Candidate, Outcome, Run};
-use conclave_system::backup_schedule::{CONFIGURED, Schedule, Schedules};
 use conclave_kernel::{Context, Error, hold};
 use conclave_proto::log::Txn;
 use conclave_proto::txn;
+use conclave_system::backup_schedule::status::{self, CLAIM_MS, Candidate, Outcome, Run};
+use conclave_system::backup_schedule::{CONFIGURED, Schedule, Schedules};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;

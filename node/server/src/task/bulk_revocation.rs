@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::lease::bulk::{self, Page};
 use conclave_drivers::ExternalExecutor;
 use conclave_kernel::due::{Entry, Item};
 use conclave_kernel::external_change::ExternalChange;
 use conclave_runtime::blocking::run_blocking;
+use conclave_system::lease::bulk::{self, Page};
 use futures::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

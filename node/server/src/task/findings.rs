@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::policy::Acl;
+use conclave_kernel::{Context, Error, MountTable};
+use conclave_proto::log::Txn;
+use conclave_runtime::blocking::run_blocking;
 use conclave_system::alert::Settings;
 use conclave_system::alert::outbox::Topic;
 use conclave_system::alert::outbox::findings::{self, Scope, identity};
 use conclave_system::doctor::{examine_work, failing_rotations};
-use conclave_kernel::{Context, Error, MountTable};
-use conclave_proto::log::Txn;
-use conclave_runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
 use super::activity::refresh;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::seal::{self, SEALS_RESERVED_AT_ONCE};
 use conclave_kernel::Error;
 use conclave_proto::log::Txn;
+use conclave_system::seal::{self, SEALS_RESERVED_AT_ONCE};
 
 use super::background_job::{BackgroundJob, commit, try_commit};
 use crate::cluster::Cluster;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::alert::Settings;
-use conclave_system::alert::outbox::{Blame, Message, Queue, REQUESTS_WEBHOOK, Receiver, Rejection, Topic};
 use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::Error;
 use conclave_kernel::external_call::ExternalRequest;
+use conclave_system::alert::Settings;
+use conclave_system::alert::outbox::{Blame, Message, Queue, REQUESTS_WEBHOOK, Receiver, Rejection, Topic};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::activity::refresh;

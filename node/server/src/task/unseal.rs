@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::seal;
 use conclave_kernel::crypto::RootKey;
+use conclave_system::seal;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;

@@ -3,7 +3,7 @@
 //! It stores a certificate in DER, serves it to all, and fetches a challenge from another server.
 
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_call::{ExternalRequest, Halt};
@@ -23,11 +23,11 @@ struct FetchRequest {
 const DER: &str = "application/pkix-cert";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("import", "Store a certificate.", &[on(Write, import)])
+    Endpoint::new("import", "Store a certificate.", &[legacy_on(Write, import)])
         .raw_body(DER)
         .headers(&["x-label"])
         .at_leader(),
-    Endpoint::new("ca", "Read the certificate.", &[on(Read, read)]).open().raw_answer(),
+    Endpoint::new("ca", "Read the certificate.", &[legacy_on(Read, read)]).open().raw_answer(),
     Endpoint::new(
         "challenge",
         "Fetch a challenge.",

@@ -127,7 +127,7 @@ impl Options {
     }
 }
 
-fn for_each_option(
+pub fn for_each_option(
     attributes: &[Attribute],
     mut take: impl FnMut(&str, &ParseNestedMeta<'_>) -> Result<()>,
 ) -> Result<()> {

@@ -1,6 +1,7 @@
 //! The derive macros of `conclave-schema`, which documents them.
 
 mod attributes;
+mod choice;
 mod request;
 mod response;
 
@@ -16,6 +17,11 @@ pub fn request(input: TokenStream) -> TokenStream {
 #[proc_macro_derive(Response, attributes(api))]
 pub fn response(input: TokenStream) -> TokenStream {
     derive(input, response::expand)
+}
+
+#[proc_macro_derive(Choice, attributes(api))]
+pub fn choice(input: TokenStream) -> TokenStream {
+    syn::parse(input).and_then(choice::expand).unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
 fn derive(input: TokenStream, expand: fn(&Declaration) -> proc_macro2::TokenStream) -> TokenStream {

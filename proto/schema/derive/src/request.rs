@@ -13,6 +13,7 @@ pub fn expand(declaration: &Declaration) -> TokenStream {
     let descriptions = descriptions(declaration, &fields);
     let parser = if declaration.is_settings { settings_parser(&fields) } else { parser(declaration) };
     let writer = declaration.is_for_clients.then(|| writer(&fields));
+    let payload = payload_traits(declaration);
 
     quote! {
         impl #generics #ident #generics {
@@ -20,7 +21,40 @@ pub fn expand(declaration: &Declaration) -> TokenStream {
             #parser
             #writer
         }
+
+        #payload
     }
+}
+
+/// Generates the implementations by which a handler's signature can name the struct.
+fn payload_traits(declaration: &Declaration) -> TokenStream {
+    let Declaration { ident, generics, .. } = declaration;
+    let body = generics.lifetimes().next().map_or_else(|| quote!('body), |lifetime| quote!(#lifetime));
+    let result = quote!(::core::result::Result<Self, ::conclave_schema::Invalid>);
+
+    let mut traits = quote! {
+        impl #generics ::conclave_schema::payload::FieldGroup for #ident #generics {
+            const FIELDS: &'static [::conclave_schema::field::Field] = Self::FIELDS;
+        }
+
+        impl<#body> ::conclave_schema::payload::Parse<#body> for #ident #generics {
+            #[inline]
+            fn parse_body(body: &#body ::conclave_schema::Object) -> #result {
+                Self::parse(body)
+            }
+        }
+    };
+    if declaration.is_settings {
+        traits.extend(quote! {
+            impl ::conclave_schema::payload::Settings for #ident {
+                #[inline]
+                fn update_from(self, body: &::conclave_schema::Object) -> #result {
+                    self.updated(body)
+                }
+            }
+        });
+    }
+    traits
 }
 
 /// Generates the value of `FIELDS`.

@@ -11,8 +11,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use conclave_api::system::SearchedNode;
-use conclave_system::audit::Retention;
 use conclave_runtime::clock::wall_clock_ns;
+use conclave_system::audit::Retention;
 use serde::{Deserialize, Serialize};
 
 use super::pauses::Pauses;

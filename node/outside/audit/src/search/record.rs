@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use conclave_access::token::live::ACCESS_KEY_PREFIX;
-use conclave_system::audit::{RETENTION, Salt, members};
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::backend::read_rights::TargetRead;
+use conclave_system::audit::{RETENTION, Salt, members};
 use memchr::memmem::Finder;
 use serde::Deserialize;
 use serde_json::Value;

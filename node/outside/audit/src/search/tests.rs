@@ -2,8 +2,8 @@ use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 
-use conclave_system::audit::{AuditedRequest, AuditedResponse, Chain, MountPoint, Salt};
 use conclave_schema::Encode as _;
+use conclave_system::audit::{AuditedRequest, AuditedResponse, Chain, MountPoint, Salt};
 use serde_json::{Value, json};
 
 use super::findings::Findings;

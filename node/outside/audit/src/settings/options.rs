@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use conclave_system::audit::Enabled;
 use conclave_proto::duration;
+use conclave_system::audit::Enabled;
 use reqwest::Url;
 
 use crate::settings::{

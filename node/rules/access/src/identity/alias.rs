@@ -182,13 +182,13 @@ pub fn add(entity: &mut Entity, alias: Alias) -> Result<(), Error> {
 }
 
 fn ids_reply(entity_id: &str, alias_id: &str) -> Reply {
-    Reply::of(&AliasIds { id: alias_id.to_owned(), canonical_id: entity_id.to_owned() })
+    Reply::legacy(&AliasIds { id: alias_id.to_owned(), canonical_id: entity_id.to_owned() })
 }
 
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Error> {
     let owner = store::entity_by_alias_id(ctx, id)?.ok_or(Error::NotFound)?.value;
     let alias = owner.aliases.iter().find(|alias| alias.id == id).ok_or(Error::NotFound)?;
-    Ok(Reply::of(&response::lone_alias(alias, &owner.id, mounts)).into())
+    Ok(Reply::legacy(&response::lone_alias(alias, &owner.id, mounts)).into())
 }
 
 /// Deletes an alias; it is no error if there is none. The entity stays.

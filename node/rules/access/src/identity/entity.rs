@@ -102,7 +102,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
 
     let warnings = fields::body_warnings(body, &[EntityRequest::FIELDS]);
     let data = CreatedEntity { id: after.id, name: after.name, aliases: None };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&data) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&data) } })
 }
 
 /// Builds a new entity, which is not stored yet. Without a given name it gets a random one.
@@ -113,7 +113,7 @@ pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>) -> Result<Entity, 
 
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
+    Ok(Reply::legacy(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
 }
 
 /// Builds the complete response about an entity; `None`: there is no such entity.
@@ -221,7 +221,8 @@ pub fn listed<T: Response>(
         return Err(Error::NotFound);
     }
     keys.sort_unstable();
-    let reply = if by_name { Reply::of(&Keys { keys }) } else { Reply::of(&KeysWithInfo { keys, key_info }) };
+    let reply =
+        if by_name { Reply::legacy(&Keys { keys }) } else { Reply::legacy(&KeysWithInfo { keys, key_info }) };
     Ok(reply.into())
 }
 

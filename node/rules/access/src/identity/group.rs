@@ -71,7 +71,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
     }
 
     let warnings = fields::body_warnings(body, &[GroupRequest::FIELDS]);
-    let reply = Reply::of(&IdAndName { id: after.id, name: after.name });
+    let reply = Reply::legacy(&IdAndName { id: after.id, name: after.name });
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
@@ -196,7 +196,7 @@ fn link(
 
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&describe(ctx, mounts, &found.value)?).into())
+    Ok(Reply::legacy(&describe(ctx, mounts, &found.value)?).into())
 }
 
 /// Builds the complete response about a group.

@@ -73,7 +73,7 @@ pub fn write(
     };
     alias.name = given;
     alias.mount_accessor = accessor;
-    let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: after.id.clone() });
+    let reply = Reply::legacy(&AliasIds { id: alias.id.clone(), canonical_id: after.id.clone() });
     after.alias = Some(alias);
     after.modify_index += 1;
 
@@ -116,7 +116,7 @@ fn owner(
 pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Error> {
     let owner = store::group_by_alias_id(ctx, id)?.ok_or(Error::NotFound)?.value;
     let alias = owner.alias.as_ref().ok_or(Error::NotFound)?;
-    Ok(Reply::of(&response::lone_alias(alias, &owner.id, mounts)).into())
+    Ok(Reply::legacy(&response::lone_alias(alias, &owner.id, mounts)).into())
 }
 
 /// Deletes an alias; it is no error if there is none. The group stays, with its members.

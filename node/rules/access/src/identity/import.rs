@@ -66,13 +66,13 @@ pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
 
     let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, None, &entity)?;
-    Ok(Plan { txn, reply: Reply::of(&IdAndName { id: entity.id, name: entity.name }) })
+    Ok(Plan { txn, reply: Reply::legacy(&IdAndName { id: entity.id, name: entity.name }) })
 }
 
 pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
     let (alias, owner_id) = given_alias(ctx, body)?;
     match Offboarded::load(ctx)?.lock_out(ctx, &owner_id, &alias)? {
-        Some(txn) => Ok(Plan { txn, reply: Reply::of(&LockedOutAlias { offboarded: true }) }),
+        Some(txn) => Ok(Plan { txn, reply: Reply::legacy(&LockedOutAlias { offboarded: true }) }),
         None => new_entity_alias(ctx, alias, &owner_id),
     }
 }
@@ -106,7 +106,7 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &s
         return Err(Error::invalid("the entity already has an alias at this mount: upgrade all nodes first"));
     }
 
-    let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
+    let reply = Reply::legacy(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
     let mut after = owner.value.clone();
     alias::add(&mut after, alias)?;
     store::put_entity(ctx, &mut txn, Some(&owner), &after)?;
@@ -138,7 +138,7 @@ pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
     member::plan_change(ctx, &mut txn, &group.id, &members.into_iter().collect())?;
     store::put_group(ctx, &mut txn, None, &group)?;
     store::begin_group_epoch(ctx, &mut txn)?;
-    Ok(Plan { txn, reply: Reply::of(&IdAndName { id: group.id, name: group.name }) })
+    Ok(Plan { txn, reply: Reply::legacy(&IdAndName { id: group.id, name: group.name }) })
 }
 
 pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
@@ -158,7 +158,7 @@ pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<P
         return Err(Error::invalid("the group already has an alias"));
     }
 
-    let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
+    let reply = Reply::legacy(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
     let modify_index = owner.value.modify_index + 1;
     let after = Group { alias: Some(alias), modify_index, updated_ms: ctx.now_ms, ..owner.value.clone() };
     let mut txn = Txn::default();

@@ -81,7 +81,7 @@ pub fn find_entity(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Va
         LookupKey::Alias { accessor, name } => store::entity_by_alias(ctx, &accessor, &name)?,
     };
     let described = found.map_or(Ok(None), |found| entity::describe(ctx, mounts, &found.value.id))?;
-    Ok(described.map_or_else(Reply::no_content, |described| Reply::of(&described)).into())
+    Ok(described.map_or_else(Reply::no_content, |described| Reply::legacy(&described)).into())
 }
 
 /// Handles `identity/lookup/group`.
@@ -96,5 +96,5 @@ pub fn find_group(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Val
         LookupKey::Alias { accessor, name } => store::group_by_alias(ctx, &accessor, &name)?,
     };
     let described = found.map(|found| group::describe(ctx, mounts, &found.value)).transpose()?;
-    Ok(described.map_or_else(Reply::no_content, |described| Reply::of(&described)).into())
+    Ok(described.map_or_else(Reply::no_content, |described| Reply::legacy(&described)).into())
 }

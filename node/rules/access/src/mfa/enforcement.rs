@@ -223,7 +223,7 @@ fn bounded(field: &str, given: &[String]) -> Result<Vec<String>, Error> {
 
 pub fn read(ctx: &Context<'_>, name: &str) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
-    Ok(Reply::of(&table.enforcements.get(name).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::legacy(&table.enforcements.get(name).ok_or(Error::NotFound)?.show()).into())
 }
 
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {

@@ -4,6 +4,7 @@ use conclave_api::identity::{MfaMethodName, TotpMethod, TotpMethodId, TotpMethod
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_keys::totp::{Algorithm, Scheme};
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use conclave_schema::Response;
 use conclave_schema::list::KeysWithInfo;
 use serde_json::{Map, Value};
@@ -90,7 +91,7 @@ impl Method {
 pub fn checked_scheme(request: &TotpScheme) -> Result<Scheme, Error> {
     let algorithm = match &request.algorithm {
         None => Algorithm::Sha1,
-        Some(name) => Algorithm::named(name).ok_or_else(|| Error::invalid("unrecognized algorithm"))?,
+        Some(name) => Algorithm::from_name(name).ok_or_else(|| Error::invalid("unrecognized algorithm"))?,
     };
     let digits = match request.digits.unwrap_or(6) {
         6 => 6,
@@ -146,7 +147,7 @@ pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>)
     let warnings = fields::body_warnings(body, &[TotpMethodRequest::FIELDS]);
     let reply = match id {
         Some(_) => Reply::no_content(),
-        None => Reply { warnings, ..Reply::of(&TotpMethodId { method_id }) },
+        None => Reply { warnings, ..Reply::legacy(&TotpMethodId { method_id }) },
     };
     Ok(Plan { txn, reply })
 }
@@ -183,7 +184,7 @@ pub fn import(ctx: &mut Context<'_>, id: &str, body: &Map<String, Value>) -> Res
 
 pub fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
-    Ok(Reply::of(&table.methods.get(id).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::legacy(&table.methods.get(id).ok_or(Error::NotFound)?.show()).into())
 }
 
 pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
@@ -197,7 +198,7 @@ pub fn listed<T: Response>(found: impl Iterator<Item = (String, T)>) -> Result<P
     if list.keys.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::of(&list).into())
+    Ok(Reply::legacy(&list).into())
 }
 
 /// Deletes a method that no enforcement uses, and queues the deletion of its secrets. It is no

@@ -100,7 +100,7 @@ pub fn generate(
 
     let mut bytes = Zeroizing::new(vec![0; method.key_bytes]);
     ctx.rng.fill_bytes(&mut bytes);
-    let reply = Reply::of(&show(method, entity, &bytes)?);
+    let reply = Reply::legacy(&show(method, entity, &bytes)?);
 
     let mut txn = Txn::default();
     table.require(&mut txn);

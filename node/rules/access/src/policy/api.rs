@@ -70,8 +70,8 @@ pub fn handle(
                 .filter(|policy| policy != name::RESPONSE_WRAPPING)
                 .collect();
             let reply = match form {
-                Form::Policies => Reply::of(&Keys { keys }),
-                Form::Policy => Reply::of(&LegacyPolicyList { policies: keys.clone(), keys }),
+                Form::Policies => Reply::legacy(&Keys { keys }),
+                Form::Policy => Reply::legacy(&LegacyPolicyList { policies: keys.clone(), keys }),
             };
             Ok(reply.into())
         }
@@ -117,8 +117,8 @@ pub fn show(form: Form, named: &str, stored: store::PolicyDetails) -> Reply {
         allow_wildcards_in_identity_templates: false,
     };
     match form {
-        Form::Policies => Reply::of(&AclPolicy { policy: stored.text, info }),
-        Form::Policy => Reply::of(&LegacyPolicy { rules: stored.text, info }),
+        Form::Policies => Reply::legacy(&AclPolicy { policy: stored.text, info }),
+        Form::Policy => Reply::legacy(&LegacyPolicy { rules: stored.text, info }),
     }
 }
 

@@ -55,11 +55,11 @@ pub fn handle(
     match request {
         PasswordRequest::List => match names(ctx)? {
             keys if keys.is_empty() => Err(Error::NotFound),
-            keys => Ok(Reply::of(&Keys { keys }).into()),
+            keys => Ok(Reply::legacy(&Keys { keys }).into()),
         },
         PasswordRequest::Read => {
             let stored = load(ctx.view, ctx.barrier, name::checked(named)?)?.ok_or(Error::NotFound)?;
-            Ok(Reply::of(&PasswordPolicyText { policy: stored.value.text }).into())
+            Ok(Reply::legacy(&PasswordPolicyText { policy: stored.value.text }).into())
         }
         PasswordRequest::Write => {
             let text = PasswordPolicyText::parse(body)?.policy;
@@ -83,7 +83,7 @@ pub fn handle(
                 return Err(Error::NotFound);
             }
             let password = generate(ctx, named)?;
-            Ok(Reply::of(&GeneratedPassword { password }).into())
+            Ok(Reply::legacy(&GeneratedPassword { password }).into())
         }
     }
 }

@@ -35,7 +35,7 @@ pub fn entities(ctx: &Context<'_>) -> Result<Reply, Error> {
         total += 1;
         Ok(())
     })?;
-    Ok(Reply::of(&Counters { counters: EntityCounters { entities: Count { total } } }))
+    Ok(Reply::legacy(&Counters { counters: EntityCounters { entities: Count { total } } }))
 }
 
 pub fn tokens(ctx: &Context<'_>) -> Result<Reply, Error> {
@@ -44,5 +44,5 @@ pub fn tokens(ctx: &Context<'_>) -> Result<Reply, Error> {
         total += 1;
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(Reply::of(&Counters { counters: TokenCounters { service_tokens: Count { total } } }))
+    Ok(Reply::legacy(&Counters { counters: TokenCounters { service_tokens: Count { total } } }))
 }

@@ -81,7 +81,7 @@ pub fn answer(
 
     let Rows { rows, total, next } = page.into_rows();
     let report = PolicyDryRun { principals: rows, page: PagePosition { total, next }, holders };
-    Ok(Reply { warnings, ..Reply::of(&report) })
+    Ok(Reply { warnings, ..Reply::legacy(&report) })
 }
 
 /// Returns the changes of rights at the paths of the policy's rules. A decision can change only where such a

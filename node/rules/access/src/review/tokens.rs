@@ -137,7 +137,7 @@ pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>)
     })?;
 
     let Rows { rows, total, next } = page.into_rows();
-    Ok(Reply::of(&MatchingTokens { tokens: rows, page: PagePosition { total, next } }))
+    Ok(Reply::legacy(&MatchingTokens { tokens: rows, page: PagePosition { total, next } }))
 }
 
 /// Revokes one batch of the selected tokens. Only the first response has the `total`. `next` is the value of
@@ -164,7 +164,7 @@ pub fn plan_revoke(
 
     let unknown_names = if total == Some(0) { unknown_names(ctx, review, &filter)? } else { Vec::new() };
     let revoked = tokens.len() as u64;
-    let reply = Reply::of(&RevokedTokens { total, revoked, unknown_names, next: next.map(hex::encode) });
+    let reply = Reply::legacy(&RevokedTokens { total, revoked, unknown_names, next: next.map(hex::encode) });
     Ok(Plan { txn, reply })
 }
 

@@ -66,7 +66,7 @@ pub fn answer(
 
     let Rows { rows, total, next } = page.into_rows();
     let report = PathAccess { principals: rows, page: PagePosition { total, next } };
-    Ok(Reply { warnings: hidden.into_iter().collect(), ..Reply::of(&report) })
+    Ok(Reply { warnings: hidden.into_iter().collect(), ..Reply::legacy(&report) })
 }
 
 /// Whether a rule of the policy may match one of the paths, whatever its templates stand for. Only a rule

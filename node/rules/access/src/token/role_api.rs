@@ -101,7 +101,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     if keys.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::of(&Keys { keys }).into())
+    Ok(Reply::legacy(&Keys { keys }).into())
 }
 
 /// Whether there is a role of this name, so that writing it is an update.
@@ -111,7 +111,7 @@ pub fn has_role(ctx: &Context<'_>, named: &str) -> Result<bool, Error> {
 
 pub fn read(ctx: &Context<'_>, named: &str) -> Result<Plan, Error> {
     let role = role::load(ctx.view, ctx.barrier, named)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::of(&show(&role)).into())
+    Ok(Reply::legacy(&show(&role)).into())
 }
 
 pub(super) fn show(role: &Role) -> TokenRoleResponse {

@@ -244,7 +244,7 @@ pub fn handle(
                 creation_time: time_text(wrapped.info.creation_ms),
                 creation_ttl: wrapped.info.creation_ttl_s,
             };
-            Ok(Reply::of(&lookup).into())
+            Ok(Reply::legacy(&lookup).into())
         }
     }
 }

@@ -256,7 +256,7 @@ fn hand_out(
 
     dynamic_user::answer(ctx, request, lease, secret, ends_ms, |terms| {
         let session_token = token.map(|token| Zeroizing::new(token.to_owned()));
-        Reply::of(&Credentials {
+        Reply::legacy(&Credentials {
             access_key: id.to_owned(),
             secret_key: Zeroizing::new(secret.to_owned()),
             security_token: session_token.clone().filter(|_| kind != IAM_USER && kind != SESSION_TOKEN),

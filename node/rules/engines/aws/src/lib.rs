@@ -23,7 +23,7 @@ use conclave_credentials::connection::RETIRED;
 use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
 use conclave_credentials::{connection, named};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{Handler, on, with_effects};
+use conclave_kernel::backend::endpoint::{Handler, legacy_on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::{PAGE, ignored};
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType, Schedule};
@@ -52,8 +52,8 @@ const ENDPOINTS: &[Endpoint] = &[
         "config/root",
         "Configure the access key with which credentials are made.",
         &[
-            on(Read, |ctx, mount, _| root::read(ctx, mount)).returns::<root::RootResponse>(),
-            on(Write, |ctx, mount, request| root::write(ctx, mount, request.body)),
+            legacy_on(Read, |ctx, mount, _| root::read(ctx, mount)).returns::<root::RootResponse>(),
+            legacy_on(Write, |ctx, mount, request| root::write(ctx, mount, request.body)),
         ],
     )
     .fields(&[root::RootRequest::FIELDS, &[ignored(root::UNSUPPORTED)]]),
@@ -68,25 +68,28 @@ const ENDPOINTS: &[Endpoint] = &[
         "config/lease",
         "Configure how long IAM users last.",
         &[
-            on(Read, |ctx, mount, _| lifetime::read(ctx, mount)).returns::<lifetime::LifetimeResponse>(),
-            on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
+            legacy_on(Read, |ctx, mount, _| lifetime::read(ctx, mount))
+                .returns::<lifetime::LifetimeResponse>(),
+            legacy_on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
         ],
     )
     .fields(&[lifetime::LifetimeRequest::FIELDS]),
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
+        &[legacy_on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: the kind of its credentials, and what they may do.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
+            legacy_on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
                 .returns::<role::Role>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
-            on(Delete, |ctx, mount, request| {
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, request.param("name"), request.body)
+            }),
+            legacy_on(Delete, |ctx, mount, request| {
                 Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
             }),
         ],

@@ -58,7 +58,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Lifetime>, Error>
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::of(&shown(&load(ctx, mount)?.ok_or(Error::NotFound)?)).into())
+    Ok(Reply::legacy(&shown(&load(ctx, mount)?.ok_or(Error::NotFound)?)).into())
 }
 
 fn shown(lifetime: &Lifetime) -> LifetimeResponse {

@@ -136,7 +136,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::of(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value).into())
+    Ok(Reply::legacy(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value).into())
 }
 
 /// Creates a role, or changes the fields that the request contains.

@@ -309,7 +309,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
         }
         None => "a rotation of the key is under way".to_owned(),
     });
-    Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::of(&shown) }.into())
+    Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::legacy(&shown) }.into())
 }
 
 /// Changes the settings that the request contains.

@@ -208,7 +208,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, step_of(rotation))));
         }
         (_, None) => {
-            let reply = Reply::of(&RotatedKey { access_key: found.value.key.id });
+            let reply = Reply::legacy(&RotatedKey { access_key: found.value.key.id });
             return Ok(
                 Plan { txn, reply: Reply { warnings: records::hold_warnings(ctx, mount)?, ..reply } }.into()
             );

@@ -1,11 +1,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::lease::secret;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::time::time_text;
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Value, json};
 
 const ROTATE: &str = "POST aws/config/rotate-root {}";

@@ -110,7 +110,9 @@ pub fn hand_out(
     let user = DynamicUser { username: new.username, secrets: new.given };
     let Secrets { password, rsa_private_key, private_key, .. } = &user.secrets;
     let secret = [password, rsa_private_key, private_key].into_iter().find_map(Option::as_ref);
-    answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| Reply::of(&user))
+    answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| {
+        Reply::legacy(&user)
+    })
 }
 
 /// Activates the lease and builds the response. If the lease has ended in the meantime, denies the request

@@ -14,7 +14,7 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub fn list(ctx: &Context<'_>, mount: &Mount, row: &RecordType, query: &Query) -> Result<Plan, Error> {
     let below = row.key(ctx.barrier, mount.uuid(), &[]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, ctx.now_ms)?;
-    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
+    Ok(Reply::legacy(&Keys { keys: paging::page(names, query)? }).into())
 }
 
 /// Deletes a record. Succeeds even if the record does not exist.

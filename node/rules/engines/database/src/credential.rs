@@ -362,9 +362,9 @@ fn number(given: &mut BTreeMap<String, String>, field: &str, allowed: &[u32]) ->
 #[cfg(test)]
 mod tests {
     use base64::Engine as _;
-    use conclave_system::testing::engines::{Answer, Harness};
     use conclave_kernel::external_change::{ChangeResult, ExternalChange};
     use conclave_kernel::plan::Requester;
+    use conclave_system::testing::engines::{Answer, Harness};
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
     use serde_json::{Value, json};
 

@@ -45,9 +45,9 @@ pub fn announced(
 
 #[cfg(test)]
 mod tests {
-    use conclave_system::testing::engines::Harness;
     use conclave_kernel::crypto::Kind;
     use conclave_kernel::event::Announcement;
+    use conclave_system::testing::engines::Harness;
 
     use super::static_role::tests::{send, settle, with_role};
 

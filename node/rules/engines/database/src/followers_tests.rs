@@ -1,8 +1,8 @@
 //! KV secrets that follow a static role.
 
 use crate::static_role::tests::{Fake, send, settle, with_role};
-use conclave_system::testing::engines::Harness;
 use conclave_kernel::failing::Work;
+use conclave_system::testing::engines::Harness;
 use serde_json::{Value, json};
 
 const FOLLOW: &str =

@@ -34,7 +34,7 @@ use conclave_api::database::{DatabaseReconciliation, ReconcileRequest};
 use conclave_api::rotation::ConsumerReport;
 use conclave_credentials::dynamic_user::DynamicUser;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{self, on, with_effects};
+use conclave_kernel::backend::endpoint::{self, legacy_on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{
@@ -63,19 +63,19 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "config",
         "List the configured databases.",
-        &[on(List, |ctx, mount, request| connection::list(ctx, mount, request.query))],
+        &[legacy_on(List, |ctx, mount, request| connection::list(ctx, mount, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "config/{name}",
         "Configure a database, and verify its credentials.",
         &[
-            on(Read, |ctx, mount, request| connection::read(ctx, mount, request.param("name")))
+            legacy_on(Read, |ctx, mount, request| connection::read(ctx, mount, request.param("name")))
                 .returns::<connection::ConnectionResponse>(),
             with_effects(Write, |ctx, mount, request| {
                 connection::write(ctx, mount, request.param("name"), request)
             }),
-            on(Delete, |ctx, mount, request| connection::delete(ctx, mount, request.param("name"))),
+            legacy_on(Delete, |ctx, mount, request| connection::delete(ctx, mount, request.param("name"))),
         ],
     )
     .unchecked_fields(connection::request::FIELDS),
@@ -91,8 +91,10 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "reload/{plugin_name}",
         "Close the connections to all databases of a plugin.",
-        &[on(Write, |ctx, mount, request| connection::reload(ctx, mount, request.param("plugin_name")))
-            .returns::<connection::Reloaded>()],
+        &[legacy_on(Write, |ctx, mount, request| {
+            connection::reload(ctx, mount, request.param("plugin_name"))
+        })
+        .returns::<connection::Reloaded>()],
     )
     .no_fields(),
     Endpoint::new(
@@ -119,17 +121,19 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, |ctx, mount, request| role::list(ctx, mount, request.query))],
+        &[legacy_on(List, |ctx, mount, request| role::list(ctx, mount, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: how its users are created and revoked.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
+            legacy_on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
                 .returns::<role::RoleResponse>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
-            on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, request.param("name"), request.body)
+            }),
+            legacy_on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
         ],
     )
     .fields(&[role::RoleRequest::FIELDS]),
@@ -146,27 +150,29 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "static-roles",
         "List the static roles.",
-        &[on(List, |ctx, mount, request| static_role::list(ctx, mount, request.query))],
+        &[legacy_on(List, |ctx, mount, request| static_role::list(ctx, mount, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "static-roles/{name}",
         "Manage a static role: an existing user whose password is replaced on schedule.",
         &[
-            on(Read, |ctx, mount, request| static_role::read(ctx, mount, request.param("name")))
+            legacy_on(Read, |ctx, mount, request| static_role::read(ctx, mount, request.param("name")))
                 .returns::<static_role::api::StaticRoleResponse>(),
             with_effects(Write, |ctx, mount, request| {
                 static_role::write(ctx, mount, request.param("name"), request)
             }),
-            on(Delete, |ctx, mount, request| static_role::delete(ctx, mount, request.param("name"))),
+            legacy_on(Delete, |ctx, mount, request| static_role::delete(ctx, mount, request.param("name"))),
         ],
     )
     .fields(&[static_role::api::StaticRoleRequest::FIELDS]),
     Endpoint::new(
         "static-creds/{name}",
         "Read the current password of a static role.",
-        &[on(Read, |ctx, mount, request| static_role::read_credentials(ctx, mount, request.param("name")))
-            .returns::<static_role::api::StaticAccount>()],
+        &[legacy_on(Read, |ctx, mount, request| {
+            static_role::read_credentials(ctx, mount, request.param("name"))
+        })
+        .returns::<static_role::api::StaticAccount>()],
     )
     .returns_secret(),
     Endpoint::new(
@@ -181,13 +187,15 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "confirm-rotation/{name}",
         "Revoke the earlier of two credentials: all consumers have the new ones.",
-        &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, request.param("name")))],
+        &[legacy_on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, request.param("name")))],
     )
     .no_fields(),
     Endpoint::new(
         "consumers/{name}",
         "Tell which version of a static role's password a consumer has.",
-        &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, request.param("name"), request))],
+        &[legacy_on(Write, |ctx, mount, request| {
+            rotation::report(ctx, mount, request.param("name"), request)
+        })],
     )
     .fields(&[ConsumerReport::FIELDS]),
 ];

@@ -111,7 +111,7 @@ pub fn reconcile(
             };
 
             if !revokes || unmanaged.orphans.is_empty() {
-                return Ok(Plan::from(Reply::of(&told)).into());
+                return Ok(Plan::from(Reply::legacy(&told)).into());
             }
             begin(ctx, mount, &found, unmanaged.orphans, told)
         }
@@ -186,7 +186,7 @@ fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &ChangeResult) -> R
              those that stay: {message}"
         ));
     }
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&told) } }.into())
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&told) } }.into())
 }
 
 /// Finds the users whose names the cluster may have generated, and that none of its records mentions.

@@ -85,7 +85,7 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::of(&shown(&load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value)).into())
+    Ok(Reply::legacy(&shown(&load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value)).into())
 }
 
 pub fn shown(role: &Role) -> RoleResponse {

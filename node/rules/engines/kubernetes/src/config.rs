@@ -119,7 +119,7 @@ impl Config {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let found = connection::load::<Config>(ctx, mount.uuid())?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&found.value.settings).into())
+    Ok(Reply::legacy(&found.value.settings).into())
 }
 
 /// Changes the settings that the request contains.

@@ -214,7 +214,7 @@ fn hand_out(
     };
     dynamic_user::answer(ctx, request, &new.lease, token, ends_ms, |_| Reply {
         warnings: new.warnings,
-        ..Reply::of(&data)
+        ..Reply::legacy(&data)
     })
 }
 

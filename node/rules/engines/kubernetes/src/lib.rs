@@ -22,7 +22,7 @@ use conclave_credentials::connection::RETIRED;
 use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
 use conclave_credentials::{connection, named};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
@@ -46,26 +46,28 @@ const ENDPOINTS: &[Endpoint] = &[
         "config",
         "Configure the API server, and the token with which it is asked.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<config::Settings>(),
-            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
-            on(Delete, |ctx, mount, _| config::delete(ctx, mount)),
+            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<config::Settings>(),
+            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+            legacy_on(Delete, |ctx, mount, _| config::delete(ctx, mount)),
         ],
     )
     .fields(&[config::ConfigRequest::FIELDS]),
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
+        &[legacy_on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: whose tokens are made, and in which namespaces.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
+            legacy_on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
                 .returns::<role::RoleResponse>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
-            on(Delete, |ctx, mount, request| {
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, request.param("name"), request.body)
+            }),
+            legacy_on(Delete, |ctx, mount, request| {
                 Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
             }),
         ],

@@ -144,7 +144,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let role = load(ctx, mount, name)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::of(&RoleResponse { name: name.to_owned(), role }).into())
+    Ok(Reply::legacy(&RoleResponse { name: name.to_owned(), role }).into())
 }
 
 /// Creates a role, or changes the fields that the request contains.

@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 
-use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::plan::Requester;
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Value, json};
 
 const CREATE: &str = r#"POST k/creds/app {"kubernetes_namespace": "shop"}"#;

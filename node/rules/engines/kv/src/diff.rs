@@ -69,7 +69,7 @@ pub fn handle(
     let Rows { rows, total, next } = page.into_rows();
     Ok(Reply {
         warnings,
-        ..Reply::of(&SecretDiff { differences: rows, total, next, key: request.key, incomplete })
+        ..Reply::legacy(&SecretDiff { differences: rows, total, next, key: request.key, incomplete })
     })
 }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use conclave_system::testing::engines::Harness;
 use conclave_kernel::Context;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::listing::{Listing, Names, keys_reply};
 use conclave_kernel::paging::Page;
 use conclave_kernel::view::testing::CountedView;
+use conclave_system::testing::engines::Harness;
 use proptest::prelude::*;
 use serde_json::json;
 

@@ -152,7 +152,7 @@ impl<'a> Scope<'a> {
         })?;
 
         let Rows { rows, total, next } = page.into_rows();
-        Ok(Reply::of(&SecretMatches { secrets: rows, total, next }))
+        Ok(Reply::legacy(&SecretMatches { secrets: rows, total, next }))
     }
 
     /// `sys/secrets/report`: reports when secrets were last written and read.
@@ -225,7 +225,7 @@ impl<'a> Scope<'a> {
 
         let Rows { rows, total, next } = page.into_rows();
         let report = SecretReport { secrets: rows, reads_noted_since: since, total, next };
-        Ok(Reply { warnings, ..Reply::of(&report) })
+        Ok(Reply { warnings, ..Reply::legacy(&report) })
     }
 
     /// Returns the secrets that at least one of `callers` could read. For other secrets, it lists the shared

@@ -315,8 +315,8 @@ pub fn list(
         return nothing_listed(request.operation == Operation::Scan).map(PlanOutcome::from);
     }
     let reply = match folder {
-        Some("detailed-metadata") => Reply::of(&KeysWithInfo { keys, key_info }),
-        _ => Reply::of(&Keys { keys }),
+        Some("detailed-metadata") => Reply::legacy(&KeysWithInfo { keys, key_info }),
+        _ => Reply::legacy(&Keys { keys }),
     };
     Ok(PlanOutcome::Ready(Reply { warnings, ..reply }.into()))
 }

@@ -105,12 +105,12 @@ pub fn handle(
     warnings.extend(survey.iter().flat_map(|survey| survey.warnings.clone()));
     let mut response = TransferResponse { to: transfer.target.shown(), survey, batch: None };
     if batch.dry_run.get()? {
-        return Ok(Reply { warnings, ..Reply::of(&response) }.into());
+        return Ok(Reply { warnings, ..Reply::legacy(&response) }.into());
     }
 
     let Batch { txn, written, next } = transfer.next_batch(ctx, from.as_deref())?;
     response.batch = Some(TransferBatch { written, next: next.map(hex::encode) });
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&response) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&response) } })
 }
 
 /// Whether the newest stored version has the fields of the client library's encryption, which binds a secret

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use conclave_access::policy::testing::acl;
 use conclave_access::policy::{Acl, Caller};
-use conclave_system::mount::{protection, trash as mount_trash};
-use conclave_system::testing::engines::Harness;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
 use conclave_schema::Encode;
+use conclave_system::mount::{protection, trash as mount_trash};
+use conclave_system::testing::engines::Harness;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 

@@ -316,7 +316,7 @@ impl<'a> Selection<'a> {
     fn answer(&self, txn: Txn, mut batch: TrashBatch, next: Option<Vec<u8>>) -> Plan {
         batch.next = next.map(hex::encode);
         let txn = if self.is_dry_run || txn.writes.is_empty() { Txn::default() } else { txn };
-        Plan { txn, reply: Reply::of(&batch) }
+        Plan { txn, reply: Reply::legacy(&batch) }
     }
 
     /// Returns up to `count_max` selected paths with their entries, and the key at which the rest begin.

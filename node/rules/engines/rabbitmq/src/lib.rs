@@ -24,7 +24,7 @@ use conclave_credentials::dynamic_user::DynamicUser;
 use conclave_credentials::named;
 use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
@@ -56,24 +56,27 @@ const ENDPOINTS: &[Endpoint] = &[
         "config/lease",
         "Configure how long users last.",
         &[
-            on(Read, |ctx, mount, _| lifetime::read(ctx, mount)).returns::<Lifetime>(),
-            on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
+            legacy_on(Read, |ctx, mount, _| lifetime::read(ctx, mount)).returns::<Lifetime>(),
+            legacy_on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
         ],
     )
     .fields(&[Lifetime::FIELDS]),
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
+        &[legacy_on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: what its users may do.",
         &[
-            on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name"))).returns::<Role>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, request.param("name"), request.body)),
-            on(Delete, |ctx, mount, request| {
+            legacy_on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
+                .returns::<Role>(),
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, request.param("name"), request.body)
+            }),
+            legacy_on(Delete, |ctx, mount, request| {
                 Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
             }),
         ],

@@ -36,7 +36,7 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Lifetim
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let found = load(ctx, mount.uuid())?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&found.value).into())
+    Ok(Reply::legacy(&found.value).into())
 }
 
 /// Replaces both lifetimes. An omitted lifetime becomes 0.

@@ -59,7 +59,7 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&role.value).into())
+    Ok(Reply::legacy(&role.value).into())
 }
 
 /// Replaces the role as a whole.

@@ -1,9 +1,9 @@
 use std::collections::BTreeMap;
 
-use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::lease;
 use conclave_kernel::plan::Requester;
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Value, json};
 
 const CONNECTION: &str = r#"POST mq/config/connection {"connection_uri": "https://x:y@broker.example:15671/mq/", "username": "root", "password": "p/w", "verify_connection": false}"#;

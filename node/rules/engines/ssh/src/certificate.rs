@@ -363,7 +363,7 @@ impl<'a> Draft<'a> {
             issuer_id: issuer.id.clone(),
             key: private,
         };
-        Ok(Plan { txn, reply: Reply { warnings: self.warnings, ..Reply::of(&data) } })
+        Ok(Plan { txn, reply: Reply { warnings: self.warnings, ..Reply::legacy(&data) } })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use conclave_api::pki::{SshHost, SshIssuer, SshOtp, SshOtpRequest, SshSignRequest, SshSignedKey};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{Endpoint, on, with_effects};
+use conclave_kernel::backend::endpoint::{Endpoint, legacy_on, with_effects};
 use conclave_kernel::backend::schema::{Field, PAGE, text};
 use conclave_schema::Either;
 use conclave_schema::list::KeysWithInfo;
@@ -29,33 +29,34 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "revoke",
         "Revoke a certificate, or all of an entity.",
-        &[on(Write, revocation::revoke).returns::<revocation::Revoked>()],
+        &[legacy_on(Write, revocation::revoke).returns::<revocation::Revoked>()],
     )
     .fields(&[revocation::RevokeRequest::FIELDS])
     .shares_no_record(),
-    Endpoint::new("krl", "The revocation list for sshd.", &[on(Read, krl::read)]).open().raw_answer(),
+    Endpoint::new("krl", "The revocation list for sshd.", &[legacy_on(Read, krl::read)]).open().raw_answer(),
     Endpoint::new(
         "trust",
         "The keys of all issuers, and the revocation list.",
-        &[on(Read, krl::read).returns::<krl::Trust>()],
+        &[legacy_on(Read, krl::read).returns::<krl::Trust>()],
     ),
-    Endpoint::new("certs", "List the certificates.", &[on(List, revocation::list)]).parameters(&[PAGE]),
+    Endpoint::new("certs", "List the certificates.", &[legacy_on(List, revocation::list)])
+        .parameters(&[PAGE]),
     Endpoint::new(
         "cert/{serial}",
         "Who got a certificate, and whether it is revoked.",
-        &[on(Read, revocation::read).returns::<revocation::CertificateDetails>()],
+        &[legacy_on(Read, revocation::read).returns::<revocation::CertificateDetails>()],
     ),
     Endpoint::new(
         "creds/{role}",
         "Create a one-time password.",
-        &[on(Write, otp::create).returns::<SshOtp>()],
+        &[legacy_on(Write, otp::create).returns::<SshOtp>()],
     )
     .fields(&[SshOtpRequest::FIELDS])
     .shares_no_record(),
     Endpoint::new(
         "verify",
         "Use a one-time password.",
-        &[on(Write, otp::verify).returns::<Either<otp::VerifiedOtp, otp::Echo>>()],
+        &[legacy_on(Write, otp::verify).returns::<Either<otp::VerifiedOtp, otp::Echo>>()],
     )
     .fields(&[otp::VerifyRequest::FIELDS])
     .open()
@@ -63,36 +64,36 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "lookup",
         "The roles for an address.",
-        &[on(Write, otp::lookup).returns::<otp::RoleNames>()],
+        &[legacy_on(Write, otp::lookup).returns::<otp::RoleNames>()],
     )
     .fields(&[SshHost::FIELDS])
     .only_reads(),
     Endpoint::new(
         "roles",
         "List the roles.",
-        &[on(List, role::list).returns::<KeysWithInfo<role::RoleInfo>>()],
+        &[legacy_on(List, role::list).returns::<KeysWithInfo<role::RoleInfo>>()],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "roles/{role}",
         "Read, write or delete a role.",
         &[
-            on(Read, role::read).returns::<role::RoleDetails>(),
-            on(Write, role::write),
-            on(Delete, otp::delete_role),
+            legacy_on(Read, role::read).returns::<role::RoleDetails>(),
+            legacy_on(Write, role::write),
+            legacy_on(Delete, otp::delete_role),
         ],
     )
     .fields(&[role::RoleType::FIELDS, role::OtpRole::FIELDS, role::CaRole::FIELDS]),
-    Endpoint::new("public_key", "The key of the default issuer.", &[on(Read, issuer::read)])
+    Endpoint::new("public_key", "The key of the default issuer.", &[legacy_on(Read, issuer::read)])
         .open()
         .raw_answer(),
     Endpoint::new(
         "config/ca",
         "Read or create the default issuer, or delete all.",
         &[
-            on(Read, issuer::read).returns::<SshIssuer>(),
+            legacy_on(Read, issuer::read).returns::<SshIssuer>(),
             with_effects(Write, issuer::create).returns::<SshIssuer>(),
-            on(Delete, issuer::delete),
+            legacy_on(Delete, issuer::delete),
         ],
     )
     .fields(&[issuer::CreateRequest::FIELDS]),
@@ -100,8 +101,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "config/issuers",
         "The default issuer.",
         &[
-            on(Read, issuer::read).returns::<issuer::DefaultIssuer>(),
-            on(Write, issuer::set_default).returns::<issuer::DefaultIssuer>(),
+            legacy_on(Read, issuer::read).returns::<issuer::DefaultIssuer>(),
+            legacy_on(Write, issuer::set_default).returns::<issuer::DefaultIssuer>(),
         ],
     )
     .fields(&[issuer::DefaultIssuer::FIELDS]),
@@ -109,16 +110,16 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "config/zeroaddress",
         "The roles whose passwords are for any address.",
         &[
-            on(Read, otp::read_zero_address).returns::<otp::RoleNames>(),
-            on(Write, otp::write_zero_address),
-            on(Delete, otp::delete_zero_address),
+            legacy_on(Read, otp::read_zero_address).returns::<otp::RoleNames>(),
+            legacy_on(Write, otp::write_zero_address),
+            legacy_on(Delete, otp::delete_zero_address),
         ],
     )
     .fields(&[otp::ZeroAddressRequest::FIELDS]),
     Endpoint::new(
         "issuers",
         "List the issuers.",
-        &[on(List, issuer::list).returns::<KeysWithInfo<issuer::IssuerInfo>>()],
+        &[legacy_on(List, issuer::list).returns::<KeysWithInfo<issuer::IssuerInfo>>()],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
@@ -137,15 +138,19 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "issuer/{issuer_ref}",
         "Read, rename or delete an issuer.",
         &[
-            on(Read, issuer::read).returns::<SshIssuer>(),
-            on(Write, issuer::rename).returns::<SshIssuer>(),
-            on(Delete, issuer::delete),
+            legacy_on(Read, issuer::read).returns::<SshIssuer>(),
+            legacy_on(Write, issuer::rename).returns::<SshIssuer>(),
+            legacy_on(Delete, issuer::delete),
         ],
     )
     .fields(&[issuer::IssuerName::FIELDS])
     .parameters(&[ISSUER_IN_PATH]),
-    Endpoint::new("issuer/{issuer_ref}/public_key", "The key of an issuer.", &[on(Read, issuer::read)])
-        .parameters(&[ISSUER_IN_PATH])
-        .open()
-        .raw_answer(),
+    Endpoint::new(
+        "issuer/{issuer_ref}/public_key",
+        "The key of an issuer.",
+        &[legacy_on(Read, issuer::read)],
+    )
+    .parameters(&[ISSUER_IN_PATH])
+    .open()
+    .raw_answer(),
 ];

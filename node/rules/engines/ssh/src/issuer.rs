@@ -231,7 +231,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             if is_default {
                 issuers.default.clone_from(&issuer.id);
             }
-            Ok(Reply::of(&issuer.described()))
+            Ok(Reply::legacy(&issuer.described()))
         })
     };
 
@@ -252,11 +252,11 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let (issuers, _) = load(ctx, mount)?;
     let issuer = issuers.find(request.param("issuer_ref"))?;
     Ok(match request.pattern {
-        "config/issuers" => Reply::of(&DefaultIssuer { default: issuer.id.clone() }),
+        "config/issuers" => Reply::legacy(&DefaultIssuer { default: issuer.id.clone() }),
         pattern if pattern.ends_with("public_key") => {
             Reply::raw("text/plain", issuer.line().to_owned().into())
         }
-        _ => Reply::of(&issuer.described()),
+        _ => Reply::legacy(&issuer.described()),
     }
     .into())
 }
@@ -274,7 +274,7 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         };
         (id, info)
     });
-    Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
+    Ok(Reply::legacy(&KeysWithInfo::from_iter(entries)).into())
 }
 
 pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -289,7 +289,7 @@ pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             .iter_mut()
             .filter(|issuer| issuer.id == renamed.id)
             .for_each(|issuer| issuer.name.clone_from(&renamed.name));
-        Ok(Reply::of(&renamed.described()))
+        Ok(Reply::legacy(&renamed.described()))
     })
 }
 
@@ -298,7 +298,7 @@ pub fn set_default(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) 
         "" | DEFAULT => Err(Error::invalid("default must be the name or the id of an issuer")),
         reference => {
             issuers.default = issuers.find(reference)?.id.clone();
-            Ok(Reply::of(&DefaultIssuer { default: issuers.default.clone() }))
+            Ok(Reply::legacy(&DefaultIssuer { default: issuers.default.clone() }))
         }
     })
 }

@@ -103,5 +103,5 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     }
     let public_keys: String =
         issuer::load(ctx, mount)?.0.all.iter().map(|issuer| issuer.public_key.as_str()).collect();
-    Ok(Reply::of(&Trust { public_keys, krl: BASE64.encode(krl) }).into())
+    Ok(Reply::legacy(&Trust { public_keys, krl: BASE64.encode(krl) }).into())
 }

@@ -99,7 +99,7 @@ pub fn read_zero_address(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) 
     if names.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::of(&RoleNames { roles: Some(names) }).into())
+    Ok(Reply::legacy(&RoleNames { roles: Some(names) }).into())
 }
 
 pub fn write_zero_address(
@@ -159,7 +159,7 @@ pub fn lookup(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             names.push(name);
         }
     }
-    Ok(Reply::of(&RoleNames { roles: Some(names).filter(|names| !names.is_empty()) }).into())
+    Ok(Reply::legacy(&RoleNames { roles: Some(names).filter(|names| !names.is_empty()) }).into())
 }
 
 pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -199,7 +199,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     };
     let lease = secret::grant(ctx, &mut txn, mount, &request.requester, new)?;
 
-    let reply = Reply::of(&SshOtp {
+    let reply = Reply::legacy(&SshOtp {
         key: password,
         key_type: OTP.to_owned(),
         username: username.clone(),
@@ -215,7 +215,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 pub fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let password = VerifyRequest::parse(request.body)?.otp;
     if password.as_str() == "verify-echo-request" {
-        return Ok(Reply::of(&Echo { message: "verify-echo-response".to_owned() }).into());
+        return Ok(Reply::legacy(&Echo { message: "verify-echo-response".to_owned() }).into());
     }
 
     let key = record_key(ctx, mount, &password);
@@ -227,7 +227,7 @@ pub fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     txn.delete(key);
 
     let Grant { username, ip, role_name } = found.value;
-    Ok(Plan { txn, reply: Reply::of(&VerifiedOtp { username, ip: ip.to_string(), role_name }) })
+    Ok(Plan { txn, reply: Reply::legacy(&VerifiedOtp { username, ip: ip.to_string(), role_name }) })
 }
 
 pub fn revoke(txn: &mut Txn, lease: &SecretLease) -> Result<(), Error> {

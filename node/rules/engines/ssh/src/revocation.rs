@@ -177,7 +177,7 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         &CERTIFICATE_RECORDS.key(ctx.barrier, mount.uuid(), &[]),
         ctx.now_ms,
     )?;
-    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }).into())
+    Ok(Reply::legacy(&Keys { keys: paging::page(names, request.query)? }).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -192,7 +192,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         valid_before: time_text(issued.valid_before_s.saturating_mul(1_000)),
         revocation_time: revoked_ms / 1_000,
     };
-    Ok(Reply::of(&data).into())
+    Ok(Reply::legacy(&data).into())
 }
 
 /// Parses a certificate that a client has sent, and checks that one of the mount's keys has signed it. The
@@ -251,7 +251,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     krl::note_change(ctx, &mut txn, mount.uuid())?;
     Ok(Plan {
         txn,
-        reply: Reply::of(&Revoked { state: "revoked".to_owned(), revocation_time: revoked_ms / 1_000 }),
+        reply: Reply::legacy(&Revoked { state: "revoked".to_owned(), revocation_time: revoked_ms / 1_000 }),
     })
 }
 

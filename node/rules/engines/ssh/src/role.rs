@@ -200,12 +200,12 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     for name in &keys {
         key_info.extend(find(ctx, mount, name)?.map(|found| (name.clone(), found.value.info())));
     }
-    Ok(Reply::of(&KeysWithInfo { keys, key_info }).into())
+    Ok(Reply::legacy(&KeysWithInfo { keys, key_info }).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let role = find(ctx, mount, request.param("role"))?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::of(&role.described()).into())
+    Ok(Reply::legacy(&role.described()).into())
 }
 
 fn ca_role(request: &Request<'_>) -> Result<CaRole, Error> {

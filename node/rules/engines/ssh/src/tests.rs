@@ -1,9 +1,9 @@
 //! The engine in a cluster of one node in memory. OpenSSH itself judges it in `node/tests/wire/ssh.py`.
 
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
-use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::plan::Requester;
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Value, json};
 use ssh_key::{Certificate, PrivateKey, PublicKey};
 

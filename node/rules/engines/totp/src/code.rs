@@ -1,12 +1,11 @@
 //! `code/`: generates the current code, and validates codes. A code is valid only once, whichever nodes it is
 //! sent to.
 
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, stored};
 use conclave_keys::totp::{STEPS_AHEAD_MAX, Verdict};
 use conclave_proto::duration;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::key;
@@ -50,8 +49,8 @@ struct CodeState {
 }
 
 /// Generates the current code, for `GET code/NAME`.
-pub fn make(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    let key = expect(ctx, mount, name)?.value;
+pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Code>, Error> {
+    let key = expect(ctx, mount, request.param("name"))?.value;
     let period_s = key.scheme.period_s;
     let step = key.scheme.step_at(ctx.agreed_ms);
     let data = Code {
@@ -60,21 +59,22 @@ pub fn make(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
         expire_time: (step + 1) * period_s,
         period: duration::format_s(i64::try_from(period_s).unwrap_or(i64::MAX)),
     };
-    Ok(Reply::of(&data).into())
+    Ok(Reply::of(&data))
 }
 
 /// Validates a code, for `POST code/NAME`.
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such key, the code was already used, or too many codes were wrong.
-pub fn check(
+pub fn validate(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    request: &Request<'_>,
+    payload: Payload<'_, CodeRequest>,
+) -> Result<Plan<Validation>, Error> {
+    let name = request.param("name");
     let key = expect(ctx, mount, name)?;
-    let CodeRequest { code } = CodeRequest::parse(body)?;
+    let CodeRequest { code } = payload.parse()?;
     // Apps show codes in groups, and people copy them with spaces.
     let code: String = code.chars().filter(|one| *one != ' ').collect();
     if code.is_empty() {

@@ -5,13 +5,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::backend::importable::{Importable, record_state};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::fingerprint;
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, fields, paging, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, paging, stored};
 use conclave_keys::totp::{Algorithm, Scheme, barcode, otpauth};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::{Request, Response};
+use conclave_schema::{OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::KEY_RECORDS;
@@ -33,8 +32,10 @@ pub const IMPORT: Importable = Importable {
     pattern: "keys/{name}",
     writes: &["keys/{name}"],
     state: Some(|ctx, mount, name| record_state(ctx, &record_key(ctx, mount, name))),
-    plan: |ctx, mount, name, body| Ok(write(ctx, mount, name, body)?.txn),
+    plan: |ctx, mount, name, body| Ok(create(ctx, mount, name, Payload::new(body))?.txn),
 };
+
+type KeyRequest = (KeySource, KeySettings, Generation);
 
 #[derive(Request)]
 pub struct KeySource {
@@ -55,8 +56,7 @@ pub struct KeySettings {
     #[api(bytes_max = TEXT_BYTES_MAX)]
     account_name: String,
     /// The hash. Default: `SHA1`.
-    #[api(choice = "SHA1 SHA256 SHA512")]
-    algorithm: Option<String>,
+    algorithm: Option<OneOf<Algorithm>>,
     /// Length of a code: 6 or 8. Default: 6.
     digits: Option<i64>,
     /// How often the code changes, up to 24h. Default: 30s.
@@ -87,7 +87,7 @@ pub struct KeyResponse {
     account_name: String,
     /// In seconds.
     period: u64,
-    algorithm: String,
+    algorithm: OneOf<Algorithm>,
     digits: u32,
 }
 
@@ -116,7 +116,7 @@ impl Key {
             issuer: self.issuer.clone(),
             account_name: self.account_name.clone(),
             period: self.scheme.period_s,
-            algorithm: self.scheme.algorithm.name().to_owned(),
+            algorithm: self.scheme.algorithm.into(),
             digits: self.scheme.digits,
         }
     }
@@ -147,21 +147,27 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
     }
 }
 
-pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
     let below = KEY_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, 0)?;
-    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::of(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeyResponse>, Error> {
+    let key = load(ctx, mount, request.param("name"))?.ok_or(Error::NotFound)?;
+    Ok(Reply::of(&key.value.shown()))
 }
 
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, name: &str, key: &Key) -> Result<(), Error> {
     stored::put(ctx, txn, &record_key(ctx, mount, name), &format!("{}/{name}", mount.uuid()), key, 0)
 }
 
-pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = request.param("name");
     let mut txn = mount.guarded_txn(ctx);
     for key in [record_key(ctx, mount, name), codes_record_key(ctx, mount, name)] {
         if ctx.view.stamp(&key)?.is_some() {
@@ -171,15 +177,25 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Generates a secret (`generate`), or imports the secret of another service. An existing key is replaced.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, KeyRequest>,
+) -> Result<Plan<GeneratedKey>, Error> {
+    create(ctx, mount, request.param("name"), payload)
+}
+
+/// Generates a secret (`generate`), or imports the secret of another service. An existing key is replaced.
+fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, KeyRequest>,
+) -> Result<Plan<GeneratedKey>, Error> {
     check_name(name)?;
-    let KeySource { generate: generates, key: given, url } = KeySource::parse(body)?;
+    let (source, settings, generation) = payload.split();
+    let KeySource { generate: generates, key: given, url } = source.parse()?;
     if generates && !(url.is_empty() && given.is_empty()) {
         let which = if given.is_empty() { "url" } else { "key" };
         return Err(Error::invalid(format!("a {which} should not be passed if generate is true")));
@@ -199,7 +215,7 @@ pub fn write(
         ("digits", &parts.digits),
         ("algorithm", &parts.algorithm),
     ];
-    let mut said = body.clone();
+    let mut said = settings.json().clone();
     for (name, value) in fields_of_url.into_iter().filter(|(_, value)| !value.is_empty()) {
         said.insert(name.to_owned(), value.as_str().into());
     }
@@ -213,7 +229,7 @@ pub fn write(
                 return Err(Error::invalid(format!("the {name} value is required for generated keys")));
             }
         }
-        let generation = Generation::parse(body)?;
+        let generation = generation.parse()?;
         let bytes = size(generation.key_size, "key_size", 1..=KEY_BYTES_MAX)?;
         let mut secret = Zeroizing::new(vec![0; bytes]);
         ctx.rng.fill_bytes(&mut secret);
@@ -249,7 +265,7 @@ pub fn write(
 
 /// Builds the response with a new secret for authenticator apps: the URL, and its QR code unless `pixels` is
 /// 0. The secret is shown only this once.
-fn shown(url: Zeroizing<String>, pixels: usize) -> Result<Reply, Error> {
+fn shown(url: Zeroizing<String>, pixels: usize) -> Result<Reply<GeneratedKey>, Error> {
     if pixels == 0 {
         return Ok(Reply::of(&GeneratedKey { url, barcode: None }));
     }
@@ -258,8 +274,8 @@ fn shown(url: Zeroizing<String>, pixels: usize) -> Result<Reply, Error> {
 }
 
 fn scheme(given: &KeySettings) -> Result<Scheme, Error> {
-    let algorithm = given.algorithm.as_deref().unwrap_or(Algorithm::Sha1.name());
-    let algorithm = Algorithm::named(&algorithm.to_ascii_uppercase()).ok_or_else(|| {
+    let algorithm = given.algorithm.as_ref().map_or(Some(Algorithm::Sha1), OneOf::known_ignoring_case);
+    let algorithm = algorithm.ok_or_else(|| {
         Error::invalid("the algorithm value is not valid: it must be SHA1, SHA256 or SHA512")
     })?;
     let digits = match given.digits {

@@ -12,7 +12,7 @@ mod records;
 mod tests;
 
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
@@ -21,35 +21,18 @@ use conclave_kernel::credential::CredentialType;
 pub struct Totp;
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(
-        "keys",
-        "List keys.",
-        &[on(List, |ctx, mount, request| key::list(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    Endpoint::new("keys", "List keys.", &[on(List, &key::list)]).parameters(&[PAGE]),
     Endpoint::new(
         "keys/{name}",
         "Create, import, read or delete a key.",
-        &[
-            on(Read, |ctx, mount, request| key::read(ctx, mount, request.param("name")))
-                .returns::<key::KeyResponse>(),
-            on(Write, |ctx, mount, request| key::write(ctx, mount, request.param("name"), request.body))
-                .returns::<key::GeneratedKey>(),
-            on(Delete, |ctx, mount, request| key::delete(ctx, mount, request.param("name"))),
-        ],
-    )
-    .fields(&[key::KeySource::FIELDS, key::KeySettings::FIELDS, key::Generation::FIELDS]),
+        &[on(Read, &key::read), with_payload(Write, &key::write), on(Delete, &key::delete)],
+    ),
     Endpoint::new(
         "code/{name}",
         "Generate the current code (read), or validate a code (write).",
-        &[
-            on(Read, |ctx, mount, request| code::make(ctx, mount, request.param("name")))
-                .returns::<code::Code>(),
-            on(Write, |ctx, mount, request| code::check(ctx, mount, request.param("name"), request.body))
-                .returns::<code::Validation>(),
-        ],
+        &[on(Read, &code::generate), with_payload(Write, &code::validate)],
     )
-    .unchecked_fields(&[code::CodeRequest::FIELDS]),
+    .allow_unknown_fields(),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[KEY_RECORDS];

@@ -117,7 +117,7 @@ pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str, query: &Query) -
     let text = Zeroizing::new(written(&key, number)?.to_string());
 
     let txn = key::put(ctx, mount, found.revision, &key)?;
-    let mut reply = Reply::of(&Backup { backup: text::encode(text.as_bytes()) });
+    let mut reply = Reply::legacy(&Backup { backup: text::encode(text.as_bytes()) });
     reply.warnings.extend(warning.map(str::to_owned));
     Ok(Plan { txn, reply })
 }

@@ -122,7 +122,7 @@ pub fn request(
     let request = CertReq { info, algorithm, signature }.to_der().map_err(|_| malformed())?;
 
     let csr = pem::write("CERTIFICATE REQUEST", &request);
-    Ok(Reply::of(&CsrResponse { name: key.name.clone(), key_type: key.key_type.name().to_owned(), csr })
+    Ok(Reply::legacy(&CsrResponse { name: key.name.clone(), key_type: key.key_type.name().to_owned(), csr })
         .into())
 }
 
@@ -175,5 +175,5 @@ pub fn set(
         key_type: key_type.name().to_owned(),
         certificate_chain: given,
     };
-    Ok(Plan { txn, reply: Reply::of(&data) })
+    Ok(Plan { txn, reply: Reply::legacy(&data) })
 }

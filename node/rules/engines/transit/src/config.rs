@@ -26,7 +26,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Config, Error> {
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::of(&load(ctx, mount)?).into())
+    Ok(Reply::legacy(&load(ctx, mount)?).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
@@ -34,7 +34,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     let mut txn = mount.guarded_txn(ctx);
     let at = CONFIG_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &at, CONFIG, &config, 0)?;
-    Ok(Plan { txn, reply: Reply::of(&config) })
+    Ok(Plan { txn, reply: Reply::legacy(&config) })
 }
 
 /// Kept for tools that set it and read it back, such as Terraform. A record of its own, which older releases leave alone.
@@ -47,7 +47,7 @@ pub struct Cache {
 pub fn read_cache(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let cache = stored::load::<Cache>(ctx.view, ctx.barrier, &at, 0)?;
-    Ok(Reply::of(&cache.map(|found| found.value).unwrap_or_default()).into())
+    Ok(Reply::legacy(&cache.map(|found| found.value).unwrap_or_default()).into())
 }
 
 pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
@@ -62,7 +62,7 @@ pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Valu
     let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &at, CACHE, &cache, 0)?;
 
-    let mut reply = Reply::of(&cache);
+    let mut reply = Reply::legacy(&cache);
     if cache.size != 0 {
         reply.warnings.push(
             "size is stored, but has no effect: each node has one cache of a fixed size for all mounts"

@@ -4,7 +4,7 @@
 use conclave_api::transit::TransitWrappingKey;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::endpoint::legacy_on;
 use conclave_kernel::backend::schema::{Field, Groups, PAGE, choice, text};
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_keys::tools::{self, HashRequest, HashResponse, RandomRequest, RandomResponse, ToolRequest};
@@ -36,7 +36,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "encrypt/{name}",
         "Encrypt data.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             encryption::encrypt(ctx, mount, request.param("name"), request.body)
         })
         .returns::<Answer<encryption::Encrypted>>()],
@@ -52,20 +52,24 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "decrypt/{name}",
         "Decrypt data.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             encryption::decrypt(ctx, mount, request.param("name"), request.body)
         })
         .returns::<Answer<encryption::Decrypted>>()],
     )
     .fields(&[encryption::DecryptRequest::FIELDS, Batch::FIELDS, PartialFailure::FIELDS])
     .only_reads(),
-    Endpoint::new("sign/{name}", "Sign data.", &[on(Write, sign).returns::<Answer<signing::Signed>>()])
-        .fields(SIGN)
-        .only_reads(),
+    Endpoint::new(
+        "sign/{name}",
+        "Sign data.",
+        &[legacy_on(Write, sign).returns::<Answer<signing::Signed>>()],
+    )
+    .fields(SIGN)
+    .only_reads(),
     Endpoint::new(
         "sign/{name}/{hash}",
         "Sign data with the given hash algorithm.",
-        &[on(Write, sign).returns::<Answer<signing::Signed>>()],
+        &[legacy_on(Write, sign).returns::<Answer<signing::Signed>>()],
     )
     .fields(SIGN)
     .parameters(&[HASH_IN_PATH])
@@ -73,14 +77,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "verify/{name}",
         "Verify a signature or an HMAC.",
-        &[on(Write, verify).returns::<Answer<signing::Verified>>()],
+        &[legacy_on(Write, verify).returns::<Answer<signing::Verified>>()],
     )
     .fields(VERIFY)
     .only_reads(),
     Endpoint::new(
         "verify/{name}/{hash}",
         "Verify a signature or an HMAC with the given hash algorithm.",
-        &[on(Write, verify).returns::<Answer<signing::Verified>>()],
+        &[legacy_on(Write, verify).returns::<Answer<signing::Verified>>()],
     )
     .fields(VERIFY)
     .parameters(&[HASH_IN_PATH])
@@ -88,14 +92,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "hmac/{name}",
         "Generate an HMAC.",
-        &[on(Write, hmac).returns::<Answer<signing::Authenticated>>()],
+        &[legacy_on(Write, hmac).returns::<Answer<signing::Authenticated>>()],
     )
     .fields(HMAC)
     .only_reads(),
     Endpoint::new(
         "hmac/{name}/{hash}",
         "Generate an HMAC with the given hash algorithm.",
-        &[on(Write, hmac).returns::<Answer<signing::Authenticated>>()],
+        &[legacy_on(Write, hmac).returns::<Answer<signing::Authenticated>>()],
     )
     .fields(HMAC)
     .parameters(&[HASH_IN_PATH])
@@ -103,7 +107,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "rewrap/{name}",
         "Re-encrypt a ciphertext with the latest version of the key.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             encryption::rewrap(ctx, mount, request.param("name"), request.body)
         })
         .returns::<Answer<encryption::Encrypted>>()],
@@ -113,7 +117,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "datakey/{form}/{name}",
         "Generate a data key, encrypted with the named key.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             encryption::data_key(ctx, mount, request.param("form"), request.param("name"), request.body)
         })
         .returns::<encryption::DataKey>()],
@@ -121,24 +125,28 @@ pub const ENDPOINTS: &[Endpoint] = &[
     .fields(&[encryption::DataKeyRequest::FIELDS])
     .parameters(&[FORM_IN_PATH])
     .only_reads(),
-    Endpoint::new("hash", "Hash data.", &[on(Write, hash).returns::<HashResponse>()])
+    Endpoint::new("hash", "Hash data.", &[legacy_on(Write, hash).returns::<HashResponse>()])
         .fields(&[HashRequest::FIELDS])
         .only_reads(),
     Endpoint::new(
         "hash/{hash}",
         "Hash data with the given algorithm.",
-        &[on(Write, hash).returns::<HashResponse>()],
+        &[legacy_on(Write, hash).returns::<HashResponse>()],
     )
     .fields(&[HashRequest::FIELDS])
     .parameters(&[HASH_IN_PATH])
     .only_reads(),
-    Endpoint::new("random", "Generate random bytes.", &[on(Write, random).returns::<RandomResponse>()])
-        .fields(&[RandomRequest::FIELDS])
-        .only_reads(),
+    Endpoint::new(
+        "random",
+        "Generate random bytes.",
+        &[legacy_on(Write, random).returns::<RandomResponse>()],
+    )
+    .fields(&[RandomRequest::FIELDS])
+    .only_reads(),
     Endpoint::new(
         "random/{path}",
         "Generate the given number of random bytes, or random bytes from the given source.",
-        &[on(Write, random).returns::<RandomResponse>()],
+        &[legacy_on(Write, random).returns::<RandomResponse>()],
     )
     .fields(&[RandomRequest::FIELDS])
     .parameters(&[RANDOM_IN_PATH])
@@ -146,18 +154,22 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "keys",
         "List keys.",
-        &[on(List, |ctx, mount, request| manage::list(ctx, mount, request.query))],
+        &[legacy_on(List, |ctx, mount, request| manage::list(ctx, mount, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "keys/{name}",
         "Create, read or delete a key.",
         &[
-            on(Read, |ctx, mount, request| manage::read(ctx, mount, request.param("name"), request.query))
-                .returns::<manage::KeyResponse>(),
-            on(Write, |ctx, mount, request| manage::create(ctx, mount, request.param("name"), request.body))
-                .returns::<manage::KeyResponse>(),
-            on(Delete, |ctx, mount, request| manage::delete(ctx, mount, request.param("name"))),
+            legacy_on(Read, |ctx, mount, request| {
+                manage::read(ctx, mount, request.param("name"), request.query)
+            })
+            .returns::<manage::KeyResponse>(),
+            legacy_on(Write, |ctx, mount, request| {
+                manage::create(ctx, mount, request.param("name"), request.body)
+            })
+            .returns::<manage::KeyResponse>(),
+            legacy_on(Delete, |ctx, mount, request| manage::delete(ctx, mount, request.param("name"))),
         ],
     )
     .fields(&[manage::NewKey::FIELDS, manage::Generation::FIELDS, manage::KeySettings::FIELDS])
@@ -165,7 +177,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "keys/{name}/config",
         "Configure a key.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             manage::configure(ctx, mount, request.param("name"), request.body)
         })
         .returns::<manage::KeyResponse>()],
@@ -174,21 +186,25 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "keys/{name}/rotate",
         "Rotate a key: add a new version, which is used from now on.",
-        &[on(Write, |ctx, mount, request| manage::rotate(ctx, mount, request.param("name")))
+        &[legacy_on(Write, |ctx, mount, request| manage::rotate(ctx, mount, request.param("name")))
             .returns::<manage::KeyResponse>()],
     )
     .no_fields(),
     Endpoint::new(
         "keys/{name}/trim",
         "Permanently delete old versions of a key.",
-        &[on(Write, |ctx, mount, request| manage::trim(ctx, mount, request.param("name"), request.body))
-            .returns::<manage::KeyResponse>()],
+        &[legacy_on(Write, |ctx, mount, request| {
+            manage::trim(ctx, mount, request.param("name"), request.body)
+        })
+        .returns::<manage::KeyResponse>()],
     )
     .fields(&[manage::TrimRequest::FIELDS]),
     Endpoint::new(
         "keys/{name}/import",
         "Import a wrapped key.",
-        &[on(Write, |ctx, mount, request| import::import(ctx, mount, request.param("name"), request.body))],
+        &[legacy_on(Write, |ctx, mount, request| {
+            import::import(ctx, mount, request.param("name"), request.body)
+        })],
     )
     .fields(&[
         import::KeyMaterial::FIELDS,
@@ -199,7 +215,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "keys/{name}/import_version",
         "Import another version of an imported key.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             import::import_version(ctx, mount, request.param("name"), request.body)
         })],
     )
@@ -207,7 +223,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "keys/{name}/soft-delete",
         "Soft-delete a key. It can be restored.",
-        &[on(Delete, |ctx, mount, request| {
+        &[legacy_on(Delete, |ctx, mount, request| {
             manage::set_soft_deleted(ctx, mount, request.param("name"), true)
         })
         .returns::<manage::KeyResponse>()],
@@ -215,7 +231,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "keys/{name}/soft-delete-restore",
         "Restore a soft-deleted key.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             manage::set_soft_deleted(ctx, mount, request.param("name"), false)
         })
         .returns::<manage::KeyResponse>()],
@@ -224,7 +240,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "keys/{name}/csr",
         "Create a certificate signing request (CSR) for a key.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             certificate::request(ctx, mount, request.param("name"), request.body)
         })
         .returns::<certificate::CsrResponse>()],
@@ -234,21 +250,24 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "keys/{name}/set-certificate",
         "Store the certificate chain of a key.",
-        &[on(Write, |ctx, mount, request| certificate::set(ctx, mount, request.param("name"), request.body))
-            .returns::<certificate::ChainResponse>()],
+        &[legacy_on(Write, |ctx, mount, request| {
+            certificate::set(ctx, mount, request.param("name"), request.body)
+        })
+        .returns::<certificate::ChainResponse>()],
     )
     .fields(&[certificate::ChainRequest::FIELDS, certificate::CertifiedVersion::FIELDS]),
     Endpoint::new(
         "wrapping_key",
         "Read the public key that wraps keys for import.",
-        &[on(Read, |ctx, mount, _| import::read_wrapping_key(ctx, mount)).returns::<TransitWrappingKey>()],
+        &[legacy_on(Read, |ctx, mount, _| import::read_wrapping_key(ctx, mount))
+            .returns::<TransitWrappingKey>()],
     ),
     Endpoint::new(
         "config/keys",
         "Read or change the settings of all keys.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<config::Config>(),
-            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body))
+            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<config::Config>(),
+            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body))
                 .returns::<config::Config>(),
         ],
     )
@@ -257,8 +276,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "cache-config",
         "Read or store Vault's size of the key cache. It has no effect.",
         &[
-            on(Read, |ctx, mount, _| config::read_cache(ctx, mount)).returns::<config::Cache>(),
-            on(Write, |ctx, mount, request| config::write_cache(ctx, mount, request.body))
+            legacy_on(Read, |ctx, mount, _| config::read_cache(ctx, mount)).returns::<config::Cache>(),
+            legacy_on(Write, |ctx, mount, request| config::write_cache(ctx, mount, request.body))
                 .returns::<config::Cache>(),
         ],
     )
@@ -266,52 +285,56 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "export/{kind}/{name}",
         "Export all versions of a key.",
-        &[on(Read, export_plain).returns::<export::ExportedKey>()],
+        &[legacy_on(Read, export_plain).returns::<export::ExportedKey>()],
     )
     .parameters(&[KIND_IN_PATH, export::ExportQuery::FIELDS])
     .returns_secret(),
     Endpoint::new(
         "export/{kind}/{name}/{version}",
         "Export one version of a key.",
-        &[on(Read, export_plain).returns::<export::ExportedKey>()],
+        &[legacy_on(Read, export_plain).returns::<export::ExportedKey>()],
     )
     .parameters(&[KIND_IN_PATH, export::ExportQuery::FIELDS, VERSION_IN_PATH])
     .returns_secret(),
     Endpoint::new(
         "byok-export/{destination}/{name}",
         "Export a key, wrapped by another key.",
-        &[on(Read, export_wrapped).returns::<export::ExportedKey>()],
+        &[legacy_on(Read, export_wrapped).returns::<export::ExportedKey>()],
     )
     .parameters(&[DESTINATION_IN_PATH, export::WrappedExportQuery::FIELDS]),
     Endpoint::new(
         "byok-export/{destination}/{name}/{version}",
         "Export one version of a key, wrapped by another key.",
-        &[on(Read, export_wrapped).returns::<export::ExportedKey>()],
+        &[legacy_on(Read, export_wrapped).returns::<export::ExportedKey>()],
     )
     .parameters(&[DESTINATION_IN_PATH, export::WrappedExportQuery::FIELDS, VERSION_IN_PATH]),
     Endpoint::new(
         "backup/{name}",
         "Back up a key with all of its versions.",
-        &[on(Read, |ctx, mount, request| backup::backup(ctx, mount, request.param("name"), request.query))
-            .returns::<backup::Backup>()],
+        &[legacy_on(Read, |ctx, mount, request| {
+            backup::backup(ctx, mount, request.param("name"), request.query)
+        })
+        .returns::<backup::Backup>()],
     )
     .parameters(&[backup::BackupQuery::FIELDS]),
     Endpoint::new(
         "restore",
         "Restore a key from a backup.",
-        &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, "", request.body))],
+        &[legacy_on(Write, |ctx, mount, request| backup::restore(ctx, mount, "", request.body))],
     )
     .fields(&[backup::RestoreRequest::FIELDS]),
     Endpoint::new(
         "restore/{name}",
         "Restore a key from a backup under another name.",
-        &[on(Write, |ctx, mount, request| backup::restore(ctx, mount, request.param("name"), request.body))],
+        &[legacy_on(Write, |ctx, mount, request| {
+            backup::restore(ctx, mount, request.param("name"), request.body)
+        })],
     )
     .fields(&[backup::RestoreRequest::FIELDS]),
     Endpoint::new(
         "derive-key/{name}",
         "Derive a shared key with a peer (ECDH).",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             import::derive_key(ctx, mount, request.param("name"), request.body)
         })],
     )

@@ -166,7 +166,7 @@ fn answer(
     }
 
     let data = ExportedKey { name: key.name.clone(), key_type: key.key_type.name().to_owned(), keys };
-    Ok(Reply::of(&data).into())
+    Ok(Reply::legacy(&data).into())
 }
 
 /// Encodes the part `kind` of one version. The private key of a version that has only a public key is empty.

@@ -80,7 +80,7 @@ pub fn read_wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, E
     let (loaded, txn) = wrapping_key(ctx, mount)?;
     let material = &loaded.key.version(loaded.key.latest_version)?.material;
     let data = TransitWrappingKey { public_key: material.public_text(loaded.key.key_type)? };
-    Ok(Plan { txn, reply: Reply::of(&data) })
+    Ok(Plan { txn, reply: Reply::legacy(&data) })
 }
 
 /// Returns the mount's wrapping key. If the key had to be generated, the transaction stores it.

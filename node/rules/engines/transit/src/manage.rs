@@ -141,14 +141,14 @@ pub struct BackupInfo {
 /// `LIST keys`.
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let names = stored::names_below(ctx.view, ctx.barrier, &key::prefix(ctx.barrier, mount), 0)?;
-    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
+    Ok(Reply::legacy(&Keys { keys: paging::page(names, query)? }).into())
 }
 
 /// `GET keys/NAME`. With a `context`, it returns the public key that is derived for it.
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str, query: &Query) -> Result<Plan, Error> {
     let loaded = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
     let context = KeyContext::parse(&query.fields())?.bytes()?;
-    Ok(Reply::of(&show(&loaded, &context)?).into())
+    Ok(Reply::legacy(&show(&loaded, &context)?).into())
 }
 
 /// Returns the properties of a key, without its secrets.
@@ -226,7 +226,7 @@ pub fn create(
     let mut made = wanted(name, body)?;
     if let Some(found) = key::load(ctx, mount, name)? {
         let warnings = lasting_warnings(&found.key, &KeySettings::parse(body)?);
-        return Ok(Reply { warnings, ..Reply::of(&show(&found, &[])?) }.into());
+        return Ok(Reply { warnings, ..Reply::legacy(&show(&found, &[])?) }.into());
     }
     made.rotate(ctx)?;
     changed(ctx, mount, 0, made)
@@ -279,7 +279,7 @@ fn auto_rotate_period(body: &Map<String, Value>, name: &str) -> Result<Option<u6
 /// Writes the key, and returns its new properties.
 fn changed(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: Key) -> Result<Plan, Error> {
     let txn = key::put(ctx, mount, revision, &key)?;
-    let reply = Reply::of(&show(&Loaded::new(key, 0), &[])?);
+    let reply = Reply::legacy(&show(&Loaded::new(key, 0), &[])?);
     Ok(Plan { txn, reply })
 }
 
@@ -428,7 +428,7 @@ pub fn set_soft_deleted(
         } else {
             "key was not marked as soft deleted"
         };
-        let mut reply = Reply::of(&show(&found, &[])?);
+        let mut reply = Reply::legacy(&show(&found, &[])?);
         reply.warnings.push(was.to_owned());
         return Ok(reply.into());
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_system::testing::engines::{Answer, Harness};
 use conclave_keys::key_type::{Family, KeyType};
+use conclave_system::testing::engines::{Answer, Harness};
 use serde_json::{Value, json};
 
 fn harness() -> Harness {

@@ -1,6 +1,9 @@
 //! An endpoint is one row of a backend's table. Routing, rights, the OpenAPI description, `path-help` and the warnings about
 //! unknown fields all come from the rows.
 
+use std::any::Any;
+
+use conclave_schema::payload::{Contents, Payload};
 use conclave_schema::response::{Response, Schema};
 
 use super::Request;
@@ -9,37 +12,92 @@ use crate::Operation;
 use crate::context::Context;
 use crate::error::Error;
 use crate::mount::Mount;
-use crate::plan::{Plan, PlanOutcome};
+use crate::plan::{Plan, PlanOutcome, Planned};
 
 type HandlerFn<T> = fn(&mut Context<'_>, &Mount, &Request<'_>) -> Result<T, Error>;
 
-/// One operation of an endpoint, and the function that plans it.
+/// A handler's function. Its type is hidden, so that one table can hold functions of different signatures.
+pub type AnyFunction = &'static (dyn Any + Send + Sync);
+
+/// Recovers the type of a handler's function. Only the code that was generated for that type calls this.
+pub fn typed<F: Any>(function: AnyFunction) -> &'static F {
+    function.downcast_ref().expect("a row keeps a function together with the caller for its type")
+}
+
+/// One operation of an endpoint, and the function that plans it. The function's signature says which body it
+/// takes and which data it returns.
 pub struct Handler {
     operation: Operation,
     planner: Planner,
+    payload: Option<Body>,
     response: Option<&'static Schema>,
 }
 
 impl Handler {
-    /// Declares the reply's `data`. A list needs this only if it has more than `keys`.
     pub const fn returns<T: Response>(self) -> Self {
         Self { response: Some(T::SCHEMA), ..self }
     }
 }
 
+/// Calls a handler's function, and erases the type of its reply.
+type Caller = fn(AnyFunction, &mut Context<'_>, &Mount, &Request<'_>) -> Result<PlanOutcome, Error>;
+
 enum Planner {
+    Typed(AnyFunction, Caller),
     Plain(HandlerFn<Plan>),
     WithEffects(HandlerFn<PlanOutcome>),
 }
 
-/// Declares a handler that decides from the state alone.
-pub const fn on(operation: Operation, plan: HandlerFn<Plan>) -> Handler {
-    Handler { operation, planner: Planner::Plain(plan), response: None }
+/// Declares a handler that reads no field of the body.
+pub const fn on<F, R>(operation: Operation, function: &'static F) -> Handler
+where
+    F: Fn(&mut Context<'_>, &Mount, &Request<'_>) -> Result<R, Error> + Send + Sync,
+    R: Planned,
+{
+    let caller: Caller =
+        |function, ctx, mount, request| typed::<F>(function)(ctx, mount, request).map(R::into_outcome);
+    Handler { operation, planner: Planner::Typed(function, caller), payload: None, response: R::RESPONSE }
 }
 
-/// Declares a handler that may request effects, or record a refusal.
+/// Declares a handler that takes a JSON body.
+pub const fn with_payload<F, P, R>(operation: Operation, function: &'static F) -> Handler
+where
+    F: Fn(&mut Context<'_>, &Mount, &Request<'_>, Payload<'_, P>) -> Result<R, Error> + Send + Sync,
+    P: Contents,
+    R: Planned,
+{
+    let caller: Caller = |function, ctx, mount, request| {
+        typed::<F>(function)(ctx, mount, request, Payload::new(request.body)).map(R::into_outcome)
+    };
+    Handler {
+        operation,
+        planner: Planner::Typed(function, caller),
+        payload: Some(P::BODY),
+        response: R::RESPONSE,
+    }
+}
+
+pub const fn legacy_on(operation: Operation, plan: HandlerFn<Plan>) -> Handler {
+    Handler { operation, planner: Planner::Plain(plan), payload: None, response: None }
+}
+
 pub const fn with_effects(operation: Operation, plan: HandlerFn<PlanOutcome>) -> Handler {
-    Handler { operation, planner: Planner::WithEffects(plan), response: None }
+    Handler { operation, planner: Planner::WithEffects(plan), payload: None, response: None }
+}
+
+/// Returns an endpoint's body, which is that of its first handler with a payload.
+const fn body_of_handlers(mut handlers: &[Handler]) -> Body {
+    let mut body = Body::Undeclared;
+    while let [handler, later @ ..] = handlers {
+        if let Some(payload) = handler.payload {
+            return payload;
+        }
+        if matches!(handler.operation, Operation::Write | Operation::Patch) {
+            body = Body::Empty;
+        }
+        handlers = later;
+    }
+    body
 }
 
 /// One path below a mount.
@@ -79,7 +137,7 @@ impl Endpoint {
             pattern,
             summary,
             handlers,
-            body: Body::Undeclared,
+            body: body_of_handlers(handlers),
             parameters: Fields::NONE,
             headers: &[],
             has_raw_answer: false,
@@ -109,6 +167,11 @@ impl Endpoint {
     /// Declares a body whose field names the client chooses.
     pub const fn any_fields(self) -> Self {
         Self { body: Body::Any, ..self }
+    }
+
+    /// Leaves the fields that the payload does not declare to the handler. Otherwise the server warns of them.
+    pub const fn allow_unknown_fields(self) -> Self {
+        Self { body: self.body.unchecked(), ..self }
     }
 
     pub const fn parameters(self, groups: Groups) -> Self {
@@ -234,6 +297,7 @@ pub fn route(
     let handler = endpoint.handlers.iter().find(|handler| handler.operation == request.operation);
     let request = &Request { pattern: endpoint.pattern, ..*request };
     match handler.ok_or(Error::Unsupported)?.planner {
+        Planner::Typed(function, caller) => caller(function, ctx, mount, request),
         Planner::Plain(plan) => plan(ctx, mount, request).map(PlanOutcome::Ready),
         Planner::WithEffects(plan) => plan(ctx, mount, request),
     }

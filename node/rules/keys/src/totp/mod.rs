@@ -12,28 +12,17 @@ const MS_PER_S: u64 = 1_000;
 pub const STEPS_AHEAD_MAX: u64 = 10;
 
 /// The hash function of the HMAC that codes are computed with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, conclave_schema::Choice)]
 pub enum Algorithm {
     #[serde(rename = "SHA1")]
+    #[api(rename = "SHA1")]
     Sha1,
     #[serde(rename = "SHA256")]
+    #[api(rename = "SHA256")]
     Sha256,
     #[serde(rename = "SHA512")]
+    #[api(rename = "SHA512")]
     Sha512,
-}
-
-impl Algorithm {
-    pub fn named(name: &str) -> Option<Self> {
-        [Self::Sha1, Self::Sha256, Self::Sha512].into_iter().find(|algorithm| algorithm.name() == name)
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Sha1 => "SHA1",
-            Self::Sha256 => "SHA256",
-            Self::Sha512 => "SHA512",
-        }
-    }
 }
 
 /// How codes are generated and verified. A secret's scheme never changes, because the devices that hold the

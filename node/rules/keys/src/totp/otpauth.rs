@@ -1,5 +1,6 @@
 //! The URLs with which authenticator apps exchange secrets: `otpauth://totp/ISSUER:ACCOUNT?secret=...`.
 
+use conclave_schema::Choice as _;
 use data_encoding::{BASE32_NOPAD, Specification};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use url::Url;

@@ -18,7 +18,7 @@ use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::{AppRoleLogin, NewSecretId};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
@@ -55,31 +55,36 @@ const ENDPOINTS: &[Endpoint] = &[
         "Create, read, update or delete a role.",
         &[
             rows::read::<Role>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
-            on(Delete, |ctx, mount, request| role::delete(ctx, mount, &named::in_path(request)?)),
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, &named::in_path(request)?, request.body)
+            }),
+            legacy_on(Delete, |ctx, mount, request| role::delete(ctx, mount, &named::in_path(request)?)),
         ],
     )
     .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, OldPeriod::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id",
         "Create a secret ID, or list the accessors of all.",
-        &[on(Write, secret_id_api::create).returns::<NewSecretId>(), on(List, secret_id_api::list)],
+        &[
+            legacy_on(Write, secret_id_api::create).returns::<NewSecretId>(),
+            legacy_on(List, secret_id_api::list),
+        ],
     )
     .unchecked_fields(&[NewSecretIdRequest::FIELDS])
     .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}/custom-secret-id",
         "Register a secret ID that the operator chooses.",
-        &[on(Write, secret_id_api::register).returns::<NewSecretId>()],
+        &[legacy_on(Write, secret_id_api::register).returns::<NewSecretId>()],
     )
     .unchecked_fields(&[SecretIdRequest::FIELDS, NewSecretIdRequest::FIELDS]),
     Endpoint::new(
         "role/{name}/{field}",
         "Read, change or reset one setting of a role.",
         &[
-            on(Read, role_field::handle).returns::<RoleSetting>(),
-            on(Write, role_field::handle),
-            on(Delete, role_field::handle),
+            legacy_on(Read, role_field::handle).returns::<RoleSetting>(),
+            legacy_on(Write, role_field::handle),
+            legacy_on(Delete, role_field::handle),
         ],
     )
     .fields(&[RoleRequest::FIELDS, role_field::SETTING, OldPeriod::FIELDS])
@@ -87,33 +92,36 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "role/{name}/secret-id/lookup",
         "Look up a secret ID.",
-        &[on(Write, secret_id_api::look_up).returns::<SecretIdResponse>()],
+        &[legacy_on(Write, secret_id_api::look_up).returns::<SecretIdResponse>()],
     )
     .unchecked_fields(&[SecretIdRequest::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id/destroy",
         "Destroy a secret ID.",
-        &[on(Write, secret_id_api::destroy_by_id), on(Delete, secret_id_api::destroy_by_id)],
+        &[legacy_on(Write, secret_id_api::destroy_by_id), legacy_on(Delete, secret_id_api::destroy_by_id)],
     )
     .unchecked_fields(&[SecretIdRequest::FIELDS])
     .parameters(&[SecretIdQuery::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id-accessor/lookup",
         "Look up a secret ID by its accessor.",
-        &[on(Write, secret_id_api::look_up_accessor).returns::<SecretIdResponse>()],
+        &[legacy_on(Write, secret_id_api::look_up_accessor).returns::<SecretIdResponse>()],
     )
     .unchecked_fields(&[AccessorRequest::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id-accessor/destroy",
         "Destroy a secret ID by its accessor.",
-        &[on(Write, secret_id_api::destroy_by_accessor), on(Delete, secret_id_api::destroy_by_accessor)],
+        &[
+            legacy_on(Write, secret_id_api::destroy_by_accessor),
+            legacy_on(Delete, secret_id_api::destroy_by_accessor),
+        ],
     )
     .unchecked_fields(&[AccessorRequest::FIELDS])
     .parameters(&[AccessorQuery::FIELDS]),
     Endpoint::new(
         "tidy/secret-id",
         "Accepted for compatibility; has no effect: secret IDs are deleted when they expire.",
-        &[on(Write, |_, _, _| {
+        &[legacy_on(Write, |_, _, _| {
             Ok(Reply { warnings: vec![TIDY_WARNING.to_owned()], ..Reply::empty(202) }.into())
         })],
     )

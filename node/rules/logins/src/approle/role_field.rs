@@ -205,7 +205,7 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let found = named::load::<role::Role>(ctx, mount.uuid(), name)?;
 
     match request.operation {
-        Operation::Read => Ok(Reply::of(&field.show(&found.ok_or(Error::NotFound)?.value)).into()),
+        Operation::Read => Ok(Reply::legacy(&field.show(&found.ok_or(Error::NotFound)?.value)).into()),
         Operation::Write if field != RoleField::LocalSecretIds => {
             let found = found.ok_or(Error::NotFound)?;
             let body: Map<String, Value> = field

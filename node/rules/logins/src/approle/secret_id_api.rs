@@ -106,7 +106,7 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let name = &named::in_path(request)?;
     let role = existing_role(ctx, mount, name)?;
     let accessors = secret_id::accessors(ctx, mount, &role.value)?;
-    Ok(Reply::of(&Keys { keys: paging::page(accessors, request.query)? }).into())
+    Ok(Reply::legacy(&Keys { keys: paging::page(accessors, request.query)? }).into())
 }
 
 pub fn look_up(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -145,7 +145,9 @@ pub fn look_up_accessor(ctx: &mut Context<'_>, mount: &Mount, request: &Request<
     let role = existing_role(ctx, mount, name)?;
     Ok(match secret_id::by_accessor(ctx, mount, &role.value, &accessor)? {
         Some(found) => shown(&found).into(),
-        None => Reply { status: 404, ..Reply::of(&UnknownAccessor { error: NO_ACCESSOR.to_owned() }) }.into(),
+        None => {
+            Reply { status: 404, ..Reply::legacy(&UnknownAccessor { error: NO_ACCESSOR.to_owned() }) }.into()
+        }
     })
 }
 
@@ -195,7 +197,7 @@ fn accessor_in(request: &Request<'_>) -> Result<String, Error> {
 }
 
 fn shown(found: &SecretIdEntry) -> Reply {
-    Reply::of(&found.stored.value.show())
+    Reply::legacy(&found.stored.value.show())
 }
 
 fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: &SecretIdEntry) -> Txn {
@@ -257,7 +259,7 @@ fn make(
         secret_id_ttl: ttl_s,
     };
     let warnings = fields::body_warnings(body, &[NewSecretIdRequest::FIELDS]);
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&made) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&made) } })
 }
 
 /// Returns the number of uses of a new secret ID. The role's number is the default and the limit; 0 means

@@ -137,7 +137,7 @@ pub const OBJECT: ObjectType = ObjectType {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.map(|found| found.value).unwrap_or_default();
-    Ok(Reply::of(&show(&config)).into())
+    Ok(Reply::legacy(&show(&config)).into())
 }
 
 fn show(config: &IdentityConfig) -> IdentityResponse {

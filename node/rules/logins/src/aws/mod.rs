@@ -32,7 +32,7 @@ use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::AwsLogin;
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -67,9 +67,9 @@ const ENDPOINTS: &[Endpoint] = &[
         CLIENT_PATH,
         "Read, change or delete the settings for requests to AWS.",
         &[
-            on(Read, |ctx, mount, _| client::read(ctx, mount)).returns::<ClientResponse>(),
-            on(Write, |ctx, mount, request| client::write(ctx, mount, request.body)),
-            on(Delete, |ctx, mount, _| client::delete(ctx, mount)),
+            legacy_on(Read, |ctx, mount, _| client::read(ctx, mount)).returns::<ClientResponse>(),
+            legacy_on(Write, |ctx, mount, request| client::write(ctx, mount, request.body)),
+            legacy_on(Delete, |ctx, mount, _| client::delete(ctx, mount)),
         ],
     )
     .fields(&[ClientRequest::FIELDS]),
@@ -77,8 +77,8 @@ const ENDPOINTS: &[Endpoint] = &[
         "config/identity",
         "Read or change which property of a principal identifies its entity.",
         &[
-            on(Read, |ctx, mount, _| identity_config::read(ctx, mount)).returns::<IdentityResponse>(),
-            on(Write, |ctx, mount, request| identity_config::write(ctx, mount, request.body)),
+            legacy_on(Read, |ctx, mount, _| identity_config::read(ctx, mount)).returns::<IdentityResponse>(),
+            legacy_on(Write, |ctx, mount, request| identity_config::write(ctx, mount, request.body)),
         ],
     )
     .fields(&[IdentityRequest::FIELDS]),

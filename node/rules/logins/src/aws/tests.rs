@@ -1,10 +1,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_system::testing::logins::Answer;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::external_call::{ExternalResult, Task};
 use conclave_kernel::{Error, Operation, PlanOutcome};
+use conclave_system::testing::logins::Answer;
 use serde_json::{Value, json};
 
 use super::testing::{answer, entry, response, signed};

@@ -14,7 +14,7 @@ use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::AzureLogin;
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -44,9 +44,9 @@ const ENDPOINTS: &[Endpoint] = &[
         "config",
         "Read, change or delete the tenant and the audience of tokens.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
-            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
-            on(Delete, |ctx, mount, _| named::delete::<Config>(ctx, mount, CONFIG)),
+            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
+            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+            legacy_on(Delete, |ctx, mount, _| named::delete::<Config>(ctx, mount, CONFIG)),
         ],
     )
     .fields(&[ConfigRequest::FIELDS]),
@@ -56,7 +56,9 @@ const ENDPOINTS: &[Endpoint] = &[
         "Create, read, update or delete a role.",
         &[
             rows::read::<Role>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, &named::in_path(request)?, request.body)
+            }),
             rows::delete::<Role>(),
         ],
     )

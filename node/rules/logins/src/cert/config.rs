@@ -111,7 +111,7 @@ impl Settings {
 }
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::of(&load(ctx, mount.uuid())?.show()).into())
+    Ok(Reply::legacy(&load(ctx, mount.uuid())?.show()).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {

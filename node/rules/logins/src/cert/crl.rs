@@ -120,7 +120,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
 
 pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
     let names = config::load(ctx, mount.uuid())?.crls;
-    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }).into())
+    Ok(Reply::legacy(&Keys { keys: paging::page(names, query)? }).into())
 }
 
 /// Reads, writes or deletes the CRL in the request's path.
@@ -137,7 +137,7 @@ pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             let crl = find(ctx, mount.uuid(), name)?.ok_or_else(no_such)?;
             let serials =
                 crl.serials.split_whitespace().map(|serial| (serial.to_owned(), Map::new())).collect();
-            Ok(Reply::of(&CrlResponse { cdp: None, serials }).into())
+            Ok(Reply::legacy(&CrlResponse { cdp: None, serials }).into())
         }
         Operation::Write => put(ctx, mount, name, &parse(request.body)?),
         Operation::Delete => {

@@ -24,7 +24,7 @@ use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::CertLogin;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
@@ -61,8 +61,8 @@ const ENDPOINTS: &[Endpoint] = &[
         "config",
         "Read or change the settings for all roles.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
-            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
+            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
     .fields(&[ConfigRequest::FIELDS]),
@@ -72,7 +72,9 @@ const ENDPOINTS: &[Endpoint] = &[
         "Create, read, update or delete a role.",
         &[
             rows::read::<Role>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, &named::in_path(request)?, request.body)
+            }),
             rows::delete::<Role>(),
         ],
     )
@@ -86,13 +88,17 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "crls",
         "List certificate revocation lists (CRLs).",
-        &[on(List, |ctx, mount, request| crl::list(ctx, mount, request.query))],
+        &[legacy_on(List, |ctx, mount, request| crl::list(ctx, mount, request.query))],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "crls/{name}",
         "Create, read, replace or delete a CRL.",
-        &[on(Read, crl::handle).returns::<CrlResponse>(), on(Write, crl::handle), on(Delete, crl::handle)],
+        &[
+            legacy_on(Read, crl::handle).returns::<CrlResponse>(),
+            legacy_on(Write, crl::handle),
+            legacy_on(Delete, crl::handle),
+        ],
     )
     .fields(&[CrlRequest::FIELDS]),
 ];

@@ -104,7 +104,7 @@ pub const OBJECT: ObjectType = ObjectType {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let (config, _) = load(ctx, mount)?;
-    Ok(Reply::of(&show(&config)).into())
+    Ok(Reply::legacy(&show(&config)).into())
 }
 
 fn show(config: &Config) -> ConfigResponse {

@@ -14,7 +14,7 @@ use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::GcpLogin;
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -45,8 +45,8 @@ const ENDPOINTS: &[Endpoint] = &[
         "config",
         "Read or change where Google's keys are, and what names an entity's alias.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
-            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
+            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
     .fields(&[ConfigRequest::FIELDS]),
@@ -57,7 +57,9 @@ const ENDPOINTS: &[Endpoint] = &[
         "Create, read, update or delete a role.",
         &[
             rows::read::<Role>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, &named::in_path(request)?, request.body)
+            }),
             rows::delete::<Role>(),
         ],
     )
@@ -65,7 +67,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "role/{name}/service-accounts",
         "Add service accounts to a role, or remove them.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             role::edit_accounts(ctx, mount, &named::in_path(request)?, request.body)
         })],
     )

@@ -11,7 +11,7 @@ use conclave_access::old_names::OldTtls;
 use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
@@ -51,9 +51,9 @@ const ENDPOINTS: &[Endpoint] = &[
         CONFIG,
         "Read or change the organization, and the settings of all tokens.",
         &[
-            on(Read, |ctx, mount, _| {
+            legacy_on(Read, |ctx, mount, _| {
                 let found = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.ok_or(Error::NotFound)?;
-                Ok(Reply::of(&found.value.show()).into())
+                Ok(Reply::legacy(&found.value.show()).into())
             })
             .returns::<ConfigResponse>(),
             with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
@@ -63,30 +63,34 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         TEAMS,
         "List the teams that have policies.",
-        &[on(Read, Group::list), on(List, Group::list)],
+        &[legacy_on(Read, Group::list), legacy_on(List, Group::list)],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "map/teams/{name}",
         "Read, replace or delete the policies of a team, by its slug.",
         &[
-            on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(request), show))
+            legacy_on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(request), show))
                 .returns::<MappingResponse>(),
-            on(Write, write::<true>),
-            on(Delete, |ctx, mount, request| named::delete::<Group>(ctx, mount, &name(request))),
+            legacy_on(Write, write::<true>),
+            legacy_on(Delete, |ctx, mount, request| named::delete::<Group>(ctx, mount, &name(request))),
         ],
     )
     .fields(&[MappingRequest::FIELDS]),
-    Endpoint::new(USERS, "List the users that have policies.", &[on(Read, User::list), on(List, User::list)])
-        .parameters(&[PAGE]),
+    Endpoint::new(
+        USERS,
+        "List the users that have policies.",
+        &[legacy_on(Read, User::list), legacy_on(List, User::list)],
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "map/users/{name}",
         "Read, replace or delete the policies of a user.",
         &[
-            on(Read, |ctx, mount, request| User::read(ctx, mount, &name(request), show))
+            legacy_on(Read, |ctx, mount, request| User::read(ctx, mount, &name(request), show))
                 .returns::<MappingResponse>(),
-            on(Write, write::<false>),
-            on(Delete, |ctx, mount, request| named::delete::<User>(ctx, mount, &name(request))),
+            legacy_on(Write, write::<false>),
+            legacy_on(Delete, |ctx, mount, request| named::delete::<User>(ctx, mount, &name(request))),
         ],
     )
     .fields(&[MappingRequest::FIELDS]),

@@ -272,7 +272,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
     };
 
     let shown = ConfigResponse { status: status.to_owned(), ..config.show() };
-    Ok(Reply { warnings, ..Reply::of(&shown) }.into())
+    Ok(Reply { warnings, ..Reply::legacy(&shown) }.into())
 }
 
 /// Replaces the settings. The issuer's documents must be readable now, unless

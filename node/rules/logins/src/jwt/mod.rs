@@ -23,7 +23,7 @@ use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::{JwtLogin, OidcAuthUrl, OidcAuthUrlRequest, OidcPoll};
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -70,7 +70,7 @@ const ENDPOINTS: &[Endpoint] = &[
             with_effects(Read, |ctx, mount, request| {
                 oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)
             }),
-            on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request)).returns::<PostedCode>(),
+            legacy_on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request)).returns::<PostedCode>(),
         ],
     )
     .unchecked_fields(&[Callback::FIELDS])
@@ -101,7 +101,9 @@ const ENDPOINTS: &[Endpoint] = &[
         "Create, read, update or delete a role.",
         &[
             rows::read::<Role>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, &named::in_path(request)?, request.body)
+            }),
             rows::delete::<Role>(),
         ],
     )

@@ -187,7 +187,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if sent.redirect_uri.is_empty() {
         return Err(Error::invalid("missing redirect_uri").into());
     }
-    let nowhere = || -> Plan { Reply::of(&OidcAuthUrl::default()).into() };
+    let nowhere = || -> Plan { Reply::legacy(&OidcAuthUrl::default()).into() };
     if !is_allowed(&sent.redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
         return Ok(nowhere());
     }
@@ -211,7 +211,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if config.value.is_form_post() {
         url.query_pairs_mut().append_pair("response_mode", config::FORM_POST);
     }
-    Ok(Reply::of(&OidcAuthUrl { auth_url: url.into(), ..OidcAuthUrl::default() }).into())
+    Ok(Reply::legacy(&OidcAuthUrl { auth_url: url.into(), ..OidcAuthUrl::default() }).into())
 }
 
 /// Starts the device flow: gets a device code from the provider, and returns the page for the user together
@@ -235,7 +235,7 @@ fn begin_at_device(
 
     let until_ms = ctx.now_ms.saturating_add(lifetime_s * 1_000);
     shown.state = Some(LoginState { device_code, until_ms, redirect_uri: String::new(), ..sent }.seal(ctx));
-    Ok(Reply::of(&shown).into())
+    Ok(Reply::legacy(&shown).into())
 }
 
 /// Adds the parameters of the authorization request, including the PKCE challenge, to the provider's URL.
@@ -333,7 +333,7 @@ pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
     }
 
     let warning = "the login is not complete yet: send code and state to this path with GET".to_owned();
-    Ok(Reply { warnings: vec![warning], ..Reply::of(&PostedCode { code, state }) }.into())
+    Ok(Reply { warnings: vec![warning], ..Reply::legacy(&PostedCode { code, state }) }.into())
 }
 
 /// Fails if the provider has sent an error code. The error message repeats the code only if it is a known

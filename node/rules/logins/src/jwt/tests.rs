@@ -1,8 +1,8 @@
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
-use conclave_system::testing::logins::Answer;
 use conclave_kernel::Error;
 use conclave_kernel::external_call::Task;
 use conclave_keys::jose::testing::Signer;
+use conclave_system::testing::logins::Answer;
 use serde_json::{Value, json};
 
 use crate::testing::World;

@@ -18,7 +18,7 @@ use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::KubernetesLogin;
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -47,7 +47,7 @@ const ENDPOINTS: &[Endpoint] = &[
         "config",
         "Read or change how to reach the Kubernetes cluster, and how tokens are verified.",
         &[
-            on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
+            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
             with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
         ],
     )
@@ -58,7 +58,9 @@ const ENDPOINTS: &[Endpoint] = &[
         "Create, read, update or delete a role.",
         &[
             rows::read::<Role>(),
-            on(Write, |ctx, mount, request| role::write(ctx, mount, &named::in_path(request)?, request.body)),
+            legacy_on(Write, |ctx, mount, request| {
+                role::write(ctx, mount, &named::in_path(request)?, request.body)
+            }),
             rows::delete::<Role>(),
         ],
     )

@@ -1,7 +1,7 @@
-use conclave_system::testing::logins::Answer;
 use conclave_kernel::Error;
 use conclave_kernel::external_call::{ExternalRequest, Task};
 use conclave_keys::jose::testing::Signer;
+use conclave_system::testing::logins::Answer;
 use serde_json::{Value, json};
 
 use crate::testing::World;

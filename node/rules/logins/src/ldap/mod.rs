@@ -15,7 +15,7 @@ use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::LdapLogin;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
@@ -56,35 +56,41 @@ const ENDPOINTS: &[Endpoint] = &[
         CONFIG,
         "Read or change the directory, its searches, and the settings of all tokens.",
         &[
-            on(Read, |ctx, mount, _| Ok(Reply::of(&config::load(ctx, mount.uuid())?.0.show()).into()))
-                .returns::<ConfigResponse>(),
-            on(Write, config::write),
+            legacy_on(Read, |ctx, mount, _| {
+                Ok(Reply::legacy(&config::load(ctx, mount.uuid())?.0.show()).into())
+            })
+            .returns::<ConfigResponse>(),
+            legacy_on(Write, config::write),
         ],
     )
     .fields(&[ConfigRequest::FIELDS, TokenRequest::FIELDS]),
-    Endpoint::new(GROUPS, "List the groups that have policies.", &[on(List, Group::list)])
+    Endpoint::new(GROUPS, "List the groups that have policies.", &[legacy_on(List, Group::list)])
         .parameters(&[PAGE]),
     Endpoint::new(
         "groups/{path}",
         "Read, replace or delete the policies of a group.",
         &[
-            on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(ctx, mount, request)?, show))
+            legacy_on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(ctx, mount, request)?, show))
                 .returns::<MappingResponse>(),
-            on(Write, write::<true>),
-            on(Delete, |ctx, mount, request| named::delete::<Group>(ctx, mount, &name(ctx, mount, request)?)),
+            legacy_on(Write, write::<true>),
+            legacy_on(Delete, |ctx, mount, request| {
+                named::delete::<Group>(ctx, mount, &name(ctx, mount, request)?)
+            }),
         ],
     )
     .fields(&[PoliciesRequest::FIELDS]),
-    Endpoint::new(USERS, "List the users that have policies or groups here.", &[on(List, User::list)])
+    Endpoint::new(USERS, "List the users that have policies or groups here.", &[legacy_on(List, User::list)])
         .parameters(&[PAGE]),
     Endpoint::new(
         "users/{path}",
         "Read, replace or delete the policies and further groups of a user.",
         &[
-            on(Read, |ctx, mount, request| User::read(ctx, mount, &name(ctx, mount, request)?, show))
+            legacy_on(Read, |ctx, mount, request| User::read(ctx, mount, &name(ctx, mount, request)?, show))
                 .returns::<MappingResponse>(),
-            on(Write, write::<false>),
-            on(Delete, |ctx, mount, request| named::delete::<User>(ctx, mount, &name(ctx, mount, request)?)),
+            legacy_on(Write, write::<false>),
+            legacy_on(Delete, |ctx, mount, request| {
+                named::delete::<User>(ctx, mount, &name(ctx, mount, request)?)
+            }),
         ],
     )
     .fields(&[PoliciesRequest::FIELDS, GroupsRequest::FIELDS]),

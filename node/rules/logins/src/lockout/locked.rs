@@ -71,7 +71,7 @@ pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Res
         counts: total,
         mount_accessors: mounts,
     };
-    Ok(Reply::of(&LockedUsers { by_namespace: vec![all], total }).into())
+    Ok(Reply::legacy(&LockedUsers { by_namespace: vec![all], total }).into())
 }
 
 /// Unlocks a user: `path` is `ACCESSOR/unlock/NAME`. It is no error if the user is not locked out.

@@ -3,11 +3,11 @@
 use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa::api::{MfaCall, MfaRequest as R, handle};
 use conclave_access::mfa::{clear, validate};
-use conclave_system::testing::logins::Answer;
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::testing::START_MS as NOW_MS;
 use conclave_kernel::{Error, Operation, PlanOutcome};
+use conclave_system::testing::logins::Answer;
 use serde_json::{Value, json};
 
 use crate::testing::World;

@@ -1,11 +1,11 @@
 use conclave_access::policy::testing::permit;
 use conclave_access::token::{self, clear, tidy};
-use conclave_system::mount::{self, housekeeping};
-use conclave_system::testing::logins::renew;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Error, Operation};
 use conclave_keys::jose::testing::Signer;
+use conclave_system::mount::{self, housekeeping};
+use conclave_system::testing::logins::renew;
 use serde_json::{Value, json};
 
 use crate::testing::World;

@@ -5,14 +5,14 @@ use conclave_access::mfa;
 use conclave_access::policy::Acl;
 use conclave_access::review::offboard::Person;
 use conclave_access::review::{Review, tokens};
-use conclave_system::credentials::Credentials;
-use conclave_system::restore::Mode;
-use conclave_system::testing::restore::merge;
-use conclave_system::{offboard, record_types};
 use conclave_kernel::backend::{Engines, RecordTypes};
 use conclave_kernel::view::testing::MemoryView;
 use conclave_kernel::{Error, View};
 use conclave_proto::log::Txn;
+use conclave_system::credentials::Credentials;
+use conclave_system::restore::Mode;
+use conclave_system::testing::restore::merge;
+use conclave_system::{offboard, record_types};
 use serde_json::{Value, json};
 
 use crate::METHODS;

@@ -16,7 +16,7 @@ use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_api::auth::UserpassLogin;
 use conclave_api::identity::EnrolmentRequest;
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::endpoint::{on, with_effects};
+use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
 use conclave_kernel::backend::{Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::{Context, Error, Mount};
@@ -46,7 +46,10 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "second-factor",
         "Get a new TOTP secret, or make one the caller's own second factor.",
-        &[on(Read, second_factor::offer).returns::<SecondFactor>(), with_effects(Write, second_factor::set)],
+        &[
+            legacy_on(Read, second_factor::offer).returns::<SecondFactor>(),
+            with_effects(Write, second_factor::set),
+        ],
     )
     .fields(&[PresentFactors::FIELDS, EnrolmentRequest::FIELDS]),
     rows::list::<User>("users", "List users."),
@@ -58,7 +61,7 @@ const ENDPOINTS: &[Endpoint] = &[
             with_effects(Write, |ctx, mount, request| {
                 user::write(ctx, mount, &named::in_path(request)?, request)
             }),
-            on(Delete, |ctx, mount, request| user::delete(ctx, mount, &named::in_path(request)?)),
+            legacy_on(Delete, |ctx, mount, request| user::delete(ctx, mount, &named::in_path(request)?)),
         ],
     )
     .fields(&[PasswordRequest::FIELDS, TokenRequest::FIELDS, OldTtls::FIELDS, OldCidrs::FIELDS]),
@@ -73,7 +76,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "users/{name}/policies",
         "Change a user's policies.",
-        &[on(Write, |ctx, mount, request| {
+        &[legacy_on(Write, |ctx, mount, request| {
             user::write_policies(ctx, mount, &named::in_path(request)?, request)
         })],
     )

@@ -33,7 +33,7 @@ pub struct SecondFactor {
 pub fn offer(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = user::own_name(mount, request)?;
     let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
-    Ok(Reply::of(&SecondFactor { required: enrolment.is_required(), totp: enrolment.offer(ctx, name)? })
+    Ok(Reply::legacy(&SecondFactor { required: enrolment.is_required(), totp: enrolment.offer(ctx, name)? })
         .into())
 }
 

@@ -123,14 +123,14 @@ pub fn handle(
     let reply = match request {
         AlertRequest::Read => {
             let alerts = load(ctx.view, ctx.barrier)?;
-            Reply::of(&Alerts { alerts: alerts.iter().map(|(alert, _)| alert.listed()).collect() })
+            Reply::legacy(&Alerts { alerts: alerts.iter().map(|(alert, _)| alert.listed()).collect() })
         }
         AlertRequest::RuleList => {
-            Reply::of(&Keys { keys: Rule::ALL.map(|rule| rule.name().to_owned()).into() })
+            Reply::legacy(&Keys { keys: Rule::ALL.map(|rule| rule.name().to_owned()).into() })
         }
         AlertRequest::RuleRead => {
             let rule = rule()?;
-            Reply::of(&shown_rule(rule, &settings.tuning(rule)))
+            Reply::legacy(&shown_rule(rule, &settings.tuning(rule)))
         }
         AlertRequest::RuleWrite => {
             let rule = rule().map_err(|_| no_rule(named))?;
@@ -147,11 +147,11 @@ pub fn handle(
             if names.is_empty() {
                 return Err(Error::NotFound);
             }
-            Reply::of(&Keys { keys: names })
+            Reply::legacy(&Keys { keys: names })
         }
         AlertRequest::SilenceRead => {
             let silence = settings.silences.get(named).ok_or(Error::NotFound)?;
-            Reply::of(&shown_silence(silence, ctx.now_ms))
+            Reply::legacy(&shown_silence(silence, ctx.now_ms))
         }
         AlertRequest::SilenceWrite => {
             let silence = silence(ctx.now_ms, named, body, api_path)?;
@@ -193,7 +193,7 @@ pub fn handle_webhook(
         AlertRequest::WebhookDelete => return outbox::api::delete(ctx, name),
         _ => {
             let Webhook { url, authorities, console_url, .. } = webhook.take().ok_or(Error::NotFound)?;
-            return Ok(Reply::of(&WebhookResponse { url, ca_cert: authorities, console_url }).into());
+            return Ok(Reply::legacy(&WebhookResponse { url, ca_cert: authorities, console_url }).into());
         }
     };
     Ok(Plan { txn: settings.plan_save(ctx)?, reply })

@@ -132,7 +132,7 @@ impl Webhook {
             _ => (webhook::make_key(ctx.rng), true),
         };
         let mut reply = if made {
-            Reply::of(&WebhookKey { secret_key: secret_key.clone() })
+            Reply::legacy(&WebhookKey { secret_key: secret_key.clone() })
         } else {
             Reply::no_content()
         };

@@ -80,12 +80,12 @@ pub fn handle_headers(
     let mut headers = audited_headers(ctx.view, ctx.barrier)?;
     let name = named.to_ascii_lowercase();
     match request {
-        HeaderRequest::List => return Ok(Reply::of(&HeaderList { headers }).into()),
+        HeaderRequest::List => return Ok(Reply::legacy(&HeaderList { headers }).into()),
         HeaderRequest::Read => {
             let settings =
                 headers.get(&name).ok_or_else(|| Error::invalid("Could not find header in config"))?;
             // The response spells the name as the request does.
-            return Ok(Reply::of(&AuditedHeaders::from([(named.to_owned(), *settings)])).into());
+            return Ok(Reply::legacy(&AuditedHeaders::from([(named.to_owned(), *settings)])).into());
         }
         HeaderRequest::Write => {
             let settings = HeaderSettings::parse(body)?;

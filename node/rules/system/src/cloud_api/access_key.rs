@@ -160,7 +160,7 @@ pub(super) fn create(
     txn.require(at.clone(), 0);
     stored::put(ctx, &mut txn, &at, &key.id, &key, ends_ms)?;
 
-    let mut reply = Reply::of(&NewAccessKey {
+    let mut reply = Reply::legacy(&NewAccessKey {
         access_key_id: key.id,
         secret_access_key: match key.credential {
             Credential::Secret(secret) => Some(secret),
@@ -304,7 +304,7 @@ pub(super) fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     if described.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::of(&KeysWithInfo::from_iter(described)).into())
+    Ok(Reply::legacy(&KeysWithInfo::from_iter(described)).into())
 }
 
 fn find(ctx: &Context<'_>, id: &str) -> Result<AccessKey, Error> {
@@ -313,7 +313,7 @@ fn find(ctx: &Context<'_>, id: &str) -> Result<AccessKey, Error> {
 }
 
 pub(super) fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
-    Ok(Reply::of(&find(ctx, id)?.describe(ctx)?).into())
+    Ok(Reply::legacy(&find(ctx, id)?.describe(ctx)?).into())
 }
 
 /// Revokes a key. An unknown id is an error, so that an operator who has mistyped it does not believe that a

@@ -16,7 +16,7 @@ const REGION_BYTES_MAX: usize = 32;
 const PATH: &str = "cloud-apis";
 
 pub(super) fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
-    Ok(Reply::of(&*CloudApis::load(ctx.view, ctx.barrier)?.value).into())
+    Ok(Reply::legacy(&*CloudApis::load(ctx.view, ctx.barrier)?.value).into())
 }
 
 /// Changes the settings. Fields that the request leaves out keep their values.

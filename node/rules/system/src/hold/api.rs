@@ -53,13 +53,13 @@ pub fn handle(
             Hold::add(ctx, &mut txn, mounts, reason)?;
             Ok(Plan { txn, reply: Reply::no_content() })
         }
-        (_, None) => Ok(Reply::of(&HoldResponse { held: false, hold: None }).into()),
-        (HoldRequest::Read, Some(hold)) => Ok(Reply::of(&describe(ctx, engines, table, &hold)?).into()),
+        (_, None) => Ok(Reply::legacy(&HoldResponse { held: false, hold: None }).into()),
+        (HoldRequest::Read, Some(hold)) => Ok(Reply::legacy(&describe(ctx, engines, table, &hold)?).into()),
         (HoldRequest::Activate, Some(hold)) => {
             txn.require(key.clone(), hold.revision);
             txn.delete(key);
             let ended = Activation { held: false, ended: Some(describe(ctx, engines, table, &hold)?) };
-            Ok(Plan { txn, reply: Reply::of(&ended) })
+            Ok(Plan { txn, reply: Reply::legacy(&ended) })
         }
     }
 }

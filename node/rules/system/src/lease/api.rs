@@ -260,7 +260,7 @@ fn lookup(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
         None => describe_token(ctx, id)?,
     };
     let warnings = fields::unknown_warning(body.keys().map(String::as_str), &["lease_id"]);
-    Ok(Reply { warnings, ..Reply::of(&lease) }.into())
+    Ok(Reply { warnings, ..Reply::legacy(&lease) }.into())
 }
 
 fn describe_token(ctx: &Context<'_>, id: String) -> Result<LeaseInfo, Error> {
@@ -359,7 +359,7 @@ fn count(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, E
         "all" => (counts(ctx, table)?, record::count(ctx.view, ctx.barrier, "")?.unwrap_or_default()),
         _ => return Err(Error::NotFound),
     };
-    Ok(Reply::of(&LeaseCounts { counts, lease_count }).into())
+    Ok(Reply::legacy(&LeaseCounts { counts, lease_count }).into())
 }
 
 fn counts(ctx: &Context<'_>, table: &MountTable) -> Result<BTreeMap<String, u64>, Error> {
@@ -395,7 +395,7 @@ fn irrevocable(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<P
         error,
     };
     let leases = leases.into_iter().take(limit).map(describe).collect();
-    Ok(Reply::of(&IrrevocableLeases { lease_count, leases }).into())
+    Ok(Reply::legacy(&IrrevocableLeases { lease_count, leases }).into())
 }
 
 /// Returns the lease ID from the path or the body. If both have one, they must agree.

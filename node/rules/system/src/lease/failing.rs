@@ -49,7 +49,7 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
     let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
     let rotations = count(Work::Rotation)?;
     let passwords = count(Work::Password)?;
-    Ok(Reply::of(&FailingResponse { failing, revocations, rotations, passwords }).into())
+    Ok(Reply::legacy(&FailingResponse { failing, revocations, rotations, passwords }).into())
 }
 
 /// Returns the oldest failing rotations and passwords, each with its path and the time since which it fails.

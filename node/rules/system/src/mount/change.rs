@@ -334,7 +334,7 @@ pub fn remount(
     table.moves.drain(..surplus);
     table.moves.push(MoveRecord { id: id.clone(), source: from, target: to });
 
-    let reply = Reply { warnings, ..Reply::of(&RemountResponse { migration_id: id }) };
+    let reply = Reply { warnings, ..Reply::legacy(&RemountResponse { migration_id: id }) };
     let mut txn = table.into_txn(context)?;
     txn.append(more);
     Ok(Plan { txn, reply })

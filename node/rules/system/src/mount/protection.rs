@@ -19,7 +19,7 @@ pub fn list(acl: &Acl, table: &MountTable, may_name: impl Fn(Option<&Mount>, &st
         paths.extend(shown.map(|below| format!("{}{below}", mount.path())));
     }
     paths.extend(table.protected.iter().filter(|path| may_name(None, path)).cloned());
-    Reply::of(&ProtectedPaths { paths })
+    Reply::legacy(&ProtectedPaths { paths })
 }
 
 /// Protects a path, or removes its protection. `exists` says whether there is a secret or an object at or

@@ -25,7 +25,7 @@ pub struct TuneResponse {
 
 /// `GET sys/mounts`.
 pub fn list(table: &MountTable) -> Reply {
-    Reply::of(&list_engines(table, |_| true))
+    Reply::legacy(&list_engines(table, |_| true))
 }
 
 /// The secrets engines that the caller may see; also the `secret` part of `sys/internal/ui/mounts`.
@@ -56,7 +56,7 @@ pub fn read(table: &MountTable, path: &str) -> Result<Reply, Error> {
     let Some(mount) = table.find_shown(path) else {
         return Err(Error::invalid(format!("No secret engine mount at {}", with_slash(path))));
     };
-    Ok(Reply::of(&describe(mount)))
+    Ok(Reply::legacy(&describe(mount)))
 }
 
 /// `GET sys/auth/PATH`.
@@ -64,7 +64,7 @@ pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply, Error> {
     let Some(mount) = table.find_shown(&format!("{AUTH_PREFIX}{path}")) else {
         return Err(Error::invalid(format!("No auth engine at {}", with_slash(path))));
     };
-    Ok(Reply::of(&describe(mount)))
+    Ok(Reply::legacy(&describe(mount)))
 }
 
 /// `GET sys/mounts/PATH/tune`.
@@ -72,7 +72,7 @@ pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply, Error> {
     let Some(mount) = table.find_shown(path) else {
         return Err(Error::invalid(format!("cannot fetch sysview for path \"{}\"", with_slash(path))));
     };
-    Ok(Reply::of(&TuneResponse {
+    Ok(Reply::legacy(&TuneResponse {
         settings: MountSettings {
             default_lease_ttl: mount.effective_default_lease_s(),
             max_lease_ttl: mount.effective_max_lease_s(),
@@ -90,7 +90,7 @@ pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply, Error> {
 /// learn nothing.
 pub fn ui_mount(table: &MountTable, path: &str, visible: impl Fn(&Mount) -> bool) -> Option<Reply> {
     let mount = table.resolve_shown(path).filter(|mount| visible(mount))?;
-    Some(Reply::of(&ServingMount { mount: describe(mount), path: mount.own_path().to_owned() }))
+    Some(Reply::legacy(&ServingMount { mount: describe(mount), path: mount.own_path().to_owned() }))
 }
 
 /// `GET sys/remount/status/ID`. Only the most recent moves are remembered.
@@ -104,7 +104,7 @@ pub fn remount_status(table: &MountTable, id: &str) -> Result<Reply, Error> {
         target_mount: moved.target.clone(),
         status: "success".to_owned(),
     };
-    Ok(Reply::of(&RemountStatus { migration_id: moved.id.clone(), migration_info }))
+    Ok(Reply::legacy(&RemountStatus { migration_id: moved.id.clone(), migration_info }))
 }
 
 fn describe(mount: &Mount) -> MountInfo {

@@ -89,7 +89,7 @@ pub fn plan_drop(ctx: &mut Context<'_>, table: &MountTable, purged: &[&TrashedMo
 }
 
 pub fn read_config(table: &MountTable) -> Reply {
-    Reply::of(&TrashConfig { retention: table.trash_retention_s })
+    Reply::legacy(&TrashConfig { retention: table.trash_retention_s })
 }
 
 /// Sets the retention of the trash. Entries that are in the trash already keep their purge time.

@@ -103,16 +103,16 @@ pub fn handle(
 ) -> Result<Plan, Error> {
     let (mut quotas, revision) = Quotas::load(ctx.view, ctx.barrier)?;
     let reply = match request {
-        QuotaRequest::ReadConfig => Reply::of(&config(&quotas)),
+        QuotaRequest::ReadConfig => Reply::legacy(&config(&quotas)),
         QuotaRequest::List => {
             let mut names: Vec<String> = quotas.rules.iter().map(|rule| rule.name.clone()).collect();
             names.sort_unstable();
             if names.is_empty() {
                 return Err(Error::NotFound);
             }
-            Reply::of(&Keys { keys: names })
+            Reply::legacy(&Keys { keys: names })
         }
-        QuotaRequest::Read => Reply::of(&described(quotas.named(named).ok_or(Error::NotFound)?)),
+        QuotaRequest::Read => Reply::legacy(&described(quotas.named(named).ok_or(Error::NotFound)?)),
         QuotaRequest::WriteConfig => {
             configure(&mut quotas, body)?;
             return Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() });

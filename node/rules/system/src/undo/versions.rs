@@ -128,14 +128,14 @@ impl<'a> Undo<'a> {
     ) -> Result<Reply, Error> {
         let subject = self.readable(ctx, path)?;
         if let Some(number) = HistoryRequest::parse(request)?.version {
-            return Ok(Reply::of(&with_data(ctx, &subject, subject.version(number)?)?));
+            return Ok(Reply::legacy(&with_data(ctx, &subject, subject.version(number)?)?));
         }
 
         let (current, deleted) = match &subject.state {
             State::Live(_) => (Some(subject.history.newest_number()), None),
             State::Trashed(entry) => (None, Some(describe_authorship(&entry.value.deletion))),
         };
-        Ok(Reply::of(&ObjectHistory {
+        Ok(Reply::legacy(&ObjectHistory {
             kind: subject.noun().to_owned(),
             path: subject.path,
             current_version: current,
@@ -160,7 +160,7 @@ impl<'a> Undo<'a> {
             })?,
         };
 
-        Ok(Reply::of(&HistoryDiff {
+        Ok(Reply::legacy(&HistoryDiff {
             path: subject.path.clone(),
             from: from.number,
             to: to.number,
@@ -207,7 +207,7 @@ impl<'a> Undo<'a> {
         let mut step = self.put_back(ctx, &batch, &candidate)?;
 
         let is_change = !step.changes.is_empty();
-        let reply = Reply::of(&HistoryRollback {
+        let reply = Reply::legacy(&HistoryRollback {
             path: subject.path.clone(),
             kind: subject.noun().to_owned(),
             replaces: current,
@@ -235,7 +235,7 @@ impl<'a> Undo<'a> {
             subject.history.save(ctx, &mut txn, &home, expires_at_ms)?;
         }
 
-        let reply = Reply::of(&HistoryPurge { path: subject.path, purged: purged as u64 });
+        let reply = Reply::legacy(&HistoryPurge { path: subject.path, purged: purged as u64 });
         Ok(Plan { txn, reply: Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..reply } })
     }
 }

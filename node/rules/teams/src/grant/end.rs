@@ -2,12 +2,12 @@
 
 use conclave_access::identity::{self, timed};
 use conclave_access::review::preview::{Preview, append_step};
-use conclave_system::undo::on_view;
 use conclave_kernel::backend::{Engines, RecordTypes};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Operation, Reply};
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
+use conclave_system::undo::on_view;
 use serde_json::Value;
 
 use crate::draft::Draft;

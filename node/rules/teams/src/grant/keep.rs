@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_access::identity;
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
-use conclave_system::gate::writes_any;
-use conclave_system::undo::on_view;
 use conclave_kernel::backend::{Kept, Replay};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_kv::approval;
 use conclave_proto::log::Txn;
+use conclave_system::gate::writes_any;
+use conclave_system::undo::on_view;
 
 use super::end;
 use crate::draft::Draft;

@@ -2,7 +2,6 @@
 
 use conclave_access::mfa::enrolment::{Enrolment, fingerprint_in};
 use conclave_api::teams::{AcceptedInvitation, InvitationCode, OpenInvitation};
-use conclave_system::invitation::Invitation;
 use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::plan::Requester;
@@ -10,6 +9,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply};
 use conclave_logins::invited;
 use conclave_schema::Request;
+use conclave_system::invitation::Invitation;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -38,7 +38,7 @@ pub fn look_up(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Val
         invitation: standing::show(&invitation, State::Open),
         totp: enrolment.offer(ctx, &invitation.name)?,
     };
-    Ok(Reply::of(&shown).into())
+    Ok(Reply::legacy(&shown).into())
 }
 
 /// Accepts an invitation, and sets the account's password and second factor. Hashing a password is expensive,
@@ -86,7 +86,7 @@ pub fn accept(
     };
     // The draft's warnings are meant for the projects' maintainers, not for the invited person.
     draft.warnings.clear();
-    let mut plan = draft.finish(Reply::of(&shown));
+    let mut plan = draft.finish(Reply::legacy(&shown));
     crate::grant::track(ctx, &mut plan.txn, || invitation.maker.through(&invitation.id))?;
     Ok(plan.into())
 }

@@ -6,8 +6,8 @@ use conclave_access::mfa::enrolment::Enrolment;
 use conclave_access::policy::{self, Rule};
 use conclave_access::{mfa, person, principals};
 use conclave_api::identity::EntitySettings;
-use conclave_system::invitation::Invitation;
 use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_system::invitation::Invitation;
 
 use super::standing::ADMINISTRATOR;
 use crate::Draft;

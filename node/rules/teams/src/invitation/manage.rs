@@ -8,10 +8,10 @@ use conclave_access::policy::terms::Terms;
 use conclave_access::policy::{self, Acl, Subject};
 use conclave_access::review::lock_out;
 use conclave_api::teams::{InvitationFilter, InvitationLink, Invitations, InviteRequest};
-use conclave_system::invitation::{CODE_PREFIX, Invitation};
 use conclave_kernel::restore::end_rolled_back;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62};
 use conclave_proto::log::Txn;
+use conclave_system::invitation::{CODE_PREFIX, Invitation};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -74,7 +74,7 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
     }
 
     check_maker(ctx, actor, &mut draft, &common)?;
-    Ok(draft.finish(Reply::of(&Invitations { invitations: rows })))
+    Ok(draft.finish(Reply::legacy(&Invitations { invitations: rows })))
 }
 
 /// Generates a code, sets the invitation's ID from it, and returns the link. Only the response contains the
@@ -296,7 +296,7 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) ->
         }
         Ok(())
     })?;
-    Ok(Reply::of(&Invitations { invitations: rows.into_values().collect() }))
+    Ok(Reply::legacy(&Invitations { invitations: rows.into_values().collect() }))
 }
 
 pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Error> {

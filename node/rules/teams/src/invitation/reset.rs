@@ -13,13 +13,13 @@ use conclave_access::mfa::{self, enrolment};
 use conclave_access::person;
 use conclave_access::policy::{Acl, Right};
 use conclave_api::teams::{ResetLink, ResetRequest};
-use conclave_system::credentials::{self, Credentials};
-use conclave_system::invitation::{Invitation, Reset};
-use conclave_system::reset::{Extent, extent};
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_logins::{METHODS, invited};
+use conclave_system::credentials::{self, Credentials};
+use conclave_system::invitation::{Invitation, Reset};
+use conclave_system::reset::{Extent, extent};
 use serde_json::{Map, Value};
 
 use super::{account, manage, standing};
@@ -98,7 +98,7 @@ pub fn reset(
     };
     draft.step(ctx, "sys/invitations", |ctx, _, txn| link.put(ctx, txn))?;
     draft.warnings.extend(left_open(actor.mounts, mount, &entity, &extent));
-    Ok(draft.finish(Reply::of(&shown)))
+    Ok(draft.finish(Reply::legacy(&shown)))
 }
 
 /// Commits the draft as one step of a reset. The server continues with the next step by itself, so the client

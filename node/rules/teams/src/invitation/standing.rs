@@ -6,12 +6,12 @@ use conclave_access::policy::{self, Acl, Right};
 use conclave_access::review::lock_out;
 use conclave_access::token::{self, TokenEntry};
 use conclave_api::teams::InvitationSummary;
-use conclave_system::invitation::{Invitation, Reset};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Operation};
 use conclave_logins::{METHODS, invited};
 use conclave_proto::log::Txn;
+use conclave_system::invitation::{Invitation, Reset};
 
 use crate::project::Project;
 

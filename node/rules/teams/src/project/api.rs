@@ -39,7 +39,7 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
         }
         Ok(())
     })?;
-    Ok(Reply::of(&ProjectList { projects: all.into_iter().collect(), can_create: is_administrator }))
+    Ok(Reply::legacy(&ProjectList { projects: all.into_iter().collect(), can_create: is_administrator }))
 }
 
 pub(crate) fn show_environment(
@@ -98,7 +98,7 @@ fn summary_of(
 /// Reads a project without its members, services and shares, which take long to collect in a large company.
 pub fn read_summary(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, Error> {
     let project = Project::find(ctx, name)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::of(&summary(ctx, actor, &project)?))
+    Ok(Reply::legacy(&summary(ctx, actor, &project)?))
 }
 
 pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, Error> {
@@ -129,7 +129,7 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
 
     let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
     let waiting = super::expiry::waiting(ctx, mounts, &project)?.into_iter().map(|finding| finding.problem);
-    Ok(Reply { warnings: waiting.chain(warning).collect(), ..Reply::of(&shown) })
+    Ok(Reply { warnings: waiting.chain(warning).collect(), ..Reply::legacy(&shown) })
 }
 
 pub fn write(

@@ -3,12 +3,12 @@
 use conclave_access::identity;
 use conclave_access::policy::{Right, store};
 use conclave_access::review::Review;
-use conclave_system::doctor::Examiner;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::stored;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
+use conclave_system::doctor::Examiner;
 
 use super::record::{Project, Role};
 use super::{ServiceMethod, policies};

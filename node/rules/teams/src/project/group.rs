@@ -92,7 +92,7 @@ pub fn write(
             sponsor::put_role(ctx, txn, &project, &group.id, &sponsors)
         })?;
     }
-    Ok(draft.finish(Reply::of(&show(actor.mounts, &group, role))))
+    Ok(draft.finish(Reply::legacy(&show(actor.mounts, &group, role))))
 }
 
 /// Returns a stand-in for any member of a group. It has the policies that the external group and the login

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use conclave_access::identity::{self, Group};
 use conclave_access::review::preview::{Preview, append_step};
-use conclave_system::gate::writes_any;
-use conclave_system::undo::on_view;
 use conclave_kernel::credential::{Maker, revocation};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Difference;
 use conclave_kernel::{Context, Error, format, stored};
 use conclave_proto::log::Txn;
+use conclave_system::gate::writes_any;
+use conclave_system::undo::on_view;
 use serde::{Deserialize, Serialize};
 
 use super::held::{self, Grant};

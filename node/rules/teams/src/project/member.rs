@@ -310,7 +310,7 @@ pub fn write(
         member.person,
         raised.as_deref().as_slice(),
     )?);
-    Ok(draft.finish(Reply::of(&shown)))
+    Ok(draft.finish(Reply::legacy(&shown)))
 }
 
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {
@@ -359,5 +359,5 @@ pub fn confirm(
         sponsor::confirm(ctx, txn, &project, &member.person)
     })?;
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &mut sponsor::Lookup::new(&project)))?;
-    Ok(draft.finish(Reply::of(&shown)))
+    Ok(draft.finish(Reply::legacy(&shown)))
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
-use conclave_system::undo::on_view;
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, View};
 use conclave_proto::log::Txn;
+use conclave_system::undo::on_view;
 
 use super::record::Project;
 use super::settings::is_in_use;

@@ -9,10 +9,10 @@ use conclave_access::policy::{Acl, Named, Policy, Subject, store};
 use conclave_access::review::preview::Preview;
 use conclave_access::review::principal::{Principal, PrincipalKind, Subjects};
 use conclave_access::review::{PolicySet, Review, lock_out, overlap};
-use conclave_system::undo::on_view;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
+use conclave_system::undo::on_view;
 
 use super::policies;
 use super::record::Project;

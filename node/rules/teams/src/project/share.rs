@@ -184,7 +184,8 @@ impl ShareChange {
             }
         }
 
-        let reply = Reply::of(&SharedPaths { shared: changed.shared.iter().map(Shared::shown).collect() });
+        let reply =
+            Reply::legacy(&SharedPaths { shared: changed.shared.iter().map(Shared::shown).collect() });
         project.environment_mut(environment)?.clone_from(&changed);
         generated::put(ctx, &mut draft, &project)?;
 

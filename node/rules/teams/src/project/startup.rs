@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use conclave_access::review::preview::Preview;
-use conclave_system::undo::on_view;
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::shown;
@@ -18,6 +17,7 @@ use conclave_kv::reading::{self, Reach, Readable, Reading};
 use conclave_kv::references::{self, Rights};
 use conclave_proto::key_name;
 use conclave_proto::log::Txn;
+use conclave_system::undo::on_view;
 
 use super::lockout::{has_services, names};
 use super::record::{Environment, Project};

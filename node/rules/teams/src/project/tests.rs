@@ -1,10 +1,10 @@
 use conclave_access::identity::IdentityRequest;
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
-use conclave_system::undo::on_view;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_system::undo::on_view;
 use serde_json::{Value, json};
 
 use super::{api, group, member, team as teams};

@@ -1,12 +1,12 @@
 //! Messages about requests, for the outbox. No message contains a secret's value.
 
 use conclave_api::teams::Approval;
-use conclave_system::alert::Settings;
-use conclave_system::alert::outbox::{self, Message, Topic, quoted};
 use conclave_kernel::{Context, Error};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
 use conclave_schema::{Encode, Response};
+use conclave_system::alert::Settings;
+use conclave_system::alert::outbox::{self, Message, Topic, quoted};
 
 use super::approver;
 use super::record::{Request, State, Subject};

@@ -63,7 +63,7 @@ pub fn show(ctx: &Context<'_>, actor: &Actor<'_>, project: &str, id: &str) -> Re
     let request = require(ctx, &mut Txn::default(), actor, &project, id)?;
     let state = request.state(ctx)?;
     let proposal = request.proposal(ctx)?;
-    Ok(Reply::of(&details(ctx, actor, &project, &request, state, proposal.as_ref())?))
+    Ok(Reply::legacy(&details(ctx, actor, &project, &request, state, proposal.as_ref())?))
 }
 
 /// Lists the requests of one project, or of all projects whose requests the caller may list. Pending requests
@@ -114,7 +114,7 @@ pub fn list(
     ctx.view.spend(first.len() * 10)?;
     let rows = first.values().map(|(project, request, state)| row(ctx, actor, project, request, *state));
     let rows = rows.collect::<Result<Vec<_>, _>>()?;
-    Ok(Reply::of(&ApprovalList { requests: rows, truncated: is_truncated }))
+    Ok(Reply::legacy(&ApprovalList { requests: rows, truncated: is_truncated }))
 }
 
 fn row(

@@ -4,13 +4,13 @@ use conclave_access::identity::ResolvedEntity;
 use conclave_access::identity::timed::{self, TimedAccess};
 use conclave_access::policy::Caller;
 use conclave_api::teams::{AccessRequest, ApprovalDetails, DecisionRequest};
-use conclave_system::alert::{self, Client};
 use conclave_kernel::backend::read_rights;
 use conclave_kernel::{Context, Error, Plan, Reply, base62};
 use conclave_kv::proposal::Proposal;
 use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
 use conclave_schema::input::bounded;
+use conclave_system::alert::{self, Client};
 use serde_json::{Map, Value};
 
 use super::record::{Request, State, Step, Subject};
@@ -92,7 +92,7 @@ pub fn ask_for_access(
     let grounds = Grounds { reason: asked.reason, is_emergency: asked.emergency };
     let opened = open(ctx, actor, &project, &environment.name, Asked::Access { ttl_s }, grounds)?;
     txn.append(opened.txn);
-    Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::of(&opened.shown) } })
+    Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::legacy(&opened.shown) } })
 }
 
 /// Opens a request. An emergency takes effect at once, and raises an alert.
@@ -297,7 +297,7 @@ pub fn decide(
         proposal.forget_values();
     }
     let shown = save(ctx, &mut txn, actor, &project, &request, proposal.as_ref())?;
-    let mut reply = Reply { warnings, ..Reply::of(&shown) };
+    let mut reply = Reply { warnings, ..Reply::legacy(&shown) };
     if let (Verdict::Approve(_), Some(proposal)) = (verdict, &proposal) {
         read_rights::report(&mut reply, &proposal.writes());
     }

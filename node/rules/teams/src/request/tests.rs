@@ -44,7 +44,7 @@ fn propose(team: &mut Team, token: &str) -> Result<String, Error> {
             asked,
             Grounds { reason: "a key".to_owned(), is_emergency: false },
         )?;
-        Ok(Plan { txn: opened.txn, reply: Reply::of(&opened.shown) })
+        Ok(Plan { txn: opened.txn, reply: Reply::legacy(&opened.shown) })
     })?;
     Ok(asked["id"].as_str().unwrap().to_owned())
 }

@@ -31,7 +31,7 @@ impl ServiceRequest<'_> {
             .iter()
             .map(|secret| show(secret, &tokens.remove(&secret.accessor).unwrap_or_default()))
             .collect();
-        Ok(Reply::of(&ServiceCredentials { credentials }))
+        Ok(Reply::legacy(&ServiceCredentials { credentials }))
     }
 
     /// Retires one credential in three steps: its logins are refused, its tokens are revoked, and then it is

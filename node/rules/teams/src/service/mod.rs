@@ -263,7 +263,7 @@ impl ServiceRequest<'_> {
             secret_id: secret_id.as_deref().map(String::as_str),
         };
         let instructions = instructions.all();
-        Ok(draft.finish(Reply::of(&ServiceSetup {
+        Ok(draft.finish(Reply::legacy(&ServiceSetup {
             service: shown,
             role_id,
             secret_id,
@@ -288,7 +288,7 @@ pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Er
     let own = project.environment(environment)?;
     let previews = project.environments.iter().filter(|one| project.parent(one) == Some(own));
     let other_names = own.aliases.former_names.iter().chain(previews.map(|one| &one.name));
-    Ok(Reply::of(&ServiceEnvironment {
+    Ok(Reply::legacy(&ServiceEnvironment {
         project: project.name.clone(),
         environment: environment.clone(),
         path,

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::token;
-use conclave_system::cloud_api::access_key::{AccessKey, Credential};
-use conclave_system::cloud_api::session::Session;
-use conclave_system::cloud_api::signature::{Authorization, Headers};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Operation, Query};
 use conclave_proto::secret::Secret;
+use conclave_system::cloud_api::access_key::{AccessKey, Credential};
+use conclave_system::cloud_api::session::Session;
+use conclave_system::cloud_api::signature::{Authorization, Headers};
 use hyper::http::request::Parts;
 
 use super::error::{Api, AwsError, Reason};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use conclave_system::cloud_api::signature::Rejected;
 use conclave_kernel::Error;
 use conclave_kv::cloud::Refusal;
+use conclave_system::cloud_api::signature::Rejected;
 
 use crate::failure::Failure;
 use crate::service::REPLAYED;

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use conclave_system::cloud_api::session::{Session, WebIdentity};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Operation, Query};
+use conclave_system::cloud_api::session::{Session, WebIdentity};
 use serde::Deserialize;
 use serde_json::json;
 use zeroize::Zeroizing;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use conclave_system::cloud_api::access_key::Credential;
 use conclave_keys::jose::{Algorithm, Compact, Expected, Key, Leeways, audiences};
 use conclave_proto::secret::Secret;
 use conclave_runtime::clock::wall_clock_ms;
+use conclave_system::cloud_api::access_key::Credential;
 use parking_lot::RwLock;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};

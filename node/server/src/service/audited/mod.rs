@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::token::{Identified, TokenEntry};
-use conclave_system::audit::{self, AuditedRequest, Caller, MountPoint, Record, Salt};
 use conclave_kernel::backend::read_rights::{TargetRead, targets_json};
 use conclave_kernel::{Mount, MountTable, Operation};
 use conclave_kv::written::WrittenVersion;
 use conclave_runtime::clock::wall_clock_ns;
+use conclave_system::audit::{self, AuditedRequest, Caller, MountPoint, Record, Salt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -1,10 +1,10 @@
 //! Extracts the data for a response's audit record from the answer itself.
 
-use conclave_system::audit::{self, AuditedResponse, Record, Salt};
 use conclave_kernel::Reply;
 use conclave_kernel::backend::read_rights::targets_json;
 use conclave_kernel::cloud_apis::VERSION_HEADER;
 use conclave_runtime::clock::wall_clock_ns;
+use conclave_system::audit::{self, AuditedResponse, Record, Salt};
 
 use crate::envelope::{self, Shape};
 use crate::service::answer::{Answer, Body, JSON};

@@ -5,11 +5,11 @@ use conclave_access::review::who::Probe;
 use conclave_access::review::{reach, who};
 use conclave_access::token;
 use conclave_api::review::{ReachReport, ReachRequest, ReadableSecrets};
-use conclave_system::cloud_api::access_key::AccessKey;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_kv::references::{self, Rights};
 use conclave_kv::search::{Scope, may_name};
+use conclave_system::cloud_api::access_key::AccessKey;
 use serde_json::Map;
 
 use super::review::{ONLY_LISTED, Readable, review, shared_readable_by};
@@ -167,5 +167,5 @@ pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Rep
         report.readable = Some(ReadableSecrets { secrets: paths, page, other_secrets });
         warnings.extend((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
     }
-    Ok(Reply { warnings, ..Reply::of(&report) })
+    Ok(Reply { warnings, ..Reply::legacy(&report) })
 }

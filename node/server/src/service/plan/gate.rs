@@ -3,7 +3,6 @@
 use conclave_access::policy::{Acl, Named, Subject, api};
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
-use conclave_system::gate::Gate;
 use conclave_kernel::backend::Replay;
 use conclave_kernel::view::View;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome};
@@ -11,6 +10,7 @@ use conclave_kv::import::keep_unversioned;
 use conclave_proto::log::Txn;
 use conclave_proto::wire::WARNING_IMPORT;
 use conclave_schema::Request;
+use conclave_system::gate::Gate;
 
 use super::{Decision, Permitted};
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};

@@ -27,13 +27,13 @@ use std::sync::{Arc, OnceLock};
 use conclave_access::policy::{Caller, Permit};
 use conclave_access::token::{self, Identified};
 use conclave_access::{token_api, wrapping};
-use conclave_system::audit::{self, DeviceTable};
-use conclave_system::cubbyhole;
-use conclave_system::seal::ceremony;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::paging::page_of;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply, ResolvedPath, View};
 use conclave_proto::log::Txn;
+use conclave_system::audit::{self, DeviceTable};
+use conclave_system::cubbyhole;
+use conclave_system::seal::ceremony;
 use conclave_teams::project::names;
 use serde_json::{Map, Value};
 
@@ -368,7 +368,9 @@ impl Decision<'_> {
         if self.route.is(Special::ListsVisibleMounts) && self.call.headers.token.is_none() {
             let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
-            return Ok(envelope(Reply::of(&sys::mounts::visible_to_all(&table, &self.call.query)?).into()));
+            return Ok(envelope(
+                Reply::legacy(&sys::mounts::visible_to_all(&table, &self.call.query)?).into(),
+            ));
         }
         if let (Handler::Ceremony(step, form), None) = (self.route.handler, &self.call.headers.token) {
             return self.authorize_by_key_share(ctx, step, form);

@@ -5,9 +5,9 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use conclave_access::token::Identified;
-use conclave_system::event::Event;
 use conclave_kernel::backend::read_rights::{self, TARGETS_HEADER, TargetRead};
 use conclave_kernel::{Context, Error, MountTable, Operation, Reply, ResolvedPath, stored};
+use conclave_system::event::Event;
 use conclave_teams::project::{advice, names};
 
 use super::super::decided::Decided;

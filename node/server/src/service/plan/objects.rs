@@ -1,10 +1,10 @@
 //! Applies the history, the trash and the protection of objects to requests.
 
 use conclave_access::token::Identified;
-use conclave_system::undo::{Realm, Tracker, Undo, VersionCause};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, MountTable, PlanOutcome};
 use conclave_proto::log::Txn;
+use conclave_system::undo::{Realm, Tracker, Undo, VersionCause};
 
 use super::super::access::{place_of, requester};
 use super::{Decision, Permitted};

@@ -5,12 +5,12 @@ use conclave_access::policy::{Acl, Caller, Right};
 use conclave_access::review::offboard::{Person, Standing};
 use conclave_access::review::{Review, dry_run, tokens};
 use conclave_api::review::{OffboardReport, OffboardRequest, PagePosition, SharedSecret};
-use conclave_system::credentials::Credentials;
-use conclave_system::offboard;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, restore};
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
+use conclave_system::credentials::Credentials;
+use conclave_system::offboard;
 use serde_json::{Map, Value};
 
 use super::Permitted;
@@ -191,7 +191,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         dry_run,
         revoke_created,
     };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&report) } })
 }
 
 /// Returns the secrets outside KV that one of `readers` may read. Names only those that `own` may read or

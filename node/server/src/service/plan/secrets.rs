@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use conclave_access::policy::{Permit, Scope};
 use conclave_access::token::Identified;
-use conclave_system::{cubbyhole, dispatch};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::read_rights::ReadRights as _;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Request};
 use conclave_kv::{dialects, rollback, statements};
+use conclave_system::{cubbyhole, dispatch};
 use serde_json::{Map, Value};
 
 use super::super::access::{self, Target, permit_read, requester};

@@ -4,11 +4,11 @@
 use conclave_access::token::Identified;
 use conclave_api::kv::WriteSecretRequest;
 use conclave_api::system::RemountRequest;
-use conclave_system::lease::warnings;
-use conclave_system::mount::UPGRADE_WARNING;
 use conclave_kernel::mount::with_slash;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan};
 use conclave_kv::references::Rights;
+use conclave_system::lease::warnings;
+use conclave_system::mount::UPGRADE_WARNING;
 use conclave_teams::project::{advice, overwrite};
 use conclave_teams::request::reads::RecordingView;
 use serde_json::{Map, Value};

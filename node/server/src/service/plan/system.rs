@@ -3,9 +3,9 @@
 use conclave_access::policy::{Caller, Permit, Policy};
 use conclave_access::rights::RightsRequest;
 use conclave_access::token::Identified;
-use conclave_system::seal::ceremony::{self, Ceremony, Step};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Request};
+use conclave_system::seal::ceremony::{self, Ceremony, Step};
 use conclave_teams::Actor;
 use serde_json::{Map, Value};
 

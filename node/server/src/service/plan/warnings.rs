@@ -3,9 +3,6 @@
 use conclave_access::policy::Right;
 use conclave_access::review::{Review, lock_out, tokens};
 use conclave_access::token::Identified;
-use conclave_system::credentials::Credentials;
-use conclave_system::offboard::Ended;
-use conclave_system::warnings;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::backend::schema::Fields;
@@ -15,6 +12,9 @@ use conclave_proto::log::Txn;
 use conclave_proto::wire::{
     REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS, WARNING_LOCK_OUT, WARNING_NOTHING_CHANGED,
 };
+use conclave_system::credentials::Credentials;
+use conclave_system::offboard::Ended;
+use conclave_system::warnings;
 use conclave_teams::project::advice;
 use serde_json::{Map, Value};
 

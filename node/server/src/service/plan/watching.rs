@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use conclave_system::event::{Event, SealedChange};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{MountTable, Operation, ResolvedPath, View};
 use conclave_kv::{references, statements};
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::Change;
+use conclave_system::event::{Event, SealedChange};
 
 use super::{LoadedMounts, identify_token, mounts, moved, with_fresh_keys};
 use crate::backup::slot::RestoreMarker;

@@ -11,10 +11,10 @@
 use std::sync::Arc;
 
 use conclave_access::policy::Caller;
-use conclave_system::seal::ceremony::{self, Step};
 use conclave_kernel::backend::schema::{Body, Fields, Groups, PAGE};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Reply};
 use conclave_schema::response::{Response, Schema};
+use conclave_system::seal::ceremony::{self, Step};
 use conclave_teams::Actor;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use conclave_system::seal::join_token::{self, Holder, JoinProof, Redemption};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
@@ -15,6 +14,7 @@ use conclave_proto::txn::Outcome;
 use conclave_schema::Response;
 use conclave_storage::format;
 use conclave_storage::types::{Node as Address, Suffrage};
+use conclave_system::seal::join_token::{self, Holder, JoinProof, Redemption};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_api::system::{AuditDevice, AuditDevices};
-use conclave_system::audit::{self, Enabled};
 use conclave_kernel::{Context, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_schema::{Invalid, Request, Response};
+use conclave_system::audit::{self, Enabled};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -95,7 +95,7 @@ pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
             show(name, type_name, "", BTreeMap::from([("required".to_owned(), required.to_string())]));
         }
     }
-    Ok(Answer::of(Reply::of(&shown), Shape::Doubled, None))
+    Ok(Answer::of(Reply::legacy(&shown), Shape::Doubled, None))
 }
 
 /// Enables a device on all nodes. This node opens it first, so that a device that cannot be opened is
@@ -185,7 +185,7 @@ pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
 
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let hash = audit::Salt::of_device(&unsealed.barrier, name).hash(&input);
-    Ok(Answer::of(Reply::of(&AuditHash { hash }), Shape::Doubled, None))
+    Ok(Answer::of(Reply::legacy(&AuditHash { hash }), Shape::Doubled, None))
 }
 
 /// Returns the heads of all nodes' audit logs from the replicated state. They are the input of `conclave
@@ -201,5 +201,5 @@ pub fn anchors(cluster: &Cluster) -> Result<Answer, Failure> {
         noted_ms: anchor.noted_ms,
         opening: anchor.opening,
     });
-    Ok(Answer::of(Reply::of(&AuditAnchors { anchors: anchors.collect() }), Shape::Doubled, None))
+    Ok(Answer::of(Reply::legacy(&AuditAnchors { anchors: anchors.collect() }), Shape::Doubled, None))
 }

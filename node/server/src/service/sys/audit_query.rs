@@ -23,12 +23,12 @@ use conclave_access::policy::Acl;
 use conclave_access::review::Review;
 use conclave_access::review::principal::PrincipalKind;
 use conclave_api::system::{AUDIT_ROWS_MAX, AuditQueryResponse, LackingNode, SearchedNode};
-use conclave_system::leak::Leak;
-use conclave_system::undo::Realm;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_runtime::blocking::run_blocking;
+use conclave_system::leak::Leak;
+use conclave_system::undo::Realm;
 use conclave_teams::rename::ENDPOINTS;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -101,7 +101,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     data.former_paths = added.former_paths.into_iter().collect();
     data.replica_paths = added.replica_paths.into_iter().collect();
     data.found.by_known = is_known;
-    Ok(run_blocking(|| Answer::of(Reply::of(&data), Shape::Envelope, None)))
+    Ok(run_blocking(|| Answer::of(Reply::legacy(&data), Shape::Envelope, None)))
 }
 
 /// Reads the state away from the threads that answer requests.

@@ -126,7 +126,7 @@ impl Settings {
 
 pub fn configuration(ctx: &Context<'_>) -> Result<Reply, Error> {
     let settings = Settings::load(ctx)?;
-    Ok(Reply::of(&AutopilotConfig {
+    Ok(Reply::legacy(&AutopilotConfig {
         cleanup_dead_servers: settings.cleanup_dead_servers,
         dead_server_last_contact_threshold: format_s(settings.dead_after_s.cast_signed()),
         last_contact_threshold: format_s(settings.last_contact_s.cast_signed()),

@@ -1,7 +1,6 @@
 //! The rows of all route and endpoint tables in one form, for the code that describes the API: OpenAPI and
 //! `path-help`.
 
-use conclave_system::cubbyhole;
 use conclave_kernel::Operation;
 use conclave_kernel::Operation::{List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
@@ -9,6 +8,7 @@ use conclave_kernel::backend::schema::{Body, Field, Fields, PAGE};
 use conclave_schema::list::{Keys, Scanned};
 use conclave_schema::response::Schema;
 use conclave_schema::{Object, Response};
+use conclave_system::cubbyhole;
 
 use crate::envelope::Shape;
 use crate::service::route::routes;

@@ -4,13 +4,13 @@ use std::ops::ControlFlow;
 
 use conclave_access::policy::{Acl, Right};
 use conclave_api::kv::{FindValueRequest, ValueMatch, ValueMatches};
-use conclave_system::credentials::Credentials;
 use conclave_kernel::object::{Object, Secrets, Source};
 use conclave_kernel::scan::scan;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_kv::WipedValue;
 use conclave_kv::search::{Scope, has_text};
+use conclave_system::credentials::Credentials;
 
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 use crate::service::plan::Permitted;
@@ -32,7 +32,7 @@ pub fn find(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Erro
     }
 
     let Rows { rows, total, next } = page.into_rows();
-    Ok(Reply::of(&ValueMatches { versions: rows, total, next }).into())
+    Ok(Reply::legacy(&ValueMatches { versions: rows, total, next }).into())
 }
 
 /// Adds the matches among the passwords of static roles, connections, clients and all other objects that

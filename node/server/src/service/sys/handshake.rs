@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use conclave_system::seal::config::share_lock::ShareLock;
 use conclave_schema::{Invalid, Object, Request, Response};
+use conclave_system::seal::config::share_lock::ShareLock;
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

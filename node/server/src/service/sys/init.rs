@@ -7,8 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::token::plan_root_token;
 use conclave_api::cluster::init::{InitRequest, InitResult, InitStatus};
-use conclave_system::seal::handout::Handout;
-use conclave_system::seal::{self, Initialized, NewSlot, Parameters};
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::{Barrier, Context, Error, MountTable, trash};
 use conclave_keys::pgp::{self, Recipient};
@@ -18,6 +16,8 @@ use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_schema::Encode as _;
+use conclave_system::seal::handout::Handout;
+use conclave_system::seal::{self, Initialized, NewSlot, Parameters};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 

@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave_api::cluster::join::{RaftJoinRequest, RaftJoinResult};
-use conclave_system::seal::join_token::JoinToken;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_schema::Encode as _;
 use conclave_storage::types::Suffrage;
+use conclave_system::seal::join_token::JoinToken;
 use tokio::time::Instant;
 
 use super::admission::{JoinRequest, JoinResponse};

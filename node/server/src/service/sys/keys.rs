@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use conclave_api::cluster::seals::EncryptionKeyStatus;
-use conclave_system::seal;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::{Kind, SEALS_PER_TERM_MAX};
 use conclave_kernel::{Context, Error};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_schema::{Either, Invalid, Request, Response};
+use conclave_system::seal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -17,12 +17,12 @@ use conclave_api::review::{
     CredentialCounts, LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential,
 };
 use conclave_api::system::AuditQueryResponse;
-use conclave_system::credentials::{Found, owned_counts};
-use conclave_system::leak::{Extent, Leak};
-use conclave_system::lease::credential::{LEASE, ONLY_THE_LEASE};
 use conclave_kernel::{Context, Error, Operation, Reply, format, restore};
 use conclave_proto::log::Txn;
 use conclave_runtime::clock::wall_clock_ns;
+use conclave_system::credentials::{Found, owned_counts};
+use conclave_system::leak::{Extent, Leak};
+use conclave_system::lease::credential::{LEASE, ONLY_THE_LEASE};
 use tokio::time::Instant;
 
 use super::audit_provenance::{self, FOLLOWING_TIME, Lacking, credentials, listing_accessors};
@@ -134,7 +134,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     if revokes && plan::read_state(cluster, |ctx| restore::kept_state_warning(ctx))?.is_some() {
         warnings.push(AFTER_UNDO.to_owned());
     }
-    Ok(Answer::of(Reply { warnings, ..Reply::of(&report) }, Shape::Envelope, None))
+    Ok(Answer::of(Reply { warnings, ..Reply::legacy(&report) }, Shape::Envelope, None))
 }
 
 impl Incident<'_> {

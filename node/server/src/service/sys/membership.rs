@@ -9,12 +9,12 @@ use conclave_api::cluster::members::{
     RemovePeerRequest,
 };
 use conclave_api::cluster::node::NodeProblem;
-use conclave_system::seal::join_token;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode as _;
+use conclave_system::seal::join_token;
 use futures::future::join_all;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
@@ -100,7 +100,7 @@ pub fn plan_join_token(
         api_addr: cluster.node(cluster.node_id).map(|node| node.api_addr),
         replaces,
     };
-    Ok(Plan { txn, reply: Reply::of(&data) })
+    Ok(Plan { txn, reply: Reply::legacy(&data) })
 }
 
 /// Removes a member for good: it is refused by the others from then on, and answers no requests.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use conclave_access::policy::{Access, Caller, Identity, authorize};
 use conclave_api::system::{MountInfo, Mounts, VisibleMounts};
-use conclave_system::mount;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Query, Reply, ResolvedPath};
 use conclave_kv::statements::reaches;
 use conclave_schema::{Request, Response};
+use conclave_system::mount;
 use serde_json::{Map, Value};
 
 use crate::failure::Failure;

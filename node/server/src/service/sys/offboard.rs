@@ -46,7 +46,7 @@ pub async fn answer(
 
     Ok(run_blocking(move || {
         report.to_rotate = Some(report.exposures(&reads));
-        Answer { index, ..Answer::of(Reply { warnings, ..Reply::of(&report) }, Shape::Envelope, None) }
+        Answer { index, ..Answer::of(Reply { warnings, ..Reply::legacy(&report) }, Shape::Envelope, None) }
     }))
 }
 

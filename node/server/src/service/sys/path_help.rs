@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use conclave_access::policy::Acl;
-use conclave_system::audit::operation_name;
 use conclave_kernel::backend::schema::{Body, Field, Type};
 use conclave_kernel::{Mount, MountTable, Operation, Reply};
+use conclave_system::audit::operation_name;
 use serde_json::json;
 
 use super::catalog::{Row, mount_rows, server_rows};

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use conclave_system::alert::{self, Rule};
 use conclave_kernel::format;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
+use conclave_system::alert::{self, Rule};
 use tokio::time::Instant;
 
 use super::node_key::KeySettings;

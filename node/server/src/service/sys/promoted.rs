@@ -1,13 +1,13 @@
 //! Settles a promotion or a recovery: one transaction prepares the state for the case that another history has
 //! gone on, or still does.
 
-use conclave_system::doctor::shown;
-use conclave_system::seal;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::hold::{Hold, Scope};
 use conclave_kernel::{Context, Error, promotion};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::Recovery;
+use conclave_system::doctor::shown;
+use conclave_system::seal;
 
 use super::registry::Registry;
 use crate::cluster::Cluster;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use conclave_system::alert::outbox::{Queue, Rejection, api};
 use conclave_drivers::external_client::ExternalClient;
 use conclave_kernel::Reply;
 use conclave_kernel::external_call::ExternalRequest;
+use conclave_system::alert::outbox::{Queue, Rejection, api};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;

@@ -2,9 +2,9 @@
 //! others. The request only gives the order. The nodes carry it out by themselves ([`crate::rejoin`]).
 
 use conclave_api::cluster::site::{ClusterRecovery, ClusterRecoveryRequest, RemainingData};
-use conclave_system::doctor::{Finding, quoted, shown};
 use conclave_proto::peer::DataReport;
 use conclave_schema::field::Fields;
+use conclave_system::doctor::{Finding, quoted, shown};
 
 use super::promotion::MAY_BE_LOST;
 use crate::envelope::Shape;

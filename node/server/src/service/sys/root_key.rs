@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use conclave_api::cluster::seals::{RootKeyRotation, RootKeyRotationRequest};
-use conclave_system::seal::root_key::Replacement;
-use conclave_system::seal::wrap::{unwrap_root_key, wrap_key};
-use conclave_system::seal::{NewSlot, SealConfig, Slot};
 use conclave_kernel::crypto::RootKey;
 use conclave_kernel::{Reply, format};
 use conclave_proto::txn::Outcome;
+use conclave_system::seal::root_key::Replacement;
+use conclave_system::seal::wrap::{unwrap_root_key, wrap_key};
+use conclave_system::seal::{NewSlot, SealConfig, Slot};
 use futures::future::{join, try_join_all};
 use serde_json::Value;
 
@@ -195,7 +195,7 @@ async fn confirm(
         }
     }
 
-    let reply = Reply::of(&RootKeyRotation {
+    let reply = Reply::legacy(&RootKeyRotation {
         root_key_term: term,
         nodes: Some(nodes),
         seals: config.slots().iter().map(Slot::described).collect(),

@@ -9,12 +9,12 @@
 //! gives no token.
 
 use conclave_access::token::{accessor_of, plan_recovered_root_token};
-use conclave_system::seal::{SealConfig, Slot};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{NONCE_BYTES, cipher, decrypt_in_place, derive_key, encrypt_in_place};
 use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
 use conclave_schema::{Request, Response};
+use conclave_system::seal::{SealConfig, Slot};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_api::cluster::join::RaftJoinRequest;
-use conclave_system::seal::config::share_lock::{Opened, Opening};
 use conclave_faults::{Bug, planted};
+use conclave_system::seal::config::share_lock::{Opened, Opening};
 use serde_json::json;
 use tokio::time::Instant;
 

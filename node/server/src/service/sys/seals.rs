@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_api::cluster::seals::{SealChangeRequest, SealList, TestedSeal};
+use conclave_kernel::{Plan, Reply};
+use conclave_proto::log::Txn;
+use conclave_proto::txn::Outcome;
 use conclave_system::doctor::Finding;
 use conclave_system::seal::ceremony::plan_seal_change;
 use conclave_system::seal::slot::SINCE_FORMAT;
 use conclave_system::seal::{self, NewSlot, SealConfig, Slot};
-use conclave_kernel::{Plan, Reply};
-use conclave_proto::log::Txn;
-use conclave_proto::txn::Outcome;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -283,7 +283,7 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
         TestedSeal { seal: slot.described(), key_name: slot.key_name.clone(), works_at, failures }
     };
 
-    let mut reply = Reply::of(&SealList {
+    let mut reply = Reply::legacy(&SealList {
         seals: config.slots().iter().map(describe).collect(),
         not_added: proven().flat_map(|(_, proven)| proven.unused.clone()).collect(),
         key_shares: config.shares(),

@@ -2,11 +2,11 @@
 
 use conclave_api::cluster::init::SealStatus;
 use conclave_api::cluster::node::{ClusterIdentity, Readiness};
+use conclave_runtime::clock::wall_clock_ms;
+use conclave_schema::{Encode as _, Invalid, Object, Request, Response, Value};
 use conclave_system::hold;
 use conclave_system::seal::SealConfig;
 use conclave_system::seal::slot::STATIC;
-use conclave_runtime::clock::wall_clock_ms;
-use conclave_schema::{Encode as _, Invalid, Object, Request, Response, Value};
 
 use crate::auto_seal::{Seal, SealError};
 use crate::cluster::Cluster;

@@ -61,7 +61,7 @@ pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     if !call.changes() {
         warnings.extend(settings.strict_mode_gap(cluster));
     }
-    let reply = Reply::of(&StrictMode { enabled: settings.is_strict });
+    let reply = Reply::legacy(&StrictMode { enabled: settings.is_strict });
     Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 

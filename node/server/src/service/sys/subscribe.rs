@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_system::event::Event;
 use conclave_kernel::event::TypePattern;
 use conclave_proto::secret::Secret;
 use conclave_runtime::yielding::yield_now;
 use conclave_schema::Request;
 use conclave_storage::Position;
+use conclave_system::event::Event;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

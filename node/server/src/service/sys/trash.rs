@@ -1,8 +1,6 @@
 //! `sys/trash` and `sys/protected`: one set of routes for mounts, secrets and objects.
 
 use conclave_api::kv::{FolderRequest, TrashBatch, TrashList, TrashRestoreRequest, TrashSelection};
-use conclave_system::mount::{protection, trash as mounts};
-use conclave_system::undo::{self, Batch};
 use conclave_kernel::mount::record::TrashedMount;
 use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
@@ -10,6 +8,8 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_kv::trash::{self as secrets, Selection};
 use conclave_kv::{Location, search};
 use conclave_proto::log::Txn;
+use conclave_system::mount::{protection, trash as mounts};
+use conclave_system::undo::{self, Batch};
 use conclave_teams::project::audience;
 
 use crate::service::plan::Permitted;
@@ -27,7 +27,7 @@ pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Erro
         request.undo(ctx, path)?.0.each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry))?;
     }
     let Rows { rows, total, next } = page.into_rows();
-    Ok(Reply::of(&TrashList { entries: rows, retention: table.trash_retention_s, total, next }).into())
+    Ok(Reply::legacy(&TrashList { entries: rows, retention: table.trash_retention_s, total, next }).into())
 }
 
 pub fn purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
@@ -60,7 +60,7 @@ fn plan_purge(
 
     let txn = mounts::plan_purge(ctx, caller.acl(), table, &purged)?;
     let data = TrashBatch { mount: true, mounts: Some(purged.len() as u64), ..TrashBatch::default() };
-    Ok(Plan { txn, reply: Reply::of(&data) })
+    Ok(Plan { txn, reply: Reply::legacy(&data) })
 }
 
 pub fn list_protected(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
@@ -140,9 +140,9 @@ fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, 
     if behind.written > 0 && !selection.batch.dry_run.get()? {
         // If the time runs out, a `next` with any value makes the client ask again.
         let data = TrashBatch { mounts: Some(0), next: Some("00".to_owned()), ..data };
-        return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::of(&data) } });
+        return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::legacy(&data) } });
     }
-    Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::of(&data) })
+    Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::legacy(&data) })
 }
 
 /// Returns the mounts in the trash that a request means. If the path is mounted again, `recursive` means that
@@ -179,5 +179,5 @@ fn answer_objects(batch: Batch) -> Plan {
         next,
         ..TrashBatch::default()
     };
-    Plan { txn, reply: Reply { warnings, ..Reply::of(&data) } }
+    Plan { txn, reply: Reply { warnings, ..Reply::legacy(&data) } }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, UnsealRequest};
-use conclave_system::seal::load_config;
 use conclave_kernel::{Error, Reply};
+use conclave_system::seal::load_config;
 use tokio::time::Instant;
 
 use super::status::seal_status;
@@ -94,7 +94,7 @@ pub async fn check_share(service: &Service, call: &Call) -> Result<Answer, Failu
     let is_current = service.try_read_index(&cluster).await?.is_some();
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
 
-    let mut reply = Reply::of(&CheckedShare {
+    let mut reply = Reply::legacy(&CheckedShare {
         number: config.check_share(&share)?,
         shares: config.shares(),
         threshold: config.threshold(),

@@ -10,7 +10,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_system::cubbyhole;
 use conclave_drivers::external_client;
 use conclave_kernel::Operation;
 use conclave_kernel::effect::Effect;
@@ -20,6 +19,7 @@ use conclave_kernel::external_change::CHANGE_MS_MAX;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_proto::wire::{HEADER_WARNING, WARNING_LOCK_OUT};
+use conclave_system::cubbyhole;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 

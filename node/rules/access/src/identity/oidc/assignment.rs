@@ -47,7 +47,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let found = loaded.table.assignments.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::of(found).into())
+    Ok(Reply::legacy(found).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {

@@ -133,7 +133,7 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
         Err(refusal) => Ok(refusal.answer_with(&state)),
         Ok(grant) => {
             let code = carried(ctx, Carried::AuthorizationCode, &grant);
-            Ok(Reply::of(&Authorization { code, state }).into())
+            Ok(Reply::legacy(&Authorization { code, state }).into())
         }
     }
 }
@@ -165,7 +165,7 @@ pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     };
 
     let refusal = refusal.as_ref().map(Refusal::members);
-    Ok(Reply::of(&AuthorizationCheck { redirect_uri: given.redirect_uri, refusal }).into())
+    Ok(Reply::legacy(&AuthorizationCheck { redirect_uri: given.redirect_uri, refusal }).into())
 }
 
 /// Validates an authorization request, and returns the content of its code. `who` is the user's entity, if it

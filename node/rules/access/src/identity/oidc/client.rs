@@ -157,7 +157,7 @@ pub fn listed<T: Response>(list: &KeysWithInfo<T>) -> Result<Plan, Error> {
     if list.keys.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::of(list).into())
+    Ok(Reply::legacy(list).into())
 }
 
 /// Reads a client, including its secret.
@@ -165,7 +165,7 @@ pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let client = loaded.table.clients.get(asked.captured).ok_or(Error::NotFound)?;
     let client_secret = (!client.is_public).then(|| client.secret.clone());
-    Ok(Reply::of(&ClientResponse { client_secret, ..client.show() }).into())
+    Ok(Reply::legacy(&ClientResponse { client_secret, ..client.show() }).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {

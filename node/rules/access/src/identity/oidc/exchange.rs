@@ -102,7 +102,7 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
         _ => for_code(ctx, asked, &given, &asking)?,
     };
     Ok(match outcome {
-        Ok((tokens, txn)) => Plan { txn, reply: Reply::of(&tokens) },
+        Ok((tokens, txn)) => Plan { txn, reply: Reply::legacy(&tokens) },
         Err(refusal) => refusal.answer(),
     })
 }

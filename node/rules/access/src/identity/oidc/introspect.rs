@@ -33,7 +33,7 @@ pub struct Introspection {
 pub fn introspect(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let IntrospectionRequest { token, client_id } = IntrospectionRequest::parse(asked.body)?;
     let error = verdict(ctx, asked, &token.unwrap_or_default(), &client_id)?.err().map(str::to_owned);
-    Ok(Reply::of(&Introspection { active: error.is_none(), error }).into())
+    Ok(Reply::legacy(&Introspection { active: error.is_none(), error }).into())
 }
 
 /// Checks an identity token. The inner error says why the token is not active.

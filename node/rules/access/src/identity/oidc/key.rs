@@ -212,7 +212,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
-    Ok(Reply::of(&loaded.table.keys.get(asked.captured).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::legacy(&loaded.table.keys.get(asked.captured).ok_or(Error::NotFound)?.show()).into())
 }
 
 /// Creates a key, or updates the fields that are in the body.

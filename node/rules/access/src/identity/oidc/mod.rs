@@ -177,7 +177,7 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
 /// Builds the response to a list request.
 fn names<'n>(names: impl Iterator<Item = &'n String>) -> Result<Plan, Error> {
     let keys: Vec<String> = names.cloned().collect();
-    if keys.is_empty() { Err(Error::NotFound) } else { Ok(Reply::of(&Keys { keys }).into()) }
+    if keys.is_empty() { Err(Error::NotFound) } else { Ok(Reply::legacy(&Keys { keys }).into()) }
 }
 
 /// Like [`lenient::seconds`], with another error message.

@@ -82,7 +82,7 @@ pub fn list(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let provider = loaded.table.providers.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::of(&provider.show(asked.captured, asked.address)).into())
+    Ok(Reply::legacy(&provider.show(asked.captured, asked.address)).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
@@ -170,7 +170,7 @@ pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         token_endpoint_auth_methods_supported: texts(&["none", "client_secret_basic", "client_secret_post"]),
         code_challenge_methods_supported: texts(&["S256", "plain"]),
     };
-    Ok(Reply::of(&discovery).into())
+    Ok(Reply::legacy(&discovery).into())
 }
 
 /// Handles `provider/NAME/.well-known/keys`: publishes the public halves of all keys that the provider's
@@ -185,5 +185,5 @@ pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
             keys.extend(key.published(ctx.now_ms)?);
         }
     }
-    Ok(Reply::of(&KeySet { keys }).into())
+    Ok(Reply::legacy(&KeySet { keys }).into())
 }

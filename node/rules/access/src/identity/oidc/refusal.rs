@@ -108,6 +108,6 @@ impl Refusal {
 
     fn reply(&self, status: u16, state: Option<&str>) -> Plan {
         let data = ErrorResponse { state: state.map(str::to_owned), ..self.members() };
-        Reply { status, ..Reply::of(&data) }.into()
+        Reply { status, ..Reply::legacy(&data) }.into()
     }
 }

@@ -60,7 +60,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::of(role).into())
+    Ok(Reply::legacy(role).into())
 }
 
 /// Creates a role, or updates the fields that are in the body.
@@ -151,5 +151,5 @@ pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 
     let token = key.sign(ctx, &loaded, &payload)?;
     let issued = IdentityToken { token, client_id: role.client_id.clone(), ttl: role.ttl_s };
-    Ok(Reply { warnings: issuer_warnings(&loaded.table.issuer), ..Reply::of(&issued) }.into())
+    Ok(Reply { warnings: issuer_warnings(&loaded.table.issuer), ..Reply::legacy(&issued) }.into())
 }

@@ -93,7 +93,7 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let scope = loaded.table.scopes.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::of(scope).into())
+    Ok(Reply::legacy(scope).into())
 }
 
 pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {

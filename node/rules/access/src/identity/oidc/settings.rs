@@ -87,7 +87,7 @@ pub fn checked_issuer(given: &str) -> Result<String, Error> {
 
 pub fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
     let set = &Loaded::load(ctx)?.table.issuer;
-    Ok(Reply { warnings: issuer_warnings(set), ..Reply::of(&Config { issuer: set.clone() }) }.into())
+    Ok(Reply { warnings: issuer_warnings(set), ..Reply::legacy(&Config { issuer: set.clone() }) }.into())
 }
 
 /// Sets the issuer.
@@ -112,7 +112,7 @@ pub fn set_warnings(set: &str) -> Vec<String> {
 /// `.well-known/openid-configuration`.
 pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let issuer = issuer(&Loaded::load(ctx)?.table.issuer, asked.address);
-    Ok(Reply::of(&Discovery::new(&issuer, "id_token")).into())
+    Ok(Reply::legacy(&Discovery::new(&issuer, "id_token")).into())
 }
 
 /// Handles `.well-known/keys`: publishes the public halves of all keys that roles use.
@@ -125,5 +125,5 @@ pub fn keys(ctx: &Context<'_>) -> Result<Plan, Error> {
             keys.extend(key.published(ctx.now_ms)?);
         }
     }
-    Ok(Reply::of(&KeySet { keys }).into())
+    Ok(Reply::legacy(&KeySet { keys }).into())
 }

@@ -81,5 +81,5 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
         Ok(found) => claims::merge(&mut data.claims, found),
         Err(refusal) => return Ok(refusal.answer()),
     }
-    Ok(Reply::of(&data).into())
+    Ok(Reply::legacy(&data).into())
 }

@@ -399,7 +399,7 @@ pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Err
 
 pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let found = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&found.value.shown()).into())
+    Ok(Reply::legacy(&found.value.shown()).into())
 }
 
 /// Stores a connection's settings. Unless `verify_connection` is false, a login with the settings must
@@ -692,7 +692,7 @@ pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan
         }
     }
 
-    let mut reply = Reply::of(&Reloaded { connections: names.clone(), count: names.len() });
+    let mut reply = Reply::legacy(&Reloaded { connections: names.clone(), count: names.len() });
     reply
         .warnings
         .extend(names.is_empty().then(|| "no connections were found with this plugin_name".to_owned()));

@@ -104,10 +104,10 @@ pub fn parameter(system: &ExternalSystem, name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use conclave_system::testing::engines::Harness;
     use conclave_kernel::plan::Requester;
     use conclave_kernel::stored;
     use conclave_proto::log::Txn;
+    use conclave_system::testing::engines::Harness;
     use serde_json::{Value, json};
 
     use crate::tests::harness;

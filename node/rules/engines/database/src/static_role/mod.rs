@@ -176,7 +176,7 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
         failures: role.rotation.failure.as_ref().map(|failure| failure.times),
         failure: role.rotation.failure.map(|failure| failure.message),
     };
-    Ok(Reply::of(&data).into())
+    Ok(Reply::legacy(&data).into())
 }
 
 /// Responds with the current username and password.
@@ -196,7 +196,7 @@ pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<
         schedule: role.schedule.to_response(),
         last_rotation: role.last_rotation(ctx),
     };
-    Ok(Reply::of(&data).into())
+    Ok(Reply::legacy(&data).into())
 }
 
 /// Creates a static role, or changes its settings. A new role's password is rotated at once, unless the

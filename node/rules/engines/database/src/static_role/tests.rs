@@ -1,12 +1,12 @@
 use std::collections::BTreeMap;
 
-use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::due;
 use conclave_kernel::external_change::{CHANGE_MS_MAX, ChangeResult, ExternalChange};
 use conclave_kernel::failing::{Overview, Work};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::plan::Requester;
 use conclave_proto::log::Txn;
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Value, json};
 
 use super::super::tests::{failing, failure_report, harness as with_database};

@@ -2,8 +2,6 @@ mod restores;
 
 use std::collections::BTreeSet;
 
-use conclave_system::lease::{self, revoke};
-use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_credentials::username;
 use conclave_kernel::backend::Engine as _;
 use conclave_kernel::external_change::{
@@ -14,6 +12,8 @@ use conclave_kernel::lease::secret;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Error, Operation, PlanOutcome, Query, Request, due};
 use conclave_proto::log::Txn;
+use conclave_system::lease::{self, revoke};
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Map, Value, json};
 
 use super::Database;

@@ -2,8 +2,8 @@
 
 use conclave_access::policy::Acl;
 use conclave_access::policy::testing::acl;
-use conclave_system::testing::engines::Harness;
 use conclave_schema::Encode;
+use conclave_system::testing::engines::Harness;
 use serde_json::Value as Json;
 
 use super::*;

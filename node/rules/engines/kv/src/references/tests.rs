@@ -2,9 +2,9 @@
 
 use conclave_access::policy::testing::acl;
 use conclave_access::review::preview::Preview;
-use conclave_system::testing::engines::Harness;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Plan, Query, Request};
+use conclave_system::testing::engines::Harness;
 use serde_json::json;
 
 use super::*;

@@ -6,7 +6,7 @@
 
 use conclave_kernel::Operation::{Delete, List, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::endpoint::legacy_on;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::json_text::JsonText;
@@ -36,11 +36,11 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
     "{path}",
     "Read, write, delete or list secrets.",
     &[
-        on(Read, |ctx, mount, request| read(ctx, mount, request)).returns::<Object>(),
-        on(Write, write),
-        on(Delete, delete),
-        on(List, |ctx, mount, request| list(ctx, mount, request)),
-        on(Scan, |ctx, mount, request| list(ctx, mount, request)),
+        legacy_on(Read, |ctx, mount, request| read(ctx, mount, request)).returns::<Object>(),
+        legacy_on(Write, write),
+        legacy_on(Delete, delete),
+        legacy_on(List, |ctx, mount, request| list(ctx, mount, request)),
+        legacy_on(Scan, |ctx, mount, request| list(ctx, mount, request)),
     ],
 )
 .any_fields()

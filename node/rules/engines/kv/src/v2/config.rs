@@ -20,7 +20,7 @@ pub(super) fn read(mount: &Mount, query: &Query) -> Reply {
         metadata_cas_required: config.metadata_cas_required,
     };
     let warnings = fields::query_warnings(query, &[KvSettingsRequest::FIELDS]);
-    Reply { warnings, ..Reply::of(&settings) }
+    Reply { warnings, ..Reply::legacy(&settings) }
 }
 
 pub(super) fn write(

@@ -8,7 +8,7 @@ use conclave_api::rotation::ConsumerReport;
 use conclave_api::system::WebhookKey;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::backend::endpoint::on;
+use conclave_kernel::backend::endpoint::legacy_on;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Error, Operation, Request};
@@ -43,13 +43,15 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "data/{path}",
         "Read, write, patch or delete a version of a secret.",
         &[
-            on(Read, |ctx, mount, request| data::read(ctx, mount, &to_read(request)?, request))
+            legacy_on(Read, |ctx, mount, request| data::read(ctx, mount, &to_read(request)?, request))
                 .returns::<VersionedSecret>(),
-            on(Write, |ctx, mount, request| data::write(ctx, mount, &to_change(request)?, request))
+            legacy_on(Write, |ctx, mount, request| data::write(ctx, mount, &to_change(request)?, request))
                 .returns::<SecretVersion>(),
-            on(Patch, |ctx, mount, request| patch::patch(ctx, mount, &to_change(request)?, request))
+            legacy_on(Patch, |ctx, mount, request| patch::patch(ctx, mount, &to_change(request)?, request))
                 .returns::<SecretVersion>(),
-            on(Delete, |ctx, mount, request| versions::delete_current(ctx, mount, &to_change(request)?)),
+            legacy_on(Delete, |ctx, mount, request| {
+                versions::delete_current(ctx, mount, &to_change(request)?)
+            }),
         ],
     )
     .unchecked_fields(&[WriteSecretRequest::FIELDS])
@@ -59,13 +61,23 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "metadata/{path}",
         "Read, change or delete the metadata of a secret and all its versions, or list secrets.",
         &[
-            on(Read, |ctx, mount, request| metadata::read(ctx, mount, &to_read(request)?, request))
+            legacy_on(Read, |ctx, mount, request| metadata::read(ctx, mount, &to_read(request)?, request))
                 .returns::<SecretMetadata>(),
-            on(Write, |ctx, mount, request| metadata::write(ctx, mount, &to_change(request)?, request)),
-            on(Patch, |ctx, mount, request| metadata::patch(ctx, mount, &to_change(request)?, request)),
-            on(Delete, |ctx, mount, request| metadata::delete(ctx, mount, &to_change(request)?, request)),
-            on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)),
-            on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, false)),
+            legacy_on(Write, |ctx, mount, request| {
+                metadata::write(ctx, mount, &to_change(request)?, request)
+            }),
+            legacy_on(Patch, |ctx, mount, request| {
+                metadata::patch(ctx, mount, &to_change(request)?, request)
+            }),
+            legacy_on(Delete, |ctx, mount, request| {
+                metadata::delete(ctx, mount, &to_change(request)?, request)
+            }),
+            legacy_on(List, |ctx, mount, request| {
+                metadata::list(ctx, mount, request.param("path"), request, false)
+            }),
+            legacy_on(Scan, |ctx, mount, request| {
+                metadata::list(ctx, mount, request.param("path"), request, false)
+            }),
         ],
     )
     .fields(&[SecretMetadataRequest::FIELDS])
@@ -74,28 +86,34 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "config",
         "Read or change the settings of the mount.",
         &[
-            on(Read, |_, mount, request| Ok(config::read(mount, request.query).into()))
+            legacy_on(Read, |_, mount, request| Ok(config::read(mount, request.query).into()))
                 .returns::<KvSettings>(),
-            on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
+            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
         ],
     )
     .fields(&[KvSettingsRequest::FIELDS]),
     Endpoint::new(
         "delete/{path}",
         "Delete versions of a secret. They can be undeleted.",
-        &[on(Write, |ctx, mount, request| versions::delete(ctx, mount, &to_change(request)?, request))],
+        &[legacy_on(Write, |ctx, mount, request| {
+            versions::delete(ctx, mount, &to_change(request)?, request)
+        })],
     )
     .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
     Endpoint::new(
         "undelete/{path}",
         "Undelete versions of a secret.",
-        &[on(Write, |ctx, mount, request| versions::undelete(ctx, mount, &to_change(request)?, request))],
+        &[legacy_on(Write, |ctx, mount, request| {
+            versions::undelete(ctx, mount, &to_change(request)?, request)
+        })],
     )
     .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
     Endpoint::new(
         "destroy/{path}",
         "Permanently destroy versions of a secret.",
-        &[on(Write, |ctx, mount, request| versions::destroy(ctx, mount, &to_change(request)?, request))],
+        &[legacy_on(Write, |ctx, mount, request| {
+            versions::destroy(ctx, mount, &to_change(request)?, request)
+        })],
     )
     .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
     // Needs sudo because an import replaces a secret with all its versions, whatever the rules for its data
@@ -103,14 +121,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "import/{path}",
         "Import a secret with its versions from another server.",
-        &[on(Write, |ctx, mount, request| import::write(ctx, mount, &to_change(request)?, request))],
+        &[legacy_on(Write, |ctx, mount, request| import::write(ctx, mount, &to_change(request)?, request))],
     )
     .unchecked_fields(&[import::ImportRequest::FIELDS])
     .sudo(&[Write]),
     Endpoint::new(
         "subkeys/{path}",
         "Read the keys of a secret without their values.",
-        &[on(Read, |ctx, mount, request| subkeys::read(ctx, mount, &to_read(request)?, request))
+        &[legacy_on(Read, |ctx, mount, request| subkeys::read(ctx, mount, &to_read(request)?, request))
             .returns::<subkeys::Subkeys>()],
     )
     .parameters(&[data::VersionQuery::FIELDS, subkeys::SubkeysQuery::FIELDS]),
@@ -118,10 +136,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "detailed-metadata/{path}",
         "List secrets with their metadata.",
         &[
-            on(List, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true))
-                .returns::<KeysWithInfo<SecretMetadata>>(),
-            on(Scan, |ctx, mount, request| metadata::list(ctx, mount, request.param("path"), request, true))
-                .returns::<Scanned<KeysWithInfo<SecretMetadata>>>(),
+            legacy_on(List, |ctx, mount, request| {
+                metadata::list(ctx, mount, request.param("path"), request, true)
+            })
+            .returns::<KeysWithInfo<SecretMetadata>>(),
+            legacy_on(Scan, |ctx, mount, request| {
+                metadata::list(ctx, mount, request.param("path"), request, true)
+            })
+            .returns::<Scanned<KeysWithInfo<SecretMetadata>>>(),
         ],
     )
     .parameters(&[metadata::ListQuery::FIELDS, PAGE]),
@@ -131,12 +153,16 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "Have a secret replaced through a webhook or by random values, or follow a static role of a \
          database, or see how far that is.",
         &[
-            on(Read, |ctx, mount, request| rotation::read(ctx, request.engines, mount, &to_read(request)?))
-                .returns::<RotationStatus>(),
-            on(Write, |ctx, mount, request| rotation::write(ctx, mount, &to_change(request)?, request))
-                .returns::<WebhookKey>(),
-            on(Delete, |ctx, mount, request| rotation::delete(ctx, mount, &to_change(request)?)),
-            on(List, |ctx, mount, request| rotation::list(ctx, mount, request.param("path"), request)),
+            legacy_on(Read, |ctx, mount, request| {
+                rotation::read(ctx, request.engines, mount, &to_read(request)?)
+            })
+            .returns::<RotationStatus>(),
+            legacy_on(Write, |ctx, mount, request| {
+                rotation::write(ctx, mount, &to_change(request)?, request)
+            })
+            .returns::<WebhookKey>(),
+            legacy_on(Delete, |ctx, mount, request| rotation::delete(ctx, mount, &to_change(request)?)),
+            legacy_on(List, |ctx, mount, request| rotation::list(ctx, mount, request.param("path"), request)),
         ],
     )
     .unchecked_fields(&[RotationRequest::FIELDS, FollowRequest::FIELDS])
@@ -145,7 +171,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "rotators",
         "List the registered rotators.",
-        &[on(List, |ctx, mount, request| rotators::list(ctx, mount, request))],
+        &[legacy_on(List, |ctx, mount, request| rotators::list(ctx, mount, request))],
     )
     .parameters(&[PAGE]),
     // Needs sudo because the values of all secrets that name a rotator are sent to its URL.
@@ -153,11 +179,13 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "rotators/{name}",
         "Register a webhook or a rotation function, which RotateSecret of AWS's API can name.",
         &[
-            on(Read, |ctx, mount, request| rotators::read(ctx, mount, request.param("name")))
+            legacy_on(Read, |ctx, mount, request| rotators::read(ctx, mount, request.param("name")))
                 .returns::<rotators::RotatorResponse>(),
-            on(Write, |ctx, mount, request| rotators::write(ctx, mount, request.param("name"), request))
-                .returns::<WebhookKey>(),
-            on(Delete, |ctx, mount, request| rotators::delete(ctx, mount, request.param("name"))),
+            legacy_on(Write, |ctx, mount, request| {
+                rotators::write(ctx, mount, request.param("name"), request)
+            })
+            .returns::<WebhookKey>(),
+            legacy_on(Delete, |ctx, mount, request| rotators::delete(ctx, mount, request.param("name"))),
         ],
     )
     .fields(&[rotators::RotatorRequest::FIELDS])
@@ -165,19 +193,21 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "rotate/{path}",
         "Begin the rotation of a secret now.",
-        &[on(Write, |ctx, mount, request| rotation::rotate(ctx, mount, &to_change(request)?))],
+        &[legacy_on(Write, |ctx, mount, request| rotation::rotate(ctx, mount, &to_change(request)?))],
     )
     .no_fields(),
     Endpoint::new(
         "confirm-rotation/{path}",
         "Retire a secret's previous value: all consumers have the new one.",
-        &[on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, &to_change(request)?))],
+        &[legacy_on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, &to_change(request)?))],
     )
     .no_fields(),
     Endpoint::new(
         "consumers/{path}",
         "Tell which version of a rotated secret a consumer has.",
-        &[on(Write, |ctx, mount, request| rotation::report(ctx, mount, &to_change(request)?, request))],
+        &[legacy_on(Write, |ctx, mount, request| {
+            rotation::report(ctx, mount, &to_change(request)?, request)
+        })],
     )
     .fields(&[ConsumerReport::FIELDS]),
 ];

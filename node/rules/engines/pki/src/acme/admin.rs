@@ -104,7 +104,7 @@ pub fn store_of<'m>(ctx: &Context<'_>, mount: &'m Mount) -> Store<'m> {
 
 fn describe_settings(settings: &Settings) -> Reply {
     let listed = |ranges: &[String]| (!ranges.is_empty()).then(|| ranges.to_vec());
-    Reply::of(&AcmeSettings {
+    Reply::legacy(&AcmeSettings {
         challenge_permitted_ip_ranges: listed(&settings.challenge_permitted_ip_ranges),
         challenge_excluded_ip_ranges: listed(&settings.challenge_excluded_ip_ranges),
         settings: settings.clone(),
@@ -159,7 +159,7 @@ pub fn create_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
     };
     store.put(ctx, &BINDINGS, &[&id], &binding, 0)?;
     let data = AcmeNewBinding { id, binding: describe_binding(ctx, &binding), key: binding.key };
-    Ok(Plan { txn: store.txn, reply: Reply::of(&data) })
+    Ok(Plan { txn: store.txn, reply: Reply::legacy(&data) })
 }
 
 fn listed(
@@ -178,7 +178,7 @@ pub fn list_bindings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
         let binding = store.get(ctx, &BINDINGS, &[&id])?.ok_or_else(stored::unknown)?;
         entries.push((id, describe_binding(ctx, &binding)));
     }
-    Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
+    Ok(Reply::legacy(&KeysWithInfo::from_iter(entries)).into())
 }
 
 pub fn delete_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -193,7 +193,7 @@ pub fn delete_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
 }
 
 pub fn list_accounts(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    Ok(Reply::of(&Keys { keys: listed(ctx, &store_of(ctx, mount), &ACCOUNTS, request)? }).into())
+    Ok(Reply::legacy(&Keys { keys: listed(ctx, &store_of(ctx, mount), &ACCOUNTS, request)? }).into())
 }
 
 fn describe_orders(
@@ -252,5 +252,5 @@ pub fn account(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> R
         eab: AcmeAccountBinding { used },
         orders,
     };
-    Ok(Plan { txn: store.txn, reply: Reply::of(&data) })
+    Ok(Plan { txn: store.txn, reply: Reply::legacy(&data) })
 }

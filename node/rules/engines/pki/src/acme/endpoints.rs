@@ -2,7 +2,7 @@
 //! for each role with each issuer.
 
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{Endpoint, Handler, on};
+use conclave_kernel::backend::endpoint::{Endpoint, Handler, legacy_on};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_schema::list::KeysWithInfo;
 
@@ -26,7 +26,7 @@ macro_rules! row {
         open(
             concat!($prefix, "acme/", $path),
             $summary,
-            &[$(on($operation, |ctx, mount, request| serve(ctx, mount, request, $handle))),+],
+            &[$(legacy_on($operation, |ctx, mount, request| serve(ctx, mount, request, $handle))),+],
         )
     };
 }
@@ -51,7 +51,7 @@ macro_rules! directory {
             Endpoint::new(
                 concat!($prefix, "acme/new-eab"),
                 "Generate a key with which one ACME account is created in this directory.",
-                &[on(Write, admin::create_binding).returns::<admin::AcmeNewBinding>()],
+                &[legacy_on(Write, admin::create_binding).returns::<admin::AcmeNewBinding>()],
             )
             .no_fields()
             .shares_no_record(),
@@ -65,34 +65,34 @@ pub const TABLES: [&[Endpoint]; 5] = [
             "config/acme",
             "The settings of the ACME server.",
             &[
-                on(Read, admin::read_settings).returns::<admin::AcmeSettings>(),
-                on(Write, admin::write_settings).returns::<admin::AcmeSettings>(),
+                legacy_on(Read, admin::read_settings).returns::<admin::AcmeSettings>(),
+                legacy_on(Write, admin::write_settings).returns::<admin::AcmeSettings>(),
             ],
         )
         .fields(&[Settings::FIELDS]),
         Endpoint::new(
             "eab",
             "List the unused keys for ACME accounts.",
-            &[on(List, admin::list_bindings).returns::<KeysWithInfo<admin::AcmeBinding>>()],
+            &[legacy_on(List, admin::list_bindings).returns::<KeysWithInfo<admin::AcmeBinding>>()],
         )
         .parameters(&[PAGE]),
         Endpoint::new(
             "eab/{key_id}",
             "Delete an unused key for an ACME account.",
-            &[on(Delete, admin::delete_binding)],
+            &[legacy_on(Delete, admin::delete_binding)],
         ),
         Endpoint::new(
             "acme/mgmt/account/keyid",
             "List the ACME accounts.",
-            &[on(List, admin::list_accounts)],
+            &[legacy_on(List, admin::list_accounts)],
         )
         .parameters(&[PAGE]),
         Endpoint::new(
             "acme/mgmt/account/keyid/{keyid}",
             "Read an ACME account with its orders, or revoke it.",
             &[
-                on(Read, admin::account).returns::<admin::AcmeAccount>(),
-                on(Write, admin::account).returns::<admin::AcmeAccount>(),
+                legacy_on(Read, admin::account).returns::<admin::AcmeAccount>(),
+                legacy_on(Write, admin::account).returns::<admin::AcmeAccount>(),
             ],
         )
         .fields(&[admin::AccountRequest::FIELDS]),

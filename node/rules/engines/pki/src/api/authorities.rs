@@ -363,5 +363,5 @@ pub fn sign_self_issued(ctx: &mut Context<'_>, mount: &Mount, request: &Request<
     let issued = issuing.sign(ctx, &mut txn, template, &root.public_key, issuing.algorithm(0, false))?;
     issued.put(ctx, &mut txn, &authority)?;
     let signed = CrossSigned { certificate: issued.certificate.pem(), issuing_ca: own.pem() };
-    Ok(Plan { txn, reply: Reply::of(&signed) })
+    Ok(Plan { txn, reply: Reply::legacy(&signed) })
 }

@@ -72,10 +72,10 @@ pub fn read_authority(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
         "ca" | "cert/ca/raw" => raw(DER, own.ok().map(|own| own.der.clone())),
         "ca/pem" | "cert/ca/raw/pem" => raw(PEM, own.ok().map(|own| own.pem().into())),
         "ca_chain" => raw(DER, chain.ok().map(String::into_bytes)),
-        "cert/ca" => Reply::of(&unrevoked(own?.pem())),
+        "cert/ca" => Reply::legacy(&unrevoked(own?.pem())),
         _ => {
             let chain = chain?;
-            Reply::of(&PkiCertificate { ca_chain: Some(chain.clone()), ..unrevoked(chain) })
+            Reply::legacy(&PkiCertificate { ca_chain: Some(chain.clone()), ..unrevoked(chain) })
         }
     }
     .into())
@@ -101,7 +101,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
                 let issuer = authority.issuers.iter().find(|issuer| issuer.scope == revocation.scope);
                 data.issuer_id = issuer.map(|issuer| issuer.id.clone());
             }
-            Reply::of(&data)
+            Reply::legacy(&data)
         }
     }
     .into())
@@ -110,7 +110,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let row = if request.pattern == "certs/revoked" { &REVOCATION_RECORDS } else { &CERTIFICATE_RECORDS };
     let keys = records::serials(ctx, mount.uuid(), row, &Page::of(request.query)?)?;
-    Ok(Reply::of(&Keys { keys }).into())
+    Ok(Reply::legacy(&Keys { keys }).into())
 }
 
 pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -130,7 +130,7 @@ pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
                 .map(|issued| (text.clone(), detailed(&issued.certificate))),
         );
     }
-    Ok(Reply::of(&KeysWithInfo { keys: serials, key_info: info }).into())
+    Ok(Reply::legacy(&KeysWithInfo { keys: serials, key_info: info }).into())
 }
 
 fn detailed(certificate: &Certificate) -> CertificateInfo {

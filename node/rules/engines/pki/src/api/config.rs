@@ -61,12 +61,12 @@ pub struct TidyStatus {
 
 fn described(catalog: &Catalog, path: &str) -> Reply {
     match path {
-        "config/urls" => Reply::of(&catalog.urls),
-        "config/cluster" => Reply::of(&catalog.cluster),
-        "config/crl" => Reply::of(&catalog.crl),
-        "config/auto-tidy" => Reply::of(&catalog.tidy),
-        "config/keys" => Reply::of(&DefaultKey { default: catalog.default_key.clone() }),
-        _ => Reply::of(&PkiDefaultIssuer {
+        "config/urls" => Reply::legacy(&catalog.urls),
+        "config/cluster" => Reply::legacy(&catalog.cluster),
+        "config/crl" => Reply::legacy(&catalog.crl),
+        "config/auto-tidy" => Reply::legacy(&catalog.tidy),
+        "config/keys" => Reply::legacy(&DefaultKey { default: catalog.default_key.clone() }),
+        _ => Reply::legacy(&PkiDefaultIssuer {
             default: catalog.default_issuer.clone(),
             default_follows_latest_issuer: catalog.default_follows_latest_issuer,
         }),
@@ -175,5 +175,5 @@ pub fn tidy_status(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Res
         last_auto_tidy_finished: now,
         ..TidyStatus::default()
     };
-    Ok(Reply::of(&status).into())
+    Ok(Reply::legacy(&status).into())
 }

@@ -138,8 +138,8 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
 
     let text = || der.map(|der| if is_of_issuer { pem::write(LABEL, der) } else { trimmed_pem(LABEL, der) });
     Ok(match (is_json, is_of_issuer) {
-        (true, true) => Reply::of(&EncodedCrl { crl: text().unwrap_or_default() }),
-        (true, false) => Reply::of(&unrevoked(text().ok_or(Error::NotFound)?)),
+        (true, true) => Reply::legacy(&EncodedCrl { crl: text().unwrap_or_default() }),
+        (true, false) => Reply::legacy(&unrevoked(text().ok_or(Error::NotFound)?)),
         _ if is_pem => raw(PEM, text().map(String::into_bytes)),
         _ => raw(DER, der.map(<[u8]>::to_vec)),
     }
@@ -162,7 +162,7 @@ pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
         return Err(Error::invalid("the mount has no issuer with a key that signs CRLs"));
     }
     Ok(if request.pattern == "cert/crls" {
-        Reply::of(&EncodedCrl { crl: text })
+        Reply::legacy(&EncodedCrl { crl: text })
     } else {
         Reply::raw(PEM, text.into_bytes())
     }
@@ -185,7 +185,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     for scope in crl::scopes(ctx, &authority)? {
         crl::Crl::load(ctx, &authority, &scope)?.publish(ctx, &mut txn, &[], !is_delta)?;
     }
-    Ok(Plan { txn, reply: Reply::of(&CrlRotation { success: true }) })
+    Ok(Plan { txn, reply: Reply::legacy(&CrlRotation { success: true }) })
 }
 
 /// Signs a CRL with `entries`, under the number that the request gives. The mount's own CRL is not changed.
@@ -310,5 +310,5 @@ pub fn sign_list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) ->
 
     let entries: Vec<u8> = entries.into_values().flatten().collect();
     let extensions = extensions_in(&given.extensions)?;
-    Ok(Reply::of(&sign(ctx, &given.header, (&authority, issuer), &entries, extensions)?).into())
+    Ok(Reply::legacy(&sign(ctx, &given.header, (&authority, issuer), &entries, extensions)?).into())
 }

@@ -6,7 +6,7 @@ use conclave_api::pki::{
     PkiRoot, PkiUrls, RootRequest, SignIntermediateRequest,
 };
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
-use conclave_kernel::backend::endpoint::{Endpoint, Handler, on, with_effects};
+use conclave_kernel::backend::endpoint::{Endpoint, Handler, legacy_on, with_effects};
 use conclave_kernel::backend::schema::{Field, PAGE, choice, text};
 use conclave_schema::Response;
 use conclave_schema::list::KeysWithInfo;
@@ -37,22 +37,22 @@ const fn issuing(pattern: &'static str, summary: &'static str, handlers: &'stati
 }
 
 const fn authority(pattern: &'static str, summary: &'static str) -> Endpoint {
-    const HANDLERS: &[Handler] = &[on(Read, certificates::read_authority).returns::<PkiCertificate>()];
+    const HANDLERS: &[Handler] = &[legacy_on(Read, certificates::read_authority).returns::<PkiCertificate>()];
     Endpoint::new(pattern, summary, HANDLERS).open()
 }
 
 const fn raw_authority(pattern: &'static str, summary: &'static str) -> Endpoint {
-    const HANDLERS: &[Handler] = &[on(Read, certificates::read_authority)];
+    const HANDLERS: &[Handler] = &[legacy_on(Read, certificates::read_authority)];
     Endpoint::new(pattern, summary, HANDLERS).open().raw_answer()
 }
 
 const fn crl<T: Response>(pattern: &'static str, summary: &'static str) -> Endpoint {
-    let handlers = const { &[on(Read, crls::read).returns::<T>()] };
+    let handlers = const { &[legacy_on(Read, crls::read).returns::<T>()] };
     Endpoint::new(pattern, summary, handlers).open().headers(&[crls::IF_MODIFIED_SINCE])
 }
 
 const fn raw_crl(pattern: &'static str, summary: &'static str) -> Endpoint {
-    const HANDLERS: &[Handler] = &[on(Read, crls::read)];
+    const HANDLERS: &[Handler] = &[legacy_on(Read, crls::read)];
     Endpoint::new(pattern, summary, HANDLERS).open().headers(&[crls::IF_MODIFIED_SINCE]).raw_answer()
 }
 
@@ -66,19 +66,19 @@ pub const ENDPOINTS: &[Endpoint] = &[
     issuing(
         "sign/{role}",
         "Sign a CSR, by the issuer of the role.",
-        &[on(Write, issue::sign).returns::<PkiLeaf>()],
+        &[legacy_on(Write, issue::sign).returns::<PkiLeaf>()],
     )
     .fields(&[issue::SignRequest::FIELDS]),
     issuing(
         "sign-verbatim",
         "Sign a CSR with all its names and extensions.",
-        &[on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
+        &[legacy_on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
     )
     .fields(&[issue::VerbatimRequest::FIELDS]),
     issuing(
         "sign-verbatim/{role}",
         "Sign a CSR as it is, with the lifetime of a role.",
-        &[on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
+        &[legacy_on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
     )
     .fields(&[issue::VerbatimRequest::FIELDS]),
     issuing(
@@ -90,40 +90,44 @@ pub const ENDPOINTS: &[Endpoint] = &[
     issuing(
         "issuer/{issuer_ref}/sign/{role}",
         "Sign a CSR, by this issuer.",
-        &[on(Write, issue::sign).returns::<PkiLeaf>()],
+        &[legacy_on(Write, issue::sign).returns::<PkiLeaf>()],
     )
     .fields(&[issue::SignRequest::FIELDS]),
     issuing(
         "issuer/{issuer_ref}/sign-verbatim",
         "Sign a CSR with all its names and extensions.",
-        &[on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
+        &[legacy_on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
     )
     .fields(&[issue::VerbatimRequest::FIELDS]),
     issuing(
         "issuer/{issuer_ref}/sign-verbatim/{role}",
         "Sign a CSR as it is, with the lifetime of a role.",
-        &[on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
+        &[legacy_on(Write, issue::sign_verbatim).returns::<PkiLeaf>()],
     )
     .fields(&[issue::VerbatimRequest::FIELDS]),
-    Endpoint::new("ocsp", "Ask for the status of a certificate.", &[on(Write, revoke::ocsp_by_post)])
+    Endpoint::new("ocsp", "Ask for the status of a certificate.", &[legacy_on(Write, revoke::ocsp_by_post)])
         .open()
         .raw_answer()
         .raw_body("application/ocsp-request")
         .only_reads(),
-    Endpoint::new("ocsp/{path}", "The same, with the request in base64.", &[on(Read, revoke::ocsp_by_get)])
-        .open()
-        .raw_answer(),
+    Endpoint::new(
+        "ocsp/{path}",
+        "The same, with the request in base64.",
+        &[legacy_on(Read, revoke::ocsp_by_get)],
+    )
+    .open()
+    .raw_answer(),
     Endpoint::new(
         "revoke",
         "Revoke a certificate.",
-        &[on(Write, revoke::revoke).returns::<revoke::Revoked>()],
+        &[legacy_on(Write, revoke::revoke).returns::<revoke::Revoked>()],
     )
     .fields(&[revoke::RevokeRequest::FIELDS])
     .shares_no_record(),
     Endpoint::new(
         "revoke-with-key",
         "Revoke a certificate, with its private key as the proof.",
-        &[on(Write, revoke::revoke).returns::<revoke::Revoked>()],
+        &[legacy_on(Write, revoke::revoke).returns::<revoke::Revoked>()],
     )
     .fields(&[revoke::RevokeRequest::FIELDS, revoke::KeyProof::FIELDS])
     .shares_no_record(),
@@ -153,62 +157,63 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "cert/crls",
         "The CRLs of all issuers, in JSON.",
-        &[on(Read, crls::read_all).returns::<crls::EncodedCrl>()],
+        &[legacy_on(Read, crls::read_all).returns::<crls::EncodedCrl>()],
     )
     .open(),
-    Endpoint::new("crls/pem", "The CRLs of all issuers, in PEM.", &[on(Read, crls::read_all)])
+    Endpoint::new("crls/pem", "The CRLs of all issuers, in PEM.", &[legacy_on(Read, crls::read_all)])
         .open()
         .raw_answer(),
     Endpoint::new(
         "crl/rotate",
         "Sign all CRLs again.",
-        &[on(Read, crls::rotate).returns::<crls::CrlRotation>()],
+        &[legacy_on(Read, crls::rotate).returns::<crls::CrlRotation>()],
     ),
     Endpoint::new(
         "crl/rotate-delta",
         "Sign all delta CRLs again.",
-        &[on(Read, crls::rotate).returns::<crls::CrlRotation>()],
+        &[legacy_on(Read, crls::rotate).returns::<crls::CrlRotation>()],
     ),
     Endpoint::new(
         "cert/{serial}",
         "A certificate, with the time of its revocation.",
-        &[on(Read, certificates::read).returns::<PkiCertificate>()],
+        &[legacy_on(Read, certificates::read).returns::<PkiCertificate>()],
     )
     .parameters(&[SERIAL_IN_PATH])
     .open(),
-    Endpoint::new("cert/{serial}/raw", "A certificate, in DER.", &[on(Read, certificates::read)])
+    Endpoint::new("cert/{serial}/raw", "A certificate, in DER.", &[legacy_on(Read, certificates::read)])
         .parameters(&[SERIAL_IN_PATH])
         .open()
         .raw_answer(),
-    Endpoint::new("cert/{serial}/raw/pem", "A certificate, in PEM.", &[on(Read, certificates::read)])
+    Endpoint::new("cert/{serial}/raw/pem", "A certificate, in PEM.", &[legacy_on(Read, certificates::read)])
         .parameters(&[SERIAL_IN_PATH])
         .open()
         .raw_answer(),
-    Endpoint::new("certs", "List the stored certificates.", &[on(List, certificates::list)])
+    Endpoint::new("certs", "List the stored certificates.", &[legacy_on(List, certificates::list)])
         .parameters(&[PAGE]),
-    Endpoint::new("certs/revoked", "List the revoked certificates.", &[on(List, certificates::list)])
+    Endpoint::new("certs/revoked", "List the revoked certificates.", &[legacy_on(List, certificates::list)])
         .parameters(&[PAGE]),
     Endpoint::new(
         "certs/detailed",
         "List the stored certificates with their names.",
-        &[on(List, certificates::list_detailed).returns::<KeysWithInfo<certificates::CertificateInfo>>()],
+        &[legacy_on(List, certificates::list_detailed)
+            .returns::<KeysWithInfo<certificates::CertificateInfo>>()],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "expiring",
         "The certificates and issuers that expire soon, and the roles that fail then.",
-        &[on(Read, expiring::read).returns::<PkiExpiring>()],
+        &[legacy_on(Read, expiring::read).returns::<PkiExpiring>()],
     )
     .parameters(&[ExpiringRequest::FIELDS]),
-    Endpoint::new("roles", "List the roles.", &[on(List, roles::list)]).parameters(&[PAGE]),
+    Endpoint::new("roles", "List the roles.", &[legacy_on(List, roles::list)]).parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Read, write or delete a role.",
         &[
-            on(Read, roles::read).returns::<Role>(),
-            on(Write, roles::write).returns::<Role>(),
-            on(Patch, roles::write).returns::<Role>(),
-            on(Delete, roles::delete),
+            legacy_on(Read, roles::read).returns::<Role>(),
+            legacy_on(Write, roles::write).returns::<Role>(),
+            legacy_on(Patch, roles::write).returns::<Role>(),
+            legacy_on(Delete, roles::delete),
         ],
     )
     .fields(&[Role::FIELDS]),
@@ -256,63 +261,64 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "root/sign-intermediate",
         "Sign the CSR of an intermediate.",
-        &[on(Write, authorities::sign_intermediate).returns::<PkiIntermediate>()],
+        &[legacy_on(Write, authorities::sign_intermediate).returns::<PkiIntermediate>()],
     )
     .fields(&[SignIntermediateRequest::FIELDS]),
     Endpoint::new(
         "root/sign-self-issued",
         "Cross-sign another root.",
-        &[on(Write, authorities::sign_self_issued).returns::<authorities::CrossSigned>()],
+        &[legacy_on(Write, authorities::sign_self_issued).returns::<authorities::CrossSigned>()],
     )
     .fields(&[authorities::SelfIssuedRequest::FIELDS])
     .sudo(&[Write]),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-intermediate",
         "Sign the CSR of an intermediate.",
-        &[on(Write, authorities::sign_intermediate).returns::<PkiIntermediate>()],
+        &[legacy_on(Write, authorities::sign_intermediate).returns::<PkiIntermediate>()],
     )
     .fields(&[SignIntermediateRequest::FIELDS]),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-self-issued",
         "Cross-sign another root.",
-        &[on(Write, authorities::sign_self_issued).returns::<authorities::CrossSigned>()],
+        &[legacy_on(Write, authorities::sign_self_issued).returns::<authorities::CrossSigned>()],
     )
     .fields(&[authorities::SelfIssuedRequest::FIELDS]),
-    Endpoint::new("root", "Delete all issuers and keys.", &[on(Delete, issuers::delete_all)]).sudo(&[Delete]),
+    Endpoint::new("root", "Delete all issuers and keys.", &[legacy_on(Delete, issuers::delete_all)])
+        .sudo(&[Delete]),
     Endpoint::new(
         "root/replace",
         "Make the issuer next the default.",
-        &[on(Write, config::write).returns::<PkiDefaultIssuer>()],
+        &[legacy_on(Write, config::write).returns::<PkiDefaultIssuer>()],
     )
     .fields(&[config::Replacement::FIELDS, config::FollowsLatest::FIELDS]),
     Endpoint::new(
         "intermediate/set-signed",
         "Import the certificate of an intermediate, and its chain.",
-        &[on(Write, import::import).returns::<import::ImportedIssuers>()],
+        &[legacy_on(Write, import::import).returns::<import::ImportedIssuers>()],
     )
     .fields(&[ImportIssuersRequest::FIELDS]),
     Endpoint::new(
         "issuers/import/cert",
         "Import issuers.",
-        &[on(Write, import::import).returns::<import::ImportedIssuers>()],
+        &[legacy_on(Write, import::import).returns::<import::ImportedIssuers>()],
     )
     .fields(&[ImportIssuersRequest::FIELDS, import::IssuerId::FIELDS]),
     Endpoint::new(
         "issuers/import/bundle",
         "Import issuers and keys.",
-        &[on(Write, import::import).returns::<import::ImportedIssuers>()],
+        &[legacy_on(Write, import::import).returns::<import::ImportedIssuers>()],
     )
     .fields(&[ImportIssuersRequest::FIELDS]),
     Endpoint::new(
         "config/ca",
         "Import issuers and keys.",
-        &[on(Write, import::import).returns::<import::ImportedIssuers>()],
+        &[legacy_on(Write, import::import).returns::<import::ImportedIssuers>()],
     )
     .fields(&[ImportIssuersRequest::FIELDS]),
     Endpoint::new(
         "issuers",
         "List the issuers.",
-        &[on(List, issuers::list).returns::<KeysWithInfo<PkiIssuerInfo>>()],
+        &[legacy_on(List, issuers::list).returns::<KeysWithInfo<PkiIssuerInfo>>()],
     )
     .parameters(&[PAGE])
     .open(),
@@ -320,10 +326,10 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "issuer/{issuer_ref}",
         "Read, change or delete an issuer.",
         &[
-            on(Read, issuers::read).returns::<PkiIssuer>(),
-            on(Write, issuers::update).returns::<PkiIssuer>(),
-            on(Patch, issuers::update).returns::<PkiIssuer>(),
-            on(Delete, issuers::delete),
+            legacy_on(Read, issuers::read).returns::<PkiIssuer>(),
+            legacy_on(Write, issuers::update).returns::<PkiIssuer>(),
+            legacy_on(Patch, issuers::update).returns::<PkiIssuer>(),
+            legacy_on(Delete, issuers::delete),
         ],
     )
     .fields(&[issuers::Settings::FIELDS])
@@ -331,45 +337,49 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "issuer/{issuer_ref}/json",
         "The certificate of an issuer, in JSON.",
-        &[on(Read, issuers::read_public).returns::<PkiPublicIssuer>()],
+        &[legacy_on(Read, issuers::read_public).returns::<PkiPublicIssuer>()],
     )
     .open(),
     Endpoint::new(
         "issuer/{issuer_ref}/der",
         "The certificate of an issuer, in DER.",
-        &[on(Read, issuers::read_public)],
+        &[legacy_on(Read, issuers::read_public)],
     )
     .open()
     .raw_answer(),
     Endpoint::new(
         "issuer/{issuer_ref}/pem",
         "The certificate of an issuer, in PEM.",
-        &[on(Read, issuers::read_public)],
+        &[legacy_on(Read, issuers::read_public)],
     )
     .open()
     .raw_answer(),
     Endpoint::new(
         "issuer/{issuer_ref}/revoke",
         "Revoke an issuer.",
-        &[on(Write, issuers::revoke).returns::<PkiIssuer>()],
+        &[legacy_on(Write, issuers::revoke).returns::<PkiIssuer>()],
     )
     .no_fields(),
     Endpoint::new(
         "issuer/{issuer_ref}/resign-crls",
         "Join CRLs of the issuer into one.",
-        &[on(Write, crls::resign).returns::<crls::EncodedCrl>()],
+        &[legacy_on(Write, crls::resign).returns::<crls::EncodedCrl>()],
     )
     .fields(&[crls::ResignRequest::FIELDS])
     .only_reads(),
     Endpoint::new(
         "issuer/{issuer_ref}/sign-revocation-list",
         "Sign a CRL with the given entries.",
-        &[on(Write, crls::sign_list).returns::<crls::EncodedCrl>()],
+        &[legacy_on(Write, crls::sign_list).returns::<crls::EncodedCrl>()],
     )
     .fields(&[crls::SignListRequest::FIELDS])
     .only_reads(),
-    Endpoint::new("keys", "List the keys.", &[on(List, keys::list).returns::<KeysWithInfo<keys::KeyInfo>>()])
-        .parameters(&[PAGE]),
+    Endpoint::new(
+        "keys",
+        "List the keys.",
+        &[legacy_on(List, keys::list).returns::<KeysWithInfo<keys::KeyInfo>>()],
+    )
+    .parameters(&[PAGE]),
     Endpoint::new(
         "keys/generate/{exported}",
         "Generate a key.",
@@ -377,15 +387,19 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .fields(&[keys::GenerateRequest::FIELDS])
     .parameters(&[EXPORT_IN_PATH]),
-    Endpoint::new("keys/import", "Import a key.", &[on(Write, keys::import).returns::<keys::KeyDetails>()])
-        .fields(&[keys::ImportRequest::FIELDS]),
+    Endpoint::new(
+        "keys/import",
+        "Import a key.",
+        &[legacy_on(Write, keys::import).returns::<keys::KeyDetails>()],
+    )
+    .fields(&[keys::ImportRequest::FIELDS]),
     Endpoint::new(
         "key/{key_ref}",
         "Read, rename or delete a key.",
         &[
-            on(Read, keys::read).returns::<keys::KeyDetails>(),
-            on(Write, keys::rename).returns::<keys::KeyDetails>(),
-            on(Delete, keys::delete),
+            legacy_on(Read, keys::read).returns::<keys::KeyDetails>(),
+            legacy_on(Write, keys::rename).returns::<keys::KeyDetails>(),
+            legacy_on(Delete, keys::delete),
         ],
     )
     .fields(&[KeyName::FIELDS])
@@ -393,27 +407,36 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "config/urls",
         "The URLs that certificates have.",
-        &[on(Read, config::read).returns::<PkiUrls>(), on(Write, config::write).returns::<PkiUrls>()],
+        &[
+            legacy_on(Read, config::read).returns::<PkiUrls>(),
+            legacy_on(Write, config::write).returns::<PkiUrls>(),
+        ],
     )
     .fields(&[PkiUrls::FIELDS]),
     Endpoint::new(
         "config/cluster",
         "The addresses of the mount.",
-        &[on(Read, config::read).returns::<PkiCluster>(), on(Write, config::write).returns::<PkiCluster>()],
+        &[
+            legacy_on(Read, config::read).returns::<PkiCluster>(),
+            legacy_on(Write, config::write).returns::<PkiCluster>(),
+        ],
     )
     .fields(&[PkiCluster::FIELDS]),
     Endpoint::new(
         "config/crl",
         "The settings of CRLs and OCSP.",
-        &[on(Read, config::read).returns::<CrlSettings>(), on(Write, config::write).returns::<CrlSettings>()],
+        &[
+            legacy_on(Read, config::read).returns::<CrlSettings>(),
+            legacy_on(Write, config::write).returns::<CrlSettings>(),
+        ],
     )
     .fields(&[CrlSettings::FIELDS]),
     Endpoint::new(
         "config/auto-tidy",
         "How long expired records are kept.",
         &[
-            on(Read, config::read).returns::<TidySettings>(),
-            on(Write, config::write).returns::<TidySettings>(),
+            legacy_on(Read, config::read).returns::<TidySettings>(),
+            legacy_on(Write, config::write).returns::<TidySettings>(),
         ],
     )
     .fields(&[TidySettings::FIELDS]),
@@ -421,8 +444,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "config/issuers",
         "The default issuer.",
         &[
-            on(Read, config::read).returns::<PkiDefaultIssuer>(),
-            on(Write, config::write).returns::<PkiDefaultIssuer>(),
+            legacy_on(Read, config::read).returns::<PkiDefaultIssuer>(),
+            legacy_on(Write, config::write).returns::<PkiDefaultIssuer>(),
         ],
     )
     .fields(&[config::NewDefault::FIELDS, config::FollowsLatest::FIELDS]),
@@ -430,17 +453,21 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "config/keys",
         "The default key.",
         &[
-            on(Read, config::read).returns::<config::DefaultKey>(),
-            on(Write, config::write).returns::<config::DefaultKey>(),
+            legacy_on(Read, config::read).returns::<config::DefaultKey>(),
+            legacy_on(Write, config::write).returns::<config::DefaultKey>(),
         ],
     )
     .fields(&[config::NewDefault::FIELDS]),
-    Endpoint::new("tidy", "Delete expired issuers. All else expires by itself.", &[on(Write, config::tidy)])
-        .fields(&[TidyIssuers::FIELDS]),
-    Endpoint::new("tidy-cancel", "Has no effect.", &[on(Write, config::cancel_tidy)]).no_fields(),
+    Endpoint::new(
+        "tidy",
+        "Delete expired issuers. All else expires by itself.",
+        &[legacy_on(Write, config::tidy)],
+    )
+    .fields(&[TidyIssuers::FIELDS]),
+    Endpoint::new("tidy-cancel", "Has no effect.", &[legacy_on(Write, config::cancel_tidy)]).no_fields(),
     Endpoint::new(
         "tidy-status",
         "Says that tidying has finished.",
-        &[on(Read, config::tidy_status).returns::<config::TidyStatus>()],
+        &[legacy_on(Read, config::tidy_status).returns::<config::TidyStatus>()],
     ),
 ];

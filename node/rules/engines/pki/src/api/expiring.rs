@@ -113,5 +113,5 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     });
 
     let Rows { rows: certificates, total, next } = page.into_rows();
-    Ok(Reply::of(&PkiExpiring { certificates, total, next, issuers, roles: roles.collect() }).into())
+    Ok(Reply::legacy(&PkiExpiring { certificates, total, next, issuers, roles: roles.collect() }).into())
 }

@@ -245,12 +245,12 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         };
         (id, info)
     });
-    Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
+    Ok(Reply::legacy(&KeysWithInfo::from_iter(entries)).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    Ok(Reply::of(&described(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)).into())
+    Ok(Reply::legacy(&described(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)).into())
 }
 
 /// Handles `issuer/REF/json`, `/pem` and `/der`.
@@ -262,7 +262,7 @@ pub fn read_public(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) 
             Reply::raw("application/pem-certificate-chain", pem::write(LABEL, &issuer.certificate.der).into())
         }
         Some("der") => Reply::raw("application/pkix-cert", issuer.certificate.der.clone()),
-        _ => Reply::of(&public(ctx, &authority, issuer)),
+        _ => Reply::legacy(&public(ctx, &authority, issuer)),
     }
     .into())
 }
@@ -296,7 +296,7 @@ pub fn update(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 
     let mut catalog = authority.edit();
     *catalog.issuer_mut(&old.id)? = issuer.clone();
-    let reply = Reply::of(&described(ctx, &catalog, &issuer));
+    let reply = Reply::legacy(&described(ctx, &catalog, &issuer));
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
@@ -341,7 +341,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let withdrawal::Withdrawal { is_listed, mut warnings } =
         withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?;
     if old.revoked_ms != 0 {
-        return Ok(Plan { txn, reply: Reply::of(&described(ctx, &authority, old)) });
+        return Ok(Plan { txn, reply: Reply::legacy(&described(ctx, &authority, old)) });
     }
 
     let mut issuer = old.clone();

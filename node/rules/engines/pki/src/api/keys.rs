@@ -71,14 +71,14 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         let info = KeyInfo { key_name: ids[&id].name.clone(), is_default: id == authority.default_key };
         (id, info)
     });
-    Ok(Reply::of(&KeysWithInfo::from_iter(entries)).into())
+    Ok(Reply::legacy(&KeysWithInfo::from_iter(entries)).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let key = authority.key(request.param("key_ref"))?;
     let subject_key_id = Some(with_colons(&key.private.public()?.id()));
-    Ok(Reply::of(&KeyDetails { subject_key_id, ..described(key) }).into())
+    Ok(Reply::legacy(&KeyDetails { subject_key_id, ..described(key) }).into())
 }
 
 pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -92,7 +92,7 @@ pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         .iter_mut()
         .filter(|key| key.id == renamed.id)
         .for_each(|key| key.name.clone_from(&renamed.name));
-    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: Reply::of(&described(&renamed)) })
+    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: Reply::legacy(&described(&renamed)) })
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -133,7 +133,7 @@ pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
         let private_key = is_exported.then(|| output.private_key(&key)).transpose()?;
         let mut catalog = authority.edit();
         let (id, _) = catalog.add_key(ctx, key, &name)?;
-        let reply = Reply::of(&KeyDetails { private_key, ..described(catalog.key(&id)?) });
+        let reply = Reply::legacy(&KeyDetails { private_key, ..described(catalog.key(&id)?) });
         Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
     })
 }

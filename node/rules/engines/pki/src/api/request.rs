@@ -64,7 +64,7 @@ pub fn save(
 }
 
 pub fn answer(data: &dyn Encode, warnings: Vec<String>) -> Reply {
-    Reply { warnings, ..Reply::of(data) }
+    Reply { warnings, ..Reply::legacy(data) }
 }
 
 /// Builds a response that has only a warning.

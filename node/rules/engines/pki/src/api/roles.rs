@@ -9,12 +9,12 @@ use crate::role::{self, Role};
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let keys = paging::page(Role::names(ctx, mount.uuid())?, request.query)?;
-    Ok(Reply::of(&Keys { keys }).into())
+    Ok(Reply::legacy(&Keys { keys }).into())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let found = Role::load(ctx, mount.uuid(), request.param("name"))?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&*found.value).into())
+    Ok(Reply::legacy(&*found.value).into())
 }
 
 /// Creates or changes a role. A write resets the fields that it omits, and a patch keeps them.

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use conclave_system::dispatch;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::due::{self, Step};
 use conclave_kernel::external_call::ExternalResponse;
@@ -10,6 +9,7 @@ use conclave_kernel::{Operation, PlanOutcome, Query, Request};
 use conclave_keys::jose::testing::{Signer, encode};
 use conclave_keys::pem;
 use conclave_proto::log::Txn;
+use conclave_system::dispatch;
 use serde_json::{Map, Value, json};
 
 use super::{DAY_MS, ENGINES, HOUR_MS, HashAlgorithm, World, der_of, dns, parsed};

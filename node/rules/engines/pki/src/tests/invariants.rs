@@ -1,8 +1,8 @@
 //! The four invariants. Each test fails with its planted bug.
 
-use conclave_system::restore::Mode;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_proto::log::Txn;
+use conclave_system::restore::Mode;
 
 use super::*;
 

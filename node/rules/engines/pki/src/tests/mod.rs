@@ -10,7 +10,6 @@ mod revocation;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::time::DAY_MS;
@@ -18,6 +17,7 @@ use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
 use conclave_keys::pem;
+use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Value, json};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, ParsedExtension, X509Certificate};
 

@@ -1,9 +1,9 @@
 //! Revocations, CRLs, OCSP and leases.
 
-use conclave_system::event::{Event, KINDS, SealedChange};
-use conclave_system::lease::{self, LeaseRequest};
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Operation, PlanOutcome, Query, Request, due};
+use conclave_system::event::{Event, KINDS, SealedChange};
+use conclave_system::lease::{self, LeaseRequest};
 
 use super::*;
 

@@ -155,7 +155,7 @@ pub const OBJECT: ObjectType = ObjectType {
 
 pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::of(&show(&config)).into())
+    Ok(Reply::legacy(&show(&config)).into())
 }
 
 fn show(config: &ClientConfig) -> ClientResponse {

@@ -36,12 +36,12 @@ pub fn list(ctx: &Context<'_>) -> Result<Reply, Error> {
     for (name, receiver) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
         all.insert(name.to_owned(), describe(ctx, name, &receiver)?);
     }
-    Ok(Reply::of(&KeysWithInfo::from_iter(all)))
+    Ok(Reply::legacy(&KeysWithInfo::from_iter(all)))
 }
 
 pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply, Error> {
     let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(name).ok_or(Error::NotFound)?;
-    Ok(Reply::of(&describe(ctx, name, &receiver)?))
+    Ok(Reply::legacy(&describe(ctx, name, &receiver)?))
 }
 
 /// Describes a receiver. Only the host of its URL is shown, because a chat's URL is all that a client needs

@@ -48,13 +48,17 @@ pub fn handle(
             let mut names: Vec<String> = schedules.by_name.keys().cloned().collect();
             names.extend(configured.map(|_| CONFIGURED.to_owned()));
             names.sort_unstable();
-            if names.is_empty() { Err(Error::NotFound) } else { Ok(Reply::of(&Keys { keys: names }).into()) }
+            if names.is_empty() {
+                Err(Error::NotFound)
+            } else {
+                Ok(Reply::legacy(&Keys { keys: names }).into())
+            }
         }
-        BackupRequest::Read => Ok(Reply::of(&found.ok_or(Error::NotFound)?.described()).into()),
+        BackupRequest::Read => Ok(Reply::legacy(&found.ok_or(Error::NotFound)?.described()).into()),
         BackupRequest::Status => {
             let (status, _) = status::load(ctx.view, ctx.barrier, named)?;
             let status = status.or_else(|| found.map(|_| Status::new(ctx.now_ms))).ok_or(Error::NotFound)?;
-            Ok(Reply::of(&describe_status(&status, ctx.now_ms)).into())
+            Ok(Reply::legacy(&describe_status(&status, ctx.now_ms)).into())
         }
         BackupRequest::Start => found.ok_or(Error::NotFound).and_then(|_| start(ctx, named)),
         BackupRequest::Write => write(ctx, schedules, named, body),
@@ -86,7 +90,7 @@ fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
         status.next_ms = status.next_ms.min(ctx.now_ms);
         status::put(ctx, &mut txn, named, &status, revision)?;
     }
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&describe_status(&status, ctx.now_ms)) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&describe_status(&status, ctx.now_ms)) } })
 }
 
 fn of_configuration() -> Error {

@@ -56,13 +56,13 @@ pub fn handle(
             if names.is_empty() {
                 return Err(Error::NotFound);
             }
-            Ok(Reply::of(&Keys { keys: names }).into())
+            Ok(Reply::legacy(&Keys { keys: names }).into())
         }
         LeaseQuotaRequest::Read => {
             let rule = quotas.named(named).ok_or(Error::NotFound)?;
             let uuid = mounted(&rule.path).and_then(|mounted| mounted.uuid).unwrap_or_default();
             let counter = rule.count(ctx.view, ctx.barrier, &uuid)?;
-            Ok(Reply::of(&described(rule, counter)).into())
+            Ok(Reply::legacy(&described(rule, counter)).into())
         }
         LeaseQuotaRequest::Write => {
             let rule = parse(named, quotas.named(named), body, mounted)?;

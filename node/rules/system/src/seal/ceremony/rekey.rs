@@ -294,7 +294,7 @@ fn verify(
     let repeated = "given key has already been provided during this verify operation";
     let (txn, reply) = if made.shown.take(&config, &share, repeated)? {
         let reply =
-            Reply::of(&RekeyResult { nonce: made.nonce.clone(), complete: true, warnings: Vec::new() });
+            Reply::legacy(&RekeyResult { nonce: made.nonce.clone(), complete: true, warnings: Vec::new() });
         (plan_seal(ctx, seal, &config, made.backup.as_ref())?, reply)
     } else {
         (plan_keep(ctx, seal, &rekey, current.expires_at_ms)?, verify_status(&rekey))
@@ -352,7 +352,7 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
     let required = seal.config.threshold();
     let is_vault = form == Form::Vault;
     let Some(rekey) = rekey else {
-        return Reply::of(&RekeyStatus {
+        return Reply::legacy(&RekeyStatus {
             required,
             attempt: is_vault.then(RekeyAttempt::default),
             encryption: is_vault.then(KeyShareEncryption::default),
@@ -366,7 +366,7 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
         progress: if rekey.made.is_some() { 0 } else { rekey.shown.count() },
         verification_required: rekey.verify,
     };
-    Reply::of(&RekeyStatus {
+    Reply::legacy(&RekeyStatus {
         started: true,
         threshold: rekey.threshold,
         shares: rekey.shares,
@@ -380,7 +380,7 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
 
 /// Builds the response with the new shares, which are returned only once.
 fn handed_out(rekey: &Rekey, handout: Handout, form: Form) -> Reply {
-    Reply::of(&NewKeyShares {
+    Reply::legacy(&NewKeyShares {
         nonce: rekey.nonce.clone(),
         complete: true,
         keys: handout.hex,
@@ -394,7 +394,7 @@ fn handed_out(rekey: &Rekey, handout: Handout, form: Form) -> Reply {
 
 fn verify_status(rekey: &Rekey) -> Reply {
     let made = rekey.made.as_ref();
-    Reply::of(&RekeyVerificationStatus {
+    Reply::legacy(&RekeyVerificationStatus {
         nonce: made.map(|made| made.nonce.clone()).unwrap_or_default(),
         started: made.is_some(),
         threshold: rekey.threshold,

@@ -62,7 +62,7 @@ pub(super) fn handle(
             let backup = unverified.or(kept.map(|kept| kept.value));
             let Backup { nonce, keys, keys_base64 } =
                 backup.ok_or_else(|| Error::invalid("no backed-up keys found"))?;
-            Ok(Reply::of(&KeyShareBackup { nonce, keys, keys_base64 }).into())
+            Ok(Reply::legacy(&KeyShareBackup { nonce, keys, keys_base64 }).into())
         }
         (_, Operation::Delete) if unverified.is_some() => Err(Error::invalid(
             "the backed-up keys are not verified yet: finish or cancel the rekey, then delete the backup",

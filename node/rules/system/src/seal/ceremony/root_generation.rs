@@ -221,7 +221,7 @@ impl GenerationStatus {
         let has_token = is_vault || self.is_update;
         let has_password = is_vault || !self.is_update;
 
-        Reply::of(&RootGenerationStatus {
+        Reply::legacy(&RootGenerationStatus {
             started,
             progress,
             required: seal.config.threshold(),

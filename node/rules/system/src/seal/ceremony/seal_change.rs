@@ -123,7 +123,7 @@ pub fn plan_seal_change(
         name: Some(name.to_owned()),
         ..opened_by(future)
     };
-    Ok(Plan { txn: future.txn(revision), reply: Reply::of(&done) })
+    Ok(Plan { txn: future.txn(revision), reply: Reply::legacy(&done) })
 }
 
 fn begin_for_key_file(
@@ -228,7 +228,7 @@ fn update(
         nonce: Some(change.nonce),
         ..opened_by(&config)
     };
-    Ok(Plan { txn, reply: Reply::of(&done) })
+    Ok(Plan { txn, reply: Reply::legacy(&done) })
 }
 
 fn status(change: Option<&Change>, config: &SealConfig) -> Reply {
@@ -237,7 +237,7 @@ fn status(change: Option<&Change>, config: &SealConfig) -> Reply {
         progress: change.map_or(0, |change| change.shown.count()),
         required: config.threshold(),
     };
-    Reply::of(&SealChangeStatus {
+    Reply::legacy(&SealChangeStatus {
         nonce: Some(change.map_or("", |change| &change.nonce).to_owned()),
         action: Some(change.map_or("", |change| change.action.name()).to_owned()),
         name: change.and_then(|change| change.name.clone()),

@@ -41,7 +41,7 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
             teams.push((shown.name.clone(), shown));
         }
     }
-    Ok(Reply { warnings, ..Reply::of(&TeamList { teams: teams.into_iter().collect(), can_manage }) })
+    Ok(Reply { warnings, ..Reply::legacy(&TeamList { teams: teams.into_iter().collect(), can_manage }) })
 }
 
 fn show(ctx: &Context<'_>, actor: &Actor<'_>, team: &Team) -> Result<TeamDetails, Error> {
@@ -123,7 +123,7 @@ pub fn write(
     if !add.is_empty() && shown.members.len() > MEMBERS_MAX {
         return Err(Error::invalid(format!("a team has at most {MEMBERS_MAX} members: create another team")));
     }
-    Ok(draft.finish(Reply::of(&shown)))
+    Ok(draft.finish(Reply::legacy(&shown)))
 }
 
 fn leaver(ctx: &Context<'_>, actor: &Actor<'_>, team: &str, typed: &str) -> Result<ResolvedEntity, Error> {
@@ -187,7 +187,7 @@ pub fn memberships(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<
         teams: Vec::new(),
         projects: Vec::new(),
     };
-    let Some(person) = find(ctx, actor, typed)? else { return Ok(Reply::of(&shown)) };
+    let Some(person) = find(ctx, actor, typed)? else { return Ok(Reply::legacy(&shown)) };
 
     for TeamRole { project, role } in visible_roles(ctx, actor, &person.direct_group_ids)? {
         shown.projects.push(Membership { project, role, team: None, group: None });
@@ -205,5 +205,5 @@ pub fn memberships(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<
     shown.teams.sort_unstable();
     shown.projects.sort_by_cached_key(|one| (one.project.clone(), one.group.clone(), one.team.clone()));
     let name = display_name(&person.entity).to_owned();
-    Ok(Reply::of(&Memberships { name, entity_id: person.entity.id, ..shown }))
+    Ok(Reply::legacy(&Memberships { name, entity_id: person.entity.id, ..shown }))
 }

@@ -49,7 +49,7 @@ pub fn write(
     } else if before == Some(Role::Maintainer) && role != Role::Maintainer {
         draft.warnings.extend(member::left_open(ctx, &project)?);
     }
-    Ok(draft.finish(Reply::of(&ProjectTeam { name: name.to_owned(), role: role.name().to_owned() })))
+    Ok(draft.finish(Reply::legacy(&ProjectTeam { name: name.to_owned(), role: role.name().to_owned() })))
 }
 
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {

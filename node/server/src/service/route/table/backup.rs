@@ -4,11 +4,11 @@ use conclave_api::cluster::backup::{
     BackupScheduleStatus, KeptStateDeletion, PartRestoreQuery, RestoreDryRunQuery, RestoreOptions,
     RestoreQuery, RestoreReport, RestoredPart,
 };
-use conclave_system::backup_schedule::api::{self, BackupRequest as B};
-use conclave_system::backup_schedule::{self, BackupSchedule};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::{Context, Error, Plan};
+use conclave_system::backup_schedule::api::{self, BackupRequest as B};
+use conclave_system::backup_schedule::{self, BackupSchedule};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Any;

@@ -1,11 +1,11 @@
 //! The settings of the clouds' APIs, and access keys.
 
 use conclave_api::system::{AccessKeyInfo, AccessKeyRequest, NewAccessKey};
-use conclave_system::cloud_api::api::{self, CloudApiRequest as C, SINCE_FORMAT};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_schema::list::KeysWithInfo;
+use conclave_system::cloud_api::api::{self, CloudApiRequest as C, SINCE_FORMAT};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;

@@ -88,7 +88,7 @@ pub(super) const ROUTES: &[Route] = &[
         .sudo()
         .returns::<NewJoinToken>(),
     route(Sys, &[Read], "sys/cluster/members", "List the cluster's nodes.")
-        .reply(|_, request| Ok(Reply::of(&membership::members(request.decision.cluster))))
+        .reply(|_, request| Ok(Reply::legacy(&membership::members(request.decision.cluster))))
         .special(Special::ListsMembers)
         .returns::<ClusterMembers>(),
     route(Sys, &[Write], "sys/cluster/leave", "Remove this node from the cluster.")
@@ -142,12 +142,12 @@ pub(super) const ROUTES: &[Route] = &[
         .no_fields()
         .sudo(),
     route(Sys, &[Read], "sys/ha-status", "List the cluster's nodes in Vault's format.")
-        .reply(|_, request| Ok(Reply::of(&membership::ha_status(request.decision.cluster))))
+        .reply(|_, request| Ok(Reply::legacy(&membership::ha_status(request.decision.cluster))))
         .special(Special::ListsMembers)
         .shape(Shape::Doubled)
         .returns::<HaStatus>(),
     route(Sys, &[Read], "sys/storage/raft/configuration", "Read the Raft configuration.")
-        .reply(|_, request| Ok(Reply::of(&membership::raft_configuration(request.decision.cluster))))
+        .reply(|_, request| Ok(Reply::legacy(&membership::raft_configuration(request.decision.cluster))))
         .special(Special::ListsMembers)
         .returns::<RaftConfiguration>(),
     route(Sys, &[Write], "sys/storage/raft/remove-peer", "Remove a node from the cluster permanently.")

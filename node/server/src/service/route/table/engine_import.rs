@@ -1,9 +1,9 @@
 //! The keys, certificates and connections of another server's secrets engines.
 
-use conclave_system::import::{BatchRequest, BatchResponse};
 use conclave_kernel::Operation::Write;
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
+use conclave_system::import::{BatchRequest, BatchResponse};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;

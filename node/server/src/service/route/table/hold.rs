@@ -1,10 +1,10 @@
 //! The hold on due work.
 
 use conclave_api::system::{Activation, HoldResponse};
-use conclave_system::hold::api::{self, HoldRequest};
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::hold::SINCE_FORMAT;
 use conclave_kernel::{Context, Error, Plan};
+use conclave_system::hold::api::{self, HoldRequest};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;

@@ -1,12 +1,12 @@
 //! The journal of imports, and batches of secrets from another server.
 
+use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::format::HISTORY;
+use conclave_kernel::{Context, Error, Plan};
 use conclave_system::import::{
     self, AdvanceRequest, BatchRequest, BatchResponse, EntriesRequest, GroupRequest, IdsRequest, Journal,
     JournalDeletion, JournalHead, JournalPage,
 };
-use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::format::HISTORY;
-use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;

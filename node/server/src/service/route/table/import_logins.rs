@@ -6,7 +6,6 @@ use conclave_access::identity::{Offboarded, OffboardedList};
 use conclave_access::mfa;
 use conclave_access::policy::Right;
 use conclave_api::identity::LoginEnforcementRequest;
-use conclave_system::import::{BatchRequest, BatchResponse};
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::import::{Item, Outcome};
@@ -14,6 +13,7 @@ use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_logins::CrlImport;
 use conclave_proto::log::Txn;
 use conclave_schema::lenient;
+use conclave_system::import::{BatchRequest, BatchResponse};
 use serde_json::{Map, Value};
 
 use super::super::Label::{Identity, Sys};
@@ -29,7 +29,7 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/offboarded",
         "List the entities and logins that no import brings back.",
     )
-    .plan(Since(HISTORY), |ctx, _| Ok(Reply::of(&Offboarded::list(ctx)?).into()))
+    .plan(Since(HISTORY), |ctx, _| Ok(Reply::legacy(&Offboarded::list(ctx)?).into()))
     .returns::<OffboardedList>()
     .sudo()
     .scanning(),

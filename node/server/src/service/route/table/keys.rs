@@ -8,11 +8,11 @@ use conclave_api::cluster::seals::{
     ClusterCaStatus, EncryptionKeyStatus, RootKeyRotation, RootKeyRotationRequest, SealChangeRequest,
     SealChangeStatus, SealList, StaticSealRequest,
 };
-use conclave_system::seal::ceremony::Form::{OpenBao, Vault};
-use conclave_system::seal::ceremony::{Step, Target};
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply};
 use conclave_schema::{Either, Object};
+use conclave_system::seal::ceremony::Form::{OpenBao, Vault};
+use conclave_system::seal::ceremony::{Step, Target};
 
 use super::super::Label::Sys;
 use super::super::row::Format::Any;
@@ -24,7 +24,7 @@ use crate::service::sys::{cluster_ca, keys, root_key, root_recovery, seals, stri
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/key-status", "Read the active encryption key's term.")
-        .reply(|_, request| Ok(Reply::of(&keys::status(request.decision.unsealed))))
+        .reply(|_, request| Ok(Reply::legacy(&keys::status(request.decision.unsealed))))
         .special(Special::ShowsKeyring)
         .shape(Shape::Doubled)
         .returns::<EncryptionKeyStatus>(),
@@ -207,7 +207,7 @@ const BACKUP: &str = "Read or delete the PGP-encrypted backup of the key shares.
 const VERIFY: &str = "Verify the new key shares before they replace the old ones.";
 
 fn read_rotation(ctx: &mut Context<'_>, _: &Permitted<'_>) -> Result<Reply, Error> {
-    Ok(Reply::of(&keys::config(&keys::Rotation::load(ctx)?.0)))
+    Ok(Reply::legacy(&keys::config(&keys::Rotation::load(ctx)?.0)))
 }
 
 fn write_rotation(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<PlanOutcome, Failure> {

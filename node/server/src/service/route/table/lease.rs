@@ -4,14 +4,14 @@ use conclave_access::token_import::TokenImport;
 use conclave_api::system::{
     FailingResponse, LeaseIdRequest, LeaseIncrementRequest, LeaseInfo, LeaseRenewRequest, LeaseRevokeRequest,
 };
+use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::{Context, PlanOutcome, Request};
 use conclave_system::import::{BatchRequest, BatchResponse, batch};
 use conclave_system::lease::import::LeaseImport;
 use conclave_system::lease::{
     self, CountQuery, FailingQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest,
     LeaseRequest as L,
 };
-use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, PlanOutcome, Request};
 
 use super::super::Label::{Lease, Sys};
 use super::super::row::Format::{Any, Since};

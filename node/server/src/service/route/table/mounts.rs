@@ -5,12 +5,12 @@ use conclave_api::system::{
     MountInfo, MountRequest, Mounts, RemountRequest, RemountResponse, RemountStatus, ServingMount,
     TuneRequest, VisibleMounts,
 };
-use conclave_system::mount::{self, AccessorRequest, TuneResponse};
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::trash::{DELETION, Deletion};
 use conclave_kernel::{Error, Reply};
 use conclave_schema::Either;
+use conclave_system::mount::{self, AccessorRequest, TuneResponse};
 use serde_json::{Map, Value};
 
 use super::super::Label::{Auth, Secret, Sys};
@@ -85,13 +85,13 @@ pub(super) const ROUTES: &[Route] = &[
         .any_token(mounts::serving)
         .returns::<ServingMount>(),
     route(Sys, &[Read], "sys/internal/ui/mounts", "List the mounts that are visible to the caller.")
-        .any_token(|table, caller, _| Ok(Reply::of(&mounts::visible(table, caller))))
+        .any_token(|table, caller, _| Ok(Reply::legacy(&mounts::visible(table, caller))))
         .parameters(&[VisibleQuery::FIELDS])
         .returns::<VisibleMounts<Either<MountInfo, PublicMount>>>()
         .special(Special::ListsVisibleMounts)
         .open(),
     route(Sys, &[Read], "sys/auth", "List all auth mounts.")
-        .reply(|_, request| Ok(Reply::of(&mount::list_auth(request.mounts, |_| true))))
+        .reply(|_, request| Ok(Reply::legacy(&mount::list_auth(request.mounts, |_| true))))
         .returns::<Mounts>()
         .shape(Shape::Doubled),
     route(Sys, &[Read], "sys/auth/{path}/tune", "Read an auth mount's settings.")

@@ -4,17 +4,19 @@ use conclave_api::review::{LeakReport, LeakRequest};
 use conclave_api::system::{
     Alerts, AuditDeviceRequest, AuditDevices, AuditQueryRequest, AuditQueryResponse, WebhookKey,
 };
+use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::{Context, Error, Plan};
 use conclave_system::alert::WebhookRequest;
 use conclave_system::alert::api::{
     AlertRequest as A, AlertSilence, RuleRequest, RuleResponse, WebhookResponse,
 };
-use conclave_system::audit::{AuditedHeaders, HeaderList, HeaderRequest as H, HeaderSettings, handle_headers};
+use conclave_system::audit::{
+    AuditedHeaders, HeaderList, HeaderRequest as H, HeaderSettings, handle_headers,
+};
 use conclave_system::cors::{Cors, CorsRequest as C, CorsResponse};
 use conclave_system::quota::api::{QuotaConfig, QuotaRequest as Q, RateLimit, RateLimitRequest};
 use conclave_system::quota::lease_api::{LeaseCountQuota, LeaseCountRequest, LeaseQuotaRequest as L};
 use conclave_system::{alert, cors, quota};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, Error, Plan};
 
 use super::super::Label::{Quota, Sys};
 use super::super::row::Format::{Any, Since};

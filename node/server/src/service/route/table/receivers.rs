@@ -1,11 +1,11 @@
 //! The receivers of alerts, requests and findings.
 
 use conclave_api::system::{ReceiverStatus, WebhookKey};
-use conclave_system::alert::WebhookRequest;
-use conclave_system::alert::outbox::api;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::format::OUTBOX;
 use conclave_schema::list::KeysWithInfo;
+use conclave_system::alert::WebhookRequest;
+use conclave_system::alert::outbox::api;
 
 use super::super::Label::Sys;
 use super::super::row::Format::Since;

@@ -2,12 +2,12 @@
 
 use conclave_api::system::WebhookKey;
 use conclave_api::teams::{AccessRequest, ApprovalDetails, ApprovalFilter, ApprovalList, DecisionRequest};
-use conclave_system::alert::WebhookRequest;
-use conclave_system::alert::api::{AlertRequest, WebhookResponse, handle_webhook};
-use conclave_system::alert::outbox::REQUESTS_WEBHOOK;
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::format::TEAMS;
 use conclave_kernel::{Context, Error, Plan};
+use conclave_system::alert::WebhookRequest;
+use conclave_system::alert::api::{AlertRequest, WebhookResponse, handle_webhook};
+use conclave_system::alert::outbox::REQUESTS_WEBHOOK;
 use conclave_teams::request::{self as requests, Verdict};
 
 use super::super::Label::Sys;

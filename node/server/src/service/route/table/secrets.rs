@@ -8,7 +8,6 @@ use conclave_api::kv::{
     TransferResponse, TrashBatch, TrashConfig, TrashConfigRequest, TrashList, TrashRestoreRequest,
     TrashSelection, ValueMatches,
 };
-use conclave_system::mount::trash::{plan_config, read_config};
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::sorted_page::PageRequest;
 use conclave_kernel::trash::SINCE_FORMAT;
@@ -16,6 +15,7 @@ use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_kv::references::{self, Rights};
 use conclave_kv::search::Scope;
 use conclave_kv::{diff, transfer};
+use conclave_system::mount::trash::{plan_config, read_config};
 use conclave_teams::project::audience;
 use conclave_teams::rename;
 
@@ -67,7 +67,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/secrets/references/{path}", "List the references from and to a secret.")
         .plan(Since(SINCE_FORMAT), |ctx, request| {
             let rights = Rights { caller: request.rights(ctx)?, table: request.mounts };
-            Ok(Reply::of(&references::list(ctx, &rights, request.captured, request.fields)?).into())
+            Ok(Reply::legacy(&references::list(ctx, &rights, request.captured, request.fields)?).into())
         })
         .parameters(&[ReferencesRequest::FIELDS, PageRequest::FIELDS])
         .returns::<SecretReferences>(),

@@ -15,11 +15,11 @@ use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::Review;
 use conclave_access::token::Identified;
 use conclave_api::cluster::node::DoctorReport;
-use conclave_system::doctor::{Examiner, Finding, described, examine_contents, examine_work, quoted, shown};
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::types::Suffrage;
+use conclave_system::doctor::{Examiner, Finding, described, examine_contents, examine_work, quoted, shown};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -97,7 +97,7 @@ pub async fn answer(
         findings: Some(findings.into_iter().map(described).collect()),
         notes: vec![node_keys::note(cluster, &KeySettings::load(cluster)?)],
     };
-    Ok(Answer { index, ..Answer::of(Reply::of(&all), Shape::Envelope, stale_for) })
+    Ok(Answer { index, ..Answer::of(Reply::legacy(&all), Shape::Envelope, stale_for) })
 }
 
 /// Returns the findings from the replicated state. This part of the answer is decided like any other read.

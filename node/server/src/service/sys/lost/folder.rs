@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use conclave_api::cluster::site::LostFolderExtent;
-use conclave_system::lost::Cut;
 use conclave_faults::plant;
 use conclave_kernel::View;
 use conclave_kernel::time::time_text;
@@ -15,6 +14,7 @@ use conclave_runtime::blocking::run_blocking;
 use conclave_storage::superseded::SupersededStore;
 use conclave_storage::types::EntryPayload;
 use conclave_storage::{LogReader, StateView, StorageError};
+use conclave_system::lost::Cut;
 
 use crate::backup::slot::{RestoreMarker, Slot};
 use crate::cluster::{Cluster, history, record};

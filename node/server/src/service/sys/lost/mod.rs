@@ -13,15 +13,15 @@ use conclave_access::policy::Right;
 use conclave_api::cluster::site::{
     LostChanges, LostFolder, LostFolderQuery, LostFolderSummary, LostFolders, UnansweredMember,
 };
-use conclave_system::lost::{Comparison, Cut, Guard, Loss, Replay};
-use conclave_system::seal;
-use conclave_system::undo::may_name;
 use conclave_kernel::crypto::{Backup, Keyring, Kind, plain_key};
 use conclave_kernel::scan::right_after;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Barrier, Context, MountTable, Operation, Reply, View};
 use conclave_runtime::blocking::run_blocking;
 use conclave_schema::{Encode as _, Response as _};
+use conclave_system::lost::{Comparison, Cut, Guard, Loss, Replay};
+use conclave_system::seal;
+use conclave_system::undo::may_name;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -180,7 +180,7 @@ pub async fn changes(
         [(!has_all_deletions, LOG_IS_SHORT), (folder.marker.revision > folder.cut_index, RESTORED_THERE)];
     let warnings =
         warnings.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()).collect();
-    Ok(Answer::of(Reply { warnings, ..Reply::of(&data) }, Shape::Envelope, None))
+    Ok(Answer::of(Reply { warnings, ..Reply::legacy(&data) }, Shape::Envelope, None))
 }
 
 /// Returns up to `count` of a folder's revocations that this node's state lacks.

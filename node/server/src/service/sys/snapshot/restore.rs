@@ -19,7 +19,6 @@ use conclave_access::policy::Right;
 use conclave_api::cluster::backup::{
     KeptStateDeletion, RestoreDryRunQuery, RestoreOptions, RestoreQuery, RestoreReport,
 };
-use conclave_system::restore::{Lineage, Merger, Mode, Report};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::restore::{kept_state_key, kept_state_warning};
 use conclave_kernel::time::time_text;
@@ -32,6 +31,7 @@ use conclave_runtime::blocking::run_blocking;
 use conclave_schema::field::Fields;
 use conclave_schema::{Encode as _, Response};
 use conclave_storage::format;
+use conclave_system::restore::{Lineage, Merger, Mode, Report};
 use tokio::time::Instant;
 
 use super::staging::{Staging, kept_until_ms, next_batch, nothing_changed, unreadable};
@@ -184,7 +184,7 @@ pub struct KeptState {
 
 pub fn read_kept_state(ctx: &Context<'_>) -> Result<Reply, Error> {
     let kept = kept_state(ctx.view, ctx.now_ms)?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&KeptState {
+    Ok(Reply::legacy(&KeptState {
         restore_time: time_text(restored_ms(&kept)),
         undo_until: time_text(kept.expires_at_ms),
         warning: kept_state_warning(ctx)?,
@@ -199,7 +199,7 @@ pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan, Error> {
         txn.require(kept_state_key(), kept.revision);
         txn.delete(kept_state_key());
     }
-    Ok(Plan { txn, reply: Reply::of(&KeptStateDeletion { dropped: kept.is_some() }) })
+    Ok(Plan { txn, reply: Reply::legacy(&KeptStateDeletion { dropped: kept.is_some() }) })
 }
 
 fn kept_state(view: &dyn View, now_ms: u64) -> Result<Option<Record>, Error> {

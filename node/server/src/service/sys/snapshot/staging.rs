@@ -9,8 +9,6 @@ use std::io::BufReader;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_system::restore::{Lineage, Merger};
-use conclave_system::seal;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{Backup, Kind, plain_key};
@@ -22,6 +20,8 @@ use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::ChangedKeys;
+use conclave_system::restore::{Lineage, Merger};
+use conclave_system::seal;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

@@ -4,13 +4,13 @@ mod one_store;
 
 use conclave_access::policy::testing::permit;
 use conclave_access::policy::{Acl, Caller};
-use conclave_system::mount::{protection, trash as mount_trash};
-use conclave_system::testing::engines::Harness;
 use conclave_kernel::due;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Error, MountTable, Plan, Request};
+use conclave_system::mount::{protection, trash as mount_trash};
+use conclave_system::testing::engines::Harness;
 use serde_json::{Map, Value, json};
 
 use crate::cloud::Indexes;

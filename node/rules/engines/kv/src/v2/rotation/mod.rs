@@ -487,7 +487,7 @@ pub(super) fn write(
     put(ctx, &mut txn, mount.uuid(), &name, found)?;
 
     let mut reply = match made_key {
-        Some(secret_key) => Reply::of(&WebhookKey { secret_key }),
+        Some(secret_key) => Reply::legacy(&WebhookKey { secret_key }),
         None => Reply::no_content(),
     };
     reply.warnings = fields::body_warnings(request.body, &[RotationRequest::FIELDS]);

@@ -144,7 +144,7 @@ pub(crate) fn list(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> R
 }
 
 pub(crate) fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::of(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
+    Ok(Reply::legacy(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
 }
 
 pub(crate) fn write(
@@ -174,7 +174,8 @@ pub(crate) fn write(
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &Rotator { kind, address }, 0)?;
-    let reply = made_key.map_or_else(Reply::no_content, |secret_key| Reply::of(&WebhookKey { secret_key }));
+    let reply =
+        made_key.map_or_else(Reply::no_content, |secret_key| Reply::legacy(&WebhookKey { secret_key }));
     Ok(Plan { txn, reply })
 }
 

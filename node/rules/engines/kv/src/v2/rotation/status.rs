@@ -94,5 +94,5 @@ pub fn read(ctx: &Context<'_>, engines: Engines, mount: &Mount, path: &SecretPat
         status.failures = Some(failure.times);
     }
 
-    Ok(Reply::of(&status).into())
+    Ok(Reply::legacy(&status).into())
 }

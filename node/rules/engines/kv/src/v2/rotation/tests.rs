@@ -1,6 +1,5 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_system::testing::engines::{Answer, Harness};
 use conclave_credentials::schedule::Schedule;
 use conclave_kernel::backend::NextRotation;
 use conclave_kernel::due::{self, Entry};
@@ -10,6 +9,7 @@ use conclave_kernel::failing::{self, Work};
 use conclave_kernel::webhook::ID_HEADER;
 use conclave_kernel::{MountTable, Operation};
 use conclave_proto::path::SecretPath;
+use conclave_system::testing::engines::{Answer, Harness};
 use serde_json::{Value, json};
 
 use super::aws::Change;

@@ -1,9 +1,9 @@
 //! KV v2 as its clients see it. The scripts were compared with OpenBao 2.7.2; where Conclave
 //! differs, a test says so.
 
-use conclave_system::testing::engines::Harness;
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Operation, PlanOutcome, Query, Request};
+use conclave_system::testing::engines::Harness;
 use serde_json::json;
 
 mod model;

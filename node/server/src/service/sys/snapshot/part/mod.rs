@@ -12,9 +12,6 @@ use conclave_access::policy::Caller;
 use conclave_access::review::{Review, lock_out};
 use conclave_access::token::Identified;
 use conclave_api::cluster::backup::{PartRestoreQuery, RestoredPart};
-use conclave_system::gate::Passed;
-use conclave_system::mount::trash;
-use conclave_system::undo::{Realm, Undo, on_view};
 use conclave_kernel::crypto::{Backup, Kind, Owner, plain_key};
 use conclave_kernel::trash::SINCE_FORMAT;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Reply, format};
@@ -23,6 +20,9 @@ use conclave_kv::transfer::{Selection, Transfer};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
+use conclave_system::gate::Passed;
+use conclave_system::mount::trash;
+use conclave_system::undo::{Realm, Undo, on_view};
 use conclave_teams::project::audience::Audiences;
 
 use super::upload;
@@ -94,7 +94,7 @@ pub async fn restore_part(
     };
 
     let restored = RestoredPart { path: path.to_owned(), dry_run: is_dry_run, ..restored };
-    let reply = Reply::of(&restored);
+    let reply = Reply::legacy(&restored);
     let RestoredPart { secrets, objects, is_mount, mut warnings, .. } = restored;
     warnings.extend(upload::old_root_key_warning(&contents, &unsealed).map(str::to_owned));
     if !is_dry_run {

@@ -6,7 +6,6 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use conclave_api::cluster::backup::RestoredPart;
-use conclave_system::mount::{purged, trash};
 use conclave_kernel::backend::{Class, RecordIndex};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::due::{self, Item};
@@ -14,6 +13,7 @@ use conclave_kernel::mount::record::MountRecord;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, MountTable, View, stored, view};
 use conclave_proto::log::Txn;
+use conclave_system::mount::{purged, trash};
 
 use super::{Method, Part, prefixes, superseded, upload};
 use crate::failure::Failure;
