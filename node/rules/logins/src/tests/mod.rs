@@ -1,3 +1,5 @@
+//! Tests that hold for all login methods.
+
 use conclave_access::policy::testing::permit;
 use conclave_access::token::{self, clear, tidy};
 use conclave_kernel::backend::Engines;

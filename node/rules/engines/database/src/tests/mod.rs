@@ -1,3 +1,5 @@
+//! Tests of the engine as a whole, and what they share.
+
 mod restores;
 
 use std::collections::BTreeSet;
