@@ -10,6 +10,7 @@ use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_proto::wire::WARNING_NOT_COMPARED;
+use conclave_schema::Choice as _;
 use serde_json::{Map, Value};
 
 use crate::reference_syntax;

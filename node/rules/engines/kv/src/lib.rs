@@ -320,8 +320,14 @@ fn prefix_to_list(path: &str) -> Result<Option<SecretPath>, Error> {
 
 /// Returns the response for an empty listing: 404 for a list, and 200 with an empty object for a scan.
 /// OpenBao responds in the same way, and clients expect it.
-fn nothing_listed(scan: bool) -> Result<Plan, Error> {
-    if scan { Ok(JsonText::of(&Map::new()).reply(200).into()) } else { Err(Error::NotFound) }
+fn nothing_listed<T>(scan: bool) -> Result<Reply<T>, Error> {
+    if scan { Ok(text_reply(JsonText::of(&Map::new()), 200)) } else { Err(Error::NotFound) }
+}
+
+/// Returns a reply whose data is JSON text that was written by hand, so that no secret has to be parsed or
+/// copied. The compiler cannot check that the text has the form of `T`.
+fn text_reply<T>(text: JsonText, status: u16) -> Reply<T> {
+    Reply { data: Some(text.into_bytes()), ..Reply::empty(status) }
 }
 
 /// Returns the response for a path that the engine does not have: 404, with a warning that says how to

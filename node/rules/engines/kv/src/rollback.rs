@@ -75,5 +75,5 @@ pub fn plan<'c>(
              Azure. The new version is as {number}; for the other, use 'conclave kv rollback -version={other} PATH'"
         )
     }));
-    Ok(Some(plan))
+    Ok(Some(plan.erase_type()))
 }

@@ -312,11 +312,11 @@ pub fn list(
     }
 
     if keys.is_empty() {
-        return nothing_listed(request.operation == Operation::Scan).map(PlanOutcome::from);
+        return Ok(PlanOutcome::Ready(nothing_listed(request.operation == Operation::Scan)?.into()));
     }
     let reply = match folder {
-        Some("detailed-metadata") => Reply::legacy(&KeysWithInfo { keys, key_info }),
-        _ => Reply::legacy(&Keys { keys }),
+        Some("detailed-metadata") => Reply::of(&KeysWithInfo { keys, key_info }).erase_type(),
+        _ => Reply::of(&Keys { keys }).erase_type(),
     };
     Ok(PlanOutcome::Ready(Reply { warnings, ..reply }.into()))
 }

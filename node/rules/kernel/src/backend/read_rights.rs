@@ -53,7 +53,7 @@ pub struct TargetRead {
 }
 
 /// Attaches `targets` to a reply for the audit log and for caches. Call this at most once for each reply.
-pub fn report(reply: &mut Reply, targets: &[TargetRead]) {
+pub fn report<T>(reply: &mut Reply<T>, targets: &[TargetRead]) {
     if !targets.is_empty() {
         let json = serde_json::to_string(targets).expect("text and numbers always become JSON");
         reply.headers.push((TARGETS_HEADER.to_owned(), json));

@@ -21,6 +21,7 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply};
 use conclave_proto::key_name;
 use conclave_proto::log::Txn;
+use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -54,7 +55,7 @@ pub struct Proposal {
     warnings: Vec<String>,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 enum Action {
     #[default]
@@ -67,27 +68,13 @@ enum Action {
     /// This action and the following ones exist since format 9.
     Rotate,
     #[serde(rename = "confirm-rotation")]
+    #[api(rename = "confirm-rotation")]
     ConfirmRotation,
     /// Renames the single key in `removed` to the single key in `added`.
     Rename,
 }
 
 impl Action {
-    /// Returns the name that responses use.
-    fn name(self) -> &'static str {
-        match self {
-            Self::Patch => "patch",
-            Self::Put => "put",
-            Self::Promote => "promote",
-            Self::Rollback => "rollback",
-            Self::Delete => "delete",
-            Self::Destroy => "destroy",
-            Self::Rotate => "rotate",
-            Self::ConfirmRotation => "confirm-rotation",
-            Self::Rename => "rename",
-        }
-    }
-
     fn is_of_rotation(self) -> bool {
         matches!(self, Self::Rotate | Self::ConfirmRotation)
     }
@@ -459,11 +446,13 @@ impl Proposal {
             }
 
             let path = path_to_change(&edit.path)?;
-            let plan = match (edit.action, edit.version) {
-                (Action::Delete, _) => versions::delete_current(ctx, mount, &path)?,
-                (Action::Destroy, Some(number)) => versions::destroy_numbers(ctx, mount, &path, &[number])?,
-                (Action::Rotate, _) => rotation::rotate(ctx, mount, &path)?,
-                (Action::ConfirmRotation, _) => rotation::confirm(ctx, mount, &path)?,
+            let edit_txn = match (edit.action, edit.version) {
+                (Action::Delete, _) => versions::delete_current(ctx, mount, &path)?.txn,
+                (Action::Destroy, Some(number)) => {
+                    versions::destroy_numbers(ctx, mount, &path, &[number])?.txn
+                }
+                (Action::Rotate, _) => rotation::rotate(ctx, mount, &path)?.txn,
+                (Action::ConfirmRotation, _) => rotation::confirm(ctx, mount, &path)?.txn,
                 _ => {
                     let mut slot = Slot::load(ctx, mount, &path)?;
                     slot.keeps_all_versions = self.is_emergency;
@@ -479,11 +468,11 @@ impl Proposal {
                     let (plan, meta) = data::next_version(ctx, slot, &value, None, author)?;
                     edit.written_version = Some(meta.current());
                     written.push((edit, path, value));
-                    plan
+                    plan.txn
                 }
             };
 
-            txn.append(plan.txn);
+            txn.append(edit_txn);
             if txn.size_bytes() > whole::BYTES_MAX {
                 return Err(Error::TooLarge(format!(
                     "these secrets have more than {} MiB together: change fewer at once",

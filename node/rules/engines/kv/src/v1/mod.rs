@@ -6,7 +6,7 @@
 
 use conclave_kernel::Operation::{Delete, List, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::backend::endpoint::legacy_on;
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::json_text::JsonText;
@@ -18,7 +18,7 @@ use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fi
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use conclave_schema::Object;
+use conclave_schema::{AnyFields, Object, Payload};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -35,15 +35,8 @@ const LEASE_OF_MOUNT: u64 = u64::MAX;
 pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
     "{path}",
     "Read, write, delete or list secrets.",
-    &[
-        legacy_on(Read, |ctx, mount, request| read(ctx, mount, request)).returns::<Object>(),
-        legacy_on(Write, write),
-        legacy_on(Delete, delete),
-        legacy_on(List, |ctx, mount, request| list(ctx, mount, request)),
-        legacy_on(Scan, |ctx, mount, request| list(ctx, mount, request)),
-    ],
+    &[on(Read, &read), with_payload(Write, &write), on(Delete, &delete), on(List, &list), on(Scan, &list)],
 )
-.any_fields()
 .parameters(&[PAGE, DELETION])
 .returns_secret()];
 
@@ -76,7 +69,7 @@ impl Secret {
         &self.payload[1 + LEASE_BYTES..]
     }
 
-    fn into_reply(self, mount: &Mount) -> Reply {
+    fn into_reply(self, mount: &Mount) -> Reply<Object> {
         let mut data = self.payload;
         // The header is removed in place, so that no copy of the secret stays in memory.
         data.drain(..1 + LEASE_BYTES);
@@ -96,26 +89,32 @@ fn lease_s(body: &Map<String, Value>) -> Option<u64> {
     seconds.ok().map(|seconds| u64::try_from(seconds).unwrap_or(0))
 }
 
-fn read(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+fn read(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Object>, Error> {
     let address = address(context, mount, crate::path_to_read(request.path)?);
     let stored = records::read(context, &address.key)?.ok_or(Error::NotFound)?;
     let mut reply = Secret::decode(stored.payload)?.into_reply(mount);
     reply.warnings = fields::unknown_warning(request.query.names(), &[]);
-    Ok(reply.into())
+    Ok(reply)
 }
 
-fn write(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+fn write(
+    context: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AnyFields>,
+) -> Result<Plan, Error> {
     if request.path.is_empty() {
         return Err(Error::invalid("missing path"));
     }
     let path = crate::path_to_change(request.path)?;
-    if request.body.is_empty() {
+    let fields = payload.json();
+    if fields.is_empty() {
         return Err(Error::invalid("missing data fields"));
     }
 
     let address = address(context, mount, path);
     let mut txn = records::txn_guarded_by(context, mount);
-    records::put(context, &mut txn, &address, &Secret::encode(request.body)).map_err(crate::of_secret)?;
+    records::put(context, &mut txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
@@ -191,7 +190,7 @@ pub(crate) fn replace(
     records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
 }
 
-fn list(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+fn list(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let listing = Listing {
         kind: Kind::KvV1,
         root: &[mount.uuid()],
@@ -207,7 +206,7 @@ fn list(context: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
     }
     let mut reply = keys_reply(&names);
     reply.warnings = fields::unknown_warning(request.query.names(), &Page::PARAMETERS);
-    Ok(reply.into())
+    Ok(reply)
 }
 
 fn address(context: &Context<'_>, mount: &Mount, path: SecretPath) -> Address {

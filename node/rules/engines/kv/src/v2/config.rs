@@ -5,13 +5,17 @@ use conclave_api::kv::{KvSettings, KvSettingsRequest};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::mount::KvConfig;
 use conclave_kernel::scan::any_below;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Query, Reply, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, fields};
 use conclave_proto::duration;
-use serde_json::{Map, Value};
+use conclave_schema::Payload;
 
 use super::{Meta, event, metadata_fields};
 
-pub(super) fn read(mount: &Mount, query: &Query) -> Reply {
+pub(super) fn read(
+    _: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KvSettings>, Error> {
     let config = mount.kv_config();
     let settings = KvSettings {
         cas_required: config.cas_required,
@@ -19,16 +23,17 @@ pub(super) fn read(mount: &Mount, query: &Query) -> Reply {
         max_versions: config.max_versions,
         metadata_cas_required: config.metadata_cas_required,
     };
-    let warnings = fields::query_warnings(query, &[KvSettingsRequest::FIELDS]);
-    Reply { warnings, ..Reply::legacy(&settings) }
+    let warnings = fields::query_warnings(request.query, &[KvSettingsRequest::FIELDS]);
+    Ok(Reply { warnings, ..Reply::of(&settings) })
 }
 
 pub(super) fn write(
     context: &mut Context<'_>,
     mount: &Mount,
-    body: &Map<String, Value>,
+    _: &Request<'_>,
+    payload: Payload<'_, KvSettingsRequest>,
 ) -> Result<Plan, Error> {
-    let request = KvSettingsRequest::parse(body)?;
+    let request = payload.parse()?;
     let mut config = *mount.kv_config();
     config.max_versions = metadata_fields::max_versions(&request)?.unwrap_or(config.max_versions);
     config.cas_required = request.cas_required.unwrap_or(config.cas_required);

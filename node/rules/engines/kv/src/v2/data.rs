@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::kv::WriteSecretRequest;
+use conclave_api::kv::{SecretVersion, VersionedSecret, WriteSecretRequest};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::shell::quoted;
-use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
-use conclave_proto::path::SecretPath;
-use conclave_schema::Request;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields};
+use conclave_schema::{Payload, Request};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -16,7 +15,7 @@ use super::expansion::{self, Origin, Targets};
 use super::meta::{Meta, VersionJson};
 use super::value::Value;
 use super::{Author, Slot, envelope, value_authors};
-use crate::{records, reference_syntax};
+use crate::{records, reference_syntax, text_reply};
 
 /// Estimated size of a read's response without the secret, in bytes. Custom metadata can make it larger.
 const READ_FRAME_BYTES: usize = 256;
@@ -55,14 +54,13 @@ struct WithTargets<'a> {
     targets: BTreeMap<&'a str, u64>,
 }
 
-/// Reads a version. The response is a [`conclave_api::kv::VersionedSecret`] that is built around the stored
-/// text.
+/// Reads a version. The response is built around the stored text.
 pub(super) fn read(
-    context: &Context<'_>,
+    context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
+) -> Result<Reply<VersionedSecret>, Error> {
+    let path = &super::path_to_read(request)?;
     let query = request.query.fields();
     let asked = VersionQuery::parse(&query)?.number();
     let slot = Slot::load(context, mount, path)?;
@@ -107,10 +105,10 @@ pub(super) fn read(
     }
     text.push(b"}");
 
-    let mut reply = text.reply(if readable { 200 } else { 404 });
+    let mut reply = text_reply(text, if readable { 200 } else { 404 });
     reply.warnings = fields::query_warnings(request.query, &[WriteSecretRequest::FIELDS, RawQuery::FIELDS]);
     targets.add_to(&mut reply);
-    Ok(reply.into())
+    Ok(reply)
 }
 
 /// Returns the version with the number `asked`, or the current version if none is asked for.
@@ -145,11 +143,12 @@ pub(crate) fn read_value(context: &Context<'_>, slot: &Slot<'_>, number: u64) ->
 pub(super) fn write(
     context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, WriteSecretRequest<'static>>,
+) -> Result<Plan<SecretVersion>, Error> {
+    let path = &super::path_to_change(request)?;
     let slot = Slot::load(context, mount, path)?;
-    let write = WriteSecretRequest::parse(request.body)?;
+    let write = payload.parse()?;
     write_from(context, slot, request, &write, write.options.from_version.get()?)
 }
 
@@ -165,7 +164,7 @@ pub(crate) fn write_from(
     request: &Request<'_>,
     write: &WriteSecretRequest<'_>,
     base: Option<u64>,
-) -> Result<Plan, Error> {
+) -> Result<Plan<SecretVersion>, Error> {
     let data = &*write.checked_data()?;
     let json = JsonText::of(data).into_bytes();
     let meta = slot.meta.as_ref();
@@ -248,7 +247,7 @@ pub(crate) fn next_version(
     value: &Value,
     id: Option<&str>,
     author: &Author,
-) -> Result<(Plan, Meta), Error> {
+) -> Result<(Plan<SecretVersion>, Meta), Error> {
     let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
     let config = slot.mount.kv_config();
     let deletion_ms = meta.deletion_of_version_made(context.now_ms, config);
@@ -279,6 +278,6 @@ pub(crate) fn next_version(
     }
 
     let version = meta.version(number).expect("it was pushed just now, and pruning keeps at least one");
-    let reply = JsonText::of(&VersionJson { meta: &meta, version }).reply(200);
+    let reply = text_reply(JsonText::of(&VersionJson { meta: &meta, version }), 200);
     Ok((Plan { txn, reply }, meta))
 }

@@ -1,22 +1,14 @@
 //! The endpoints of KV v2.
 
-use conclave_api::kv::{
-    KvSettings, KvSettingsRequest, SecretMetadata, SecretMetadataRequest, SecretVersion, VersionedSecret,
-    WriteSecretRequest,
-};
-use conclave_api::rotation::ConsumerReport;
-use conclave_api::system::WebhookKey;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
-use conclave_kernel::backend::endpoint::legacy_on;
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::trash::DELETION;
-use conclave_kernel::{Error, Operation, Request};
-use conclave_proto::path::SecretPath;
-use conclave_schema::list::{KeysWithInfo, Scanned};
+use conclave_kernel::{Operation, Request};
 
-use super::rotation::{FollowRequest, RotationRequest, RotationStatus, rotators};
-use super::{config, data, import, metadata, patch, rotation, subkeys, versions};
+use super::rotation::rotators;
+use super::{config, data, import, metadata, patch, path_to_change, rotation, subkeys, versions};
 
 /// The path segments that can come between a mount's path and a secret's path.
 pub const VERSIONED_FOLDERS: [&str; 14] = [
@@ -43,108 +35,72 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "data/{path}",
         "Read, write, patch or delete a version of a secret.",
         &[
-            legacy_on(Read, |ctx, mount, request| data::read(ctx, mount, &to_read(request)?, request))
-                .returns::<VersionedSecret>(),
-            legacy_on(Write, |ctx, mount, request| data::write(ctx, mount, &to_change(request)?, request))
-                .returns::<SecretVersion>(),
-            legacy_on(Patch, |ctx, mount, request| patch::patch(ctx, mount, &to_change(request)?, request))
-                .returns::<SecretVersion>(),
-            legacy_on(Delete, |ctx, mount, request| {
-                versions::delete_current(ctx, mount, &to_change(request)?)
+            on(Read, &data::read),
+            with_payload(Write, &data::write),
+            with_payload(Patch, &patch::patch),
+            on(Delete, &|ctx, mount, request| {
+                versions::delete_current(ctx, mount, &path_to_change(request)?)
             }),
         ],
     )
-    .unchecked_fields(&[WriteSecretRequest::FIELDS])
+    .allow_unknown_fields()
     .parameters(&[data::VersionQuery::FIELDS, data::RawQuery::FIELDS])
     .returns_secret(),
     Endpoint::new(
         "metadata/{path}",
         "Read, change or delete the metadata of a secret and all its versions, or list secrets.",
         &[
-            legacy_on(Read, |ctx, mount, request| metadata::read(ctx, mount, &to_read(request)?, request))
-                .returns::<SecretMetadata>(),
-            legacy_on(Write, |ctx, mount, request| {
-                metadata::write(ctx, mount, &to_change(request)?, request)
-            }),
-            legacy_on(Patch, |ctx, mount, request| {
-                metadata::patch(ctx, mount, &to_change(request)?, request)
-            }),
-            legacy_on(Delete, |ctx, mount, request| {
-                metadata::delete(ctx, mount, &to_change(request)?, request)
-            }),
-            legacy_on(List, |ctx, mount, request| {
-                metadata::list(ctx, mount, request.param("path"), request, false)
-            }),
-            legacy_on(Scan, |ctx, mount, request| {
-                metadata::list(ctx, mount, request.param("path"), request, false)
-            }),
+            on(Read, &metadata::read),
+            with_payload(Write, &metadata::write),
+            with_payload(Patch, &metadata::patch),
+            on(Delete, &metadata::delete),
+            on(List, &metadata::list),
+            on(Scan, &metadata::list),
         ],
     )
-    .fields(&[SecretMetadataRequest::FIELDS])
     .parameters(&[metadata::ListQuery::FIELDS, DELETION, PAGE]),
     Endpoint::new(
         "config",
         "Read or change the settings of the mount.",
-        &[
-            legacy_on(Read, |_, mount, request| Ok(config::read(mount, request.query).into()))
-                .returns::<KvSettings>(),
-            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
-        ],
-    )
-    .fields(&[KvSettingsRequest::FIELDS]),
+        &[on(Read, &config::read), with_payload(Write, &config::write)],
+    ),
     Endpoint::new(
         "delete/{path}",
         "Delete versions of a secret. They can be undeleted.",
-        &[legacy_on(Write, |ctx, mount, request| {
-            versions::delete(ctx, mount, &to_change(request)?, request)
-        })],
+        &[with_payload(Write, &versions::delete)],
     )
-    .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
+    .allow_unknown_fields(),
     Endpoint::new(
         "undelete/{path}",
         "Undelete versions of a secret.",
-        &[legacy_on(Write, |ctx, mount, request| {
-            versions::undelete(ctx, mount, &to_change(request)?, request)
-        })],
+        &[with_payload(Write, &versions::undelete)],
     )
-    .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
+    .allow_unknown_fields(),
     Endpoint::new(
         "destroy/{path}",
         "Permanently destroy versions of a secret.",
-        &[legacy_on(Write, |ctx, mount, request| {
-            versions::destroy(ctx, mount, &to_change(request)?, request)
-        })],
+        &[with_payload(Write, &versions::destroy)],
     )
-    .unchecked_fields(&[versions::VersionsRequest::FIELDS]),
+    .allow_unknown_fields(),
     // Needs sudo because an import replaces a secret with all its versions, whatever the rules for its data
     // say.
     Endpoint::new(
         "import/{path}",
         "Import a secret with its versions from another server.",
-        &[legacy_on(Write, |ctx, mount, request| import::write(ctx, mount, &to_change(request)?, request))],
+        &[with_payload(Write, &import::write)],
     )
-    .unchecked_fields(&[import::ImportRequest::FIELDS])
+    .allow_unknown_fields()
     .sudo(&[Write]),
     Endpoint::new(
         "subkeys/{path}",
         "Read the keys of a secret without their values.",
-        &[legacy_on(Read, |ctx, mount, request| subkeys::read(ctx, mount, &to_read(request)?, request))
-            .returns::<subkeys::Subkeys>()],
+        &[on(Read, &subkeys::read)],
     )
     .parameters(&[data::VersionQuery::FIELDS, subkeys::SubkeysQuery::FIELDS]),
     Endpoint::new(
         "detailed-metadata/{path}",
         "List secrets with their metadata.",
-        &[
-            legacy_on(List, |ctx, mount, request| {
-                metadata::list(ctx, mount, request.param("path"), request, true)
-            })
-            .returns::<KeysWithInfo<SecretMetadata>>(),
-            legacy_on(Scan, |ctx, mount, request| {
-                metadata::list(ctx, mount, request.param("path"), request, true)
-            })
-            .returns::<Scanned<KeysWithInfo<SecretMetadata>>>(),
-        ],
+        &[on(List, &metadata::list_detailed), on(Scan, &metadata::scan_detailed)],
     )
     .parameters(&[metadata::ListQuery::FIELDS, PAGE]),
     // Needs sudo because a rotation sends the secret's values to a URL.
@@ -153,72 +109,40 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "Have a secret replaced through a webhook or by random values, or follow a static role of a \
          database, or see how far that is.",
         &[
-            legacy_on(Read, |ctx, mount, request| {
-                rotation::read(ctx, request.engines, mount, &to_read(request)?)
-            })
-            .returns::<RotationStatus>(),
-            legacy_on(Write, |ctx, mount, request| {
-                rotation::write(ctx, mount, &to_change(request)?, request)
-            })
-            .returns::<WebhookKey>(),
-            legacy_on(Delete, |ctx, mount, request| rotation::delete(ctx, mount, &to_change(request)?)),
-            legacy_on(List, |ctx, mount, request| rotation::list(ctx, mount, request.param("path"), request)),
+            on(Read, &rotation::read),
+            with_payload(Write, &rotation::write),
+            on(Delete, &rotation::delete),
+            on(List, &rotation::list),
         ],
     )
-    .unchecked_fields(&[RotationRequest::FIELDS, FollowRequest::FIELDS])
+    .allow_unknown_fields()
     .parameters(&[PAGE])
     .sudo(&[Write]),
-    Endpoint::new(
-        "rotators",
-        "List the registered rotators.",
-        &[legacy_on(List, |ctx, mount, request| rotators::list(ctx, mount, request))],
-    )
-    .parameters(&[PAGE]),
+    Endpoint::new("rotators", "List the registered rotators.", &[on(List, &rotators::list)])
+        .parameters(&[PAGE]),
     // Needs sudo because the values of all secrets that name a rotator are sent to its URL.
     Endpoint::new(
         "rotators/{name}",
         "Register a webhook or a rotation function, which RotateSecret of AWS's API can name.",
-        &[
-            legacy_on(Read, |ctx, mount, request| rotators::read(ctx, mount, request.param("name")))
-                .returns::<rotators::RotatorResponse>(),
-            legacy_on(Write, |ctx, mount, request| {
-                rotators::write(ctx, mount, request.param("name"), request)
-            })
-            .returns::<WebhookKey>(),
-            legacy_on(Delete, |ctx, mount, request| rotators::delete(ctx, mount, request.param("name"))),
-        ],
+        &[on(Read, &rotators::read), with_payload(Write, &rotators::write), on(Delete, &rotators::delete)],
     )
-    .fields(&[rotators::RotatorRequest::FIELDS])
     .sudo(&[Write, Delete]),
     Endpoint::new(
         "rotate/{path}",
         "Begin the rotation of a secret now.",
-        &[legacy_on(Write, |ctx, mount, request| rotation::rotate(ctx, mount, &to_change(request)?))],
-    )
-    .no_fields(),
+        &[on(Write, &|ctx, mount, request| rotation::rotate(ctx, mount, &path_to_change(request)?))],
+    ),
     Endpoint::new(
         "confirm-rotation/{path}",
         "Retire a secret's previous value: all consumers have the new one.",
-        &[legacy_on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, &to_change(request)?))],
-    )
-    .no_fields(),
+        &[on(Write, &|ctx, mount, request| rotation::confirm(ctx, mount, &path_to_change(request)?))],
+    ),
     Endpoint::new(
         "consumers/{path}",
         "Tell which version of a rotated secret a consumer has.",
-        &[legacy_on(Write, |ctx, mount, request| {
-            rotation::report(ctx, mount, &to_change(request)?, request)
-        })],
-    )
-    .fields(&[ConsumerReport::FIELDS]),
+        &[with_payload(Write, &rotation::report)],
+    ),
 ];
-
-fn to_read(request: &Request<'_>) -> Result<SecretPath, Error> {
-    crate::path_to_read(request.param("path"))
-}
-
-fn to_change(request: &Request<'_>) -> Result<SecretPath, Error> {
-    crate::path_to_change(request.param("path"))
-}
 
 /// Returns a warning if a request names no folder of KV v2, like the requests of KV v1 clients, or names a
 /// folder without a secret.

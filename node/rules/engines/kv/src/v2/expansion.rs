@@ -66,7 +66,7 @@ pub(crate) struct Targets(pub(crate) Vec<TargetRead>);
 
 impl Targets {
     /// Adds the targets to the reply, for the audit log.
-    pub(crate) fn add_to(&self, reply: &mut Reply) {
+    pub(crate) fn add_to<T>(&self, reply: &mut Reply<T>) {
         read_rights::report(reply, &self.0);
     }
 }

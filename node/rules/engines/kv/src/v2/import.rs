@@ -7,8 +7,7 @@ use conclave_api::kv::WriteOptions;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::log::Txn;
-use conclave_proto::path::SecretPath;
-use conclave_schema::{Deferred, Invalid, Object, Request, lenient};
+use conclave_schema::{Deferred, Invalid, Object, Payload, Request, lenient};
 use serde_json::{Map, Value};
 
 use super::meta::{Meta, Version};
@@ -73,10 +72,11 @@ fn time_unless_empty(body: &Object, name: &str) -> Result<Option<u64>, Invalid> 
 pub(super) fn write(
     context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
+    payload: Payload<'_, ImportRequest<'static>>,
 ) -> Result<Plan, Error> {
-    let import = ImportRequest::parse(request.body)?;
+    let path = &super::path_to_change(request)?;
+    let import = payload.parse()?;
     let cas = import.options.get()?.cas;
     let mut history = History::of(&import, context.now_ms, BYTES_MAX)?;
     let slot = Slot::load(context, mount, path)?;
@@ -180,7 +180,7 @@ impl History {
         let created_ms = created_time.unwrap_or(now_ms);
         let mut meta = Meta::of_history(created_ms, updated_time.unwrap_or(now_ms), &states);
         authors.iter().for_each(|(number, author)| meta.set_author(*number, author));
-        Changes::of(metadata)?.set(&mut meta)?;
+        Changes::of(Payload::new(metadata))?.set(&mut meta)?;
         Ok(Self { meta, data })
     }
 }

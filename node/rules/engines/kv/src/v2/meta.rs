@@ -13,6 +13,7 @@ use conclave_kernel::Error;
 use conclave_kernel::mount::KvConfig;
 use conclave_kernel::time::time_text;
 use conclave_proto::duration;
+use conclave_schema::Choice as _;
 use prost::Message;
 use serde::ser::{Serialize, SerializeMap, SerializeStruct, Serializer};
 use zeroize::Zeroizing;

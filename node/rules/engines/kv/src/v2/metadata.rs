@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::kv::SecretMetadataRequest;
+use conclave_api::kv::{SecretMetadata, SecretMetadataRequest};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::json_text::JsonText;
@@ -12,9 +12,9 @@ use conclave_kernel::paging::Page;
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Request, fields};
 use conclave_proto::log::Txn;
-use conclave_proto::path::SecretPath;
 use conclave_proto::wire::WARNING_ROTATION_ENDED;
-use conclave_schema::Request;
+use conclave_schema::list::{KeysWithInfo, Scanned};
+use conclave_schema::{Payload, Request};
 use serde::ser::{SerializeMap, Serializer};
 
 use super::config::expiry_warning;
@@ -22,7 +22,7 @@ use super::meta::{Meta, MetaJson};
 use super::metadata_fields::Changes;
 use super::replicas::Link;
 use super::{Slot, event, whole};
-use crate::{nothing_listed, prefix_to_list, trashed};
+use crate::{nothing_listed, prefix_to_list, text_reply, trashed};
 
 #[derive(Request)]
 pub(super) struct ListQuery {
@@ -43,11 +43,11 @@ struct WithReplicas<'a> {
 }
 
 pub(super) fn read(
-    context: &Context<'_>,
+    context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
+) -> Result<Reply<SecretMetadata>, Error> {
+    let path = &super::path_to_read(request)?;
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
 
@@ -61,19 +61,21 @@ pub(super) fn read(
         replica_of = meta.primary.as_deref().map(end).into_iter().collect();
     }
 
-    let mut reply = JsonText::of(&WithReplicas { meta: MetaJson(meta), replicas, replica_of }).reply(200);
+    let mut reply =
+        text_reply(JsonText::of(&WithReplicas { meta: MetaJson(meta), replicas, replica_of }), 200);
     reply.warnings = fields::query_warnings(request.query, &[SecretMetadataRequest::FIELDS]);
-    Ok(reply.into())
+    Ok(reply)
 }
 
 /// `POST`: sets the given fields, and creates the secret's metadata if there is none.
 pub(super) fn write(
     context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
+    payload: Payload<'_, SecretMetadataRequest<'static>>,
 ) -> Result<Plan, Error> {
-    let changes = Changes::of(request.body)?;
+    let path = &super::path_to_change(request)?;
+    let changes = Changes::of(payload)?;
     if changes.is_empty() {
         return Ok(Reply::no_content().into());
     }
@@ -86,10 +88,11 @@ pub(super) fn write(
 pub(super) fn patch(
     context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
+    payload: Payload<'_, SecretMetadataRequest<'static>>,
 ) -> Result<Plan, Error> {
-    let changes = Changes::of_patch(request.body)?;
+    let path = &super::path_to_change(request)?;
+    let changes = Changes::of_patch(payload)?;
     let slot = Slot::load(context, mount, path)?;
     let versions = slot.meta.as_ref().map(|meta| (meta.current(), meta.oldest_version));
     let versions = versions.ok_or(Error::NotFound)?;
@@ -179,12 +182,8 @@ fn overruled_warnings(changes: &Changes, config: &KvConfig) -> Vec<String> {
 }
 
 /// Deletes the secret with all its versions, and moves it to the trash if the deletion allows that.
-pub(super) fn delete(
-    context: &mut Context<'_>,
-    mount: &Mount,
-    path: &SecretPath,
-    request: &Request<'_>,
-) -> Result<Plan, Error> {
+pub(super) fn delete(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let path = &super::path_to_change(request)?;
     let mut txn = Txn::default();
     if !whole::remove(context, &mut txn, mount, path)? {
         return Ok(Reply::no_content().into());
@@ -204,14 +203,42 @@ pub(super) fn delete(
     Ok(Plan { txn, reply })
 }
 
-/// Lists or scans the names of secrets. With `details`, the response also has each secret's metadata.
-pub(super) fn list(
+/// Lists or scans the names of secrets.
+pub(super) fn list(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let names = find_names(context, mount, request, false)?;
+    if names.is_empty() {
+        return nothing_listed(request.operation == Operation::Scan);
+    }
+    Ok(Reply { warnings: list_warnings(request), ..keys_reply(&names) })
+}
+
+/// Lists the secrets of one folder with their metadata.
+pub(super) fn list_detailed(
+    context: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeysWithInfo<SecretMetadata>>, Error> {
+    detailed_reply(request, &find_names(context, mount, request, true)?)
+}
+
+/// Lists all secrets below a folder with their metadata.
+pub(super) fn scan_detailed(
+    context: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<Scanned<KeysWithInfo<SecretMetadata>>>, Error> {
+    detailed_reply(request, &find_names(context, mount, request, true)?)
+}
+
+/// Returns one page of the names that a list or a scan asks for. With `details`, each secret's name comes
+/// with the payload of its metadata record.
+fn find_names(
     context: &Context<'_>,
     mount: &Mount,
-    path: &str,
     request: &Request<'_>,
     details: bool,
-) -> Result<Plan, Error> {
+) -> Result<Names, Error> {
+    let path = request.param("path");
     let scan = request.operation == Operation::Scan;
     let excludes_deleted = ListQuery::parse(&request.query.fields())?.exclude_deleted;
     let Page { after, limit } = Page::of(request.query)?;
@@ -245,17 +272,19 @@ pub(super) fn list(
     while limit.is_some_and(|limit| names.len() > limit) {
         names.pop_last();
     }
-
-    if names.is_empty() {
-        return nothing_listed(scan);
-    }
-    let mut reply = if details { detailed_reply(&names)? } else { keys_reply(&names) };
-    reply.warnings =
-        fields::query_warnings(request.query, &[PAGE, ListQuery::FIELDS, SecretMetadataRequest::FIELDS]);
-    Ok(reply.into())
+    Ok(names)
 }
 
-fn detailed_reply(names: &Names) -> Result<Reply, Error> {
+fn list_warnings(request: &Request<'_>) -> Vec<String> {
+    fields::query_warnings(request.query, &[PAGE, ListQuery::FIELDS, SecretMetadataRequest::FIELDS])
+}
+
+/// Writes the response of `detailed-metadata/`. A list and a scan differ only if they find nothing.
+fn detailed_reply<T>(request: &Request<'_>, names: &Names) -> Result<Reply<T>, Error> {
+    if names.is_empty() {
+        return nothing_listed(request.operation == Operation::Scan);
+    }
+
     let mut metas = BTreeMap::new();
     for (name, payload) in names {
         if let Some(payload) = payload {
@@ -269,7 +298,7 @@ fn detailed_reply(names: &Names) -> Result<Reply, Error> {
     text.push(b",\"keys\":");
     text.push_json(&names.keys().collect::<Vec<_>>());
     text.push(b"}");
-    Ok(text.reply(200))
+    Ok(Reply { warnings: list_warnings(request), ..text_reply(text, 200) })
 }
 
 struct Details<'a>(&'a BTreeMap<&'a str, Meta>);

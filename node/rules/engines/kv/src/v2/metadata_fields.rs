@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use conclave_api::kv::{KvSettingsRequest, SecretMetadataRequest};
 use conclave_kernel::Error;
-use conclave_schema::lenient;
-use serde_json::{Map, Value};
+use conclave_schema::{Payload, lenient};
+use serde_json::Value;
 
 use super::VERSIONS_MAX;
 use super::meta::Meta;
@@ -36,17 +36,20 @@ enum CustomMetadata {
 
 impl Changes {
     /// Parses a full write, in which every key of the custom metadata needs a value.
-    pub(super) fn of(body: &Map<String, Value>) -> Result<Self, Error> {
-        Self::parse(body, false)
+    pub(super) fn of(payload: Payload<'_, SecretMetadataRequest<'static>>) -> Result<Self, Error> {
+        Self::parse(payload, false)
     }
 
     /// Parses a merge patch, in which `null` removes a key of the custom metadata.
-    pub(super) fn of_patch(body: &Map<String, Value>) -> Result<Self, Error> {
-        Self::parse(body, true)
+    pub(super) fn of_patch(payload: Payload<'_, SecretMetadataRequest<'static>>) -> Result<Self, Error> {
+        Self::parse(payload, true)
     }
 
-    fn parse(body: &Map<String, Value>, null_removes: bool) -> Result<Self, Error> {
-        let request = SecretMetadataRequest::parse(body)?;
+    fn parse(
+        payload: Payload<'_, SecretMetadataRequest<'static>>,
+        null_removes: bool,
+    ) -> Result<Self, Error> {
+        let request = payload.parse()?;
         let settings = &request.settings;
         let delete_version_after_s = settings.delete_version_after.get()?;
         if delete_version_after_s.is_some_and(|seconds| seconds < 0) {

@@ -41,7 +41,7 @@ pub(crate) mod write_back;
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount};
+use conclave_kernel::{Context, Error, Mount, Request};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 
@@ -58,6 +58,16 @@ pub const VERSIONS_DEFAULT: u32 = 10;
 /// Maximum number of versions that a secret or mount can be configured to keep. Each version costs some bytes
 /// in the secret's metadata record.
 pub const VERSIONS_MAX: u32 = 10_000;
+
+/// Parses the path of the secret that a request reads.
+fn path_to_read(request: &Request<'_>) -> Result<SecretPath, Error> {
+    crate::path_to_read(request.param("path"))
+}
+
+/// Parses the path of the secret that a request changes.
+fn path_to_change(request: &Request<'_>) -> Result<SecretPath, Error> {
+    crate::path_to_change(request.param("path"))
+}
 
 /// The place of one secret: its metadata as the view has it, if it exists, and what a plan needs to change
 /// it.

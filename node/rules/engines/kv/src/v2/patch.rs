@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use conclave_api::kv::WriteSecretRequest;
+use conclave_api::kv::{SecretVersion, WriteSecretRequest};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Context, Error, Mount, Plan, Request};
-use conclave_proto::path::SecretPath;
+use conclave_schema::Payload;
 use serde_json::{Map, Value};
 
 use super::expansion::Origin;
@@ -15,22 +15,24 @@ use super::meta::{Meta, VersionJson};
 use super::write_back::{self, WriteBack};
 use super::{Slot, data, envelope, event, expansion, value};
 use crate::reference_syntax::{escape, text_warning, variable_warning};
+use crate::text_reply;
 use crate::wiped::{WipedValue, wipe};
 
 pub(super) fn patch(
     context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
-    let write = WriteSecretRequest::parse(request.body)?;
+    payload: Payload<'_, WriteSecretRequest<'static>>,
+) -> Result<Plan<SecretVersion>, Error> {
+    let path = &super::path_to_change(request)?;
+    let write = payload.parse()?;
     let patch = &*write.checked_data()?;
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let current = meta.version(meta.current()).ok_or(Error::NotFound)?;
     Meta::check_cas(meta.current(), data::cas_is_required(mount, Some(meta)), write.options.cas)?;
     if !current.is_readable(context.now_ms) {
-        return Ok(JsonText::of(&VersionJson { meta, version: current }).reply(404).into());
+        return Ok(text_reply(JsonText::of(&VersionJson { meta, version: current }), 404).into());
     }
 
     let earlier = data::read_value(context, &slot, current.number)?;

@@ -2,8 +2,7 @@
 
 use conclave_api::kv::{KeyOrigins, SecretVersion};
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::{Context, Error, Mount, Plan, Request, fields};
-use conclave_proto::path::SecretPath;
+use conclave_kernel::{Context, Error, Mount, Reply, Request, fields};
 use conclave_schema::{Encode as _, Object, Request, Response};
 use serde_json::{Map, Value};
 
@@ -11,8 +10,8 @@ use super::data::VersionQuery;
 use super::expansion::{self, Origin};
 use super::meta::VersionJson;
 use super::{Slot, data, value};
-use crate::reference_syntax;
 use crate::wiped::WipedValue;
+use crate::{reference_syntax, text_reply};
 
 #[derive(Request)]
 #[api(ignored = "path")]
@@ -35,11 +34,11 @@ pub(super) struct Subkeys {
 }
 
 pub(super) fn read(
-    context: &Context<'_>,
+    context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
+) -> Result<Reply<Subkeys>, Error> {
+    let path = &super::path_to_read(request)?;
     let query = request.query.fields();
     let asked = SubkeysQuery::parse(&query)?;
     // As in Vault, 0 means all levels, and a negative depth means only the top level.
@@ -90,9 +89,9 @@ pub(super) fn read(
     }
     text.push(b"}");
 
-    let mut reply = text.reply(if readable { 200 } else { 404 });
+    let mut reply = text_reply(text, if readable { 200 } else { 404 });
     reply.warnings = warnings;
-    Ok(reply.into())
+    Ok(reply)
 }
 
 /// Works out which keys are references, inherited or empty. `own` has the fields of `stored`, and `all` also

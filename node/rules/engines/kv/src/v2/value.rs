@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Error, strict_json};
+use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -56,7 +57,7 @@ pub(crate) struct Properties {
 }
 
 /// The kind of value that a cloud's client gets. A program that is written for one kind fails with another.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
 pub(crate) enum Shape {
     Text,
     Json,
@@ -64,15 +65,6 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// Returns the name that responses use.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Text => "text",
-            Self::Json => "json",
-            Self::Binary => "binary",
-        }
-    }
-
     fn noun(self) -> &'static str {
         match self {
             Self::Text => "a plain text",

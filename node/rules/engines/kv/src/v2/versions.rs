@@ -3,7 +3,7 @@
 use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::path::SecretPath;
-use conclave_schema::{Invalid, Object, Request, lenient};
+use conclave_schema::{Invalid, Object, Payload, Request, lenient};
 use serde_json::Value;
 
 use super::meta::Meta;
@@ -31,10 +31,11 @@ pub(crate) fn delete_current(
 pub(super) fn delete(
     context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
+    payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
-    let numbers = versions_named(request, "No version number provided")?;
+    let path = &super::path_to_change(request)?;
+    let numbers = versions_named(payload, "No version number provided")?;
     let slot = Slot::load(context, mount, path)?;
     soft_delete(context, slot, &numbers)
 }
@@ -54,10 +55,11 @@ fn soft_delete(context: &mut Context<'_>, slot: Slot<'_>, numbers: &[u64]) -> Re
 pub(super) fn undelete(
     context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
+    payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
-    let numbers = versions_named(request, "No version number provided")?;
+    let path = &super::path_to_change(request)?;
+    let numbers = versions_named(payload, "No version number provided")?;
     let slot = Slot::load(context, mount, path)?;
     let now_ms = context.now_ms;
     change_each(context, slot, &numbers, |meta, number| {
@@ -73,10 +75,11 @@ pub(super) fn undelete(
 pub(super) fn destroy(
     context: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
+    payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
-    destroy_numbers(context, mount, path, &versions_named(request, "no version number provided")?)
+    let path = &super::path_to_change(request)?;
+    destroy_numbers(context, mount, path, &versions_named(payload, "no version number provided")?)
 }
 
 pub(crate) fn destroy_numbers(
@@ -155,8 +158,8 @@ fn integers(body: &Object, name: &str) -> Result<Vec<i64>, Invalid> {
 }
 
 /// Returns the version numbers that the request names. Negative numbers are ignored, as in Vault.
-fn versions_named(request: &Request<'_>, message_if_none: &str) -> Result<Vec<u64>, Error> {
-    let numbers = VersionsRequest::parse(request.body)?.versions;
+fn versions_named(payload: Payload<'_, VersionsRequest>, message_if_none: &str) -> Result<Vec<u64>, Error> {
+    let numbers = payload.parse()?.versions;
     if numbers.is_empty() {
         return Err(Error::invalid(message_if_none));
     }

@@ -1,10 +1,12 @@
 //! `consumers/PATH`: accepts reports from the consumers of a rotated secret about the version that they have.
 
+use conclave_api::rotation::ConsumerReport;
 use conclave_credentials::consumers::Report;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
-use conclave_proto::path::SecretPath;
+use conclave_schema::Payload;
 
 use super::{load, name_of, put};
+use crate::v2::path_to_change;
 
 /// Records a consumer's report. Once all consumers have the newest value, the earlier value ends.
 ///
@@ -13,10 +15,11 @@ use super::{load, name_of, put};
 pub fn report(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
+    payload: Payload<'_, ConsumerReport>,
 ) -> Result<Plan, Error> {
-    let report = Report::parse(request.body)?;
+    let path = &path_to_change(request)?;
+    let report = Report::parse(payload.json())?;
     let record = name_of(path);
     let mut found = load(ctx, mount.uuid(), &record)?
         .filter(|found| found.value.settings.confirmed_by_consumers)

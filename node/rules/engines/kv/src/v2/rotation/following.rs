@@ -4,26 +4,27 @@
 //! secrets that follow the role fall due (`conclave_credentials::followers`). The leader then writes the next
 //! version of each.
 
+use conclave_api::system::WebhookKey;
 use conclave_credentials::followers;
 use conclave_credentials::schedule::Schedule;
 use conclave_kernel::backend::{Engines, NextRotation, RecordType, StaticCredentials};
 use conclave_kernel::due::{self, Entry};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request, Stored, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use conclave_schema::Request;
+use conclave_schema::{Payload, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::settings::{FIELD_BYTES_MAX, RotatorChoice};
+use super::settings::{FIELD_BYTES_MAX, RotatorChoice, RotatorKind};
 use super::status::{FollowedRole, RotationStatus};
 use super::steps::Target;
 use super::{Rotation, item, load, name_of, put, webhook};
 use crate::wiped::WipedValue;
 
-/// The rotator's name, which is also the engine type of a database mount.
+/// The engine type of a database mount.
 const DATABASE: &str = "database";
 /// The area in which a database mount stores its static roles.
 const STATIC_ROLES: &str = "static-roles";
@@ -73,12 +74,15 @@ impl FollowRequest {
     }
 
     /// Parses and validates a request. Returns `None` if it asks for another rotator.
-    fn of(body: &Map<String, Value>) -> Result<Option<Self>, Error> {
-        if RotatorChoice::parse(body)?.rotator.is_none_or(|rotator| rotator != DATABASE) {
+    fn of(payload: Payload<'_, Self>) -> Result<Option<Self>, Error> {
+        if RotatorChoice::parse(payload.json())?
+            .rotator
+            .is_none_or(|rotator| rotator != RotatorKind::Database)
+        {
             return Ok(None);
         }
 
-        let given = Self::parse(body)?;
+        let given = payload.parse()?;
         if given.mount.is_empty() {
             return Err(Error::invalid("mount is missing: the path of the database mount"));
         }
@@ -106,7 +110,7 @@ impl FollowRequest {
 /// # Errors
 /// [`Error::Invalid`] if the request does not say which role to follow.
 pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    let asked = FollowRequest::of(body)?;
+    let asked = FollowRequest::of(Payload::new(body))?;
     Ok(asked.map(|FollowRequest { mount, static_role, .. }| format!("{mount}/static-creds/{static_role}")))
 }
 
@@ -117,14 +121,14 @@ pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
 /// [`Error::Invalid`] if there is no such role, or the secret has another rotator.
 pub fn write(
     ctx: &mut Context<'_>,
-    mount: &Mount,
-    path: &SecretPath,
-    request: &Request<'_>,
-) -> Result<Option<Plan>, Error> {
+    engines: Engines,
+    (mount, path): (&Mount, &SecretPath),
+    payload: Payload<'_, FollowRequest>,
+) -> Result<Option<Plan<WebhookKey>>, Error> {
     let name = name_of(path);
     let found = load(ctx, mount.uuid(), &name)?;
     let follows = found.as_ref().map(|found| found.value.follows.is_some());
-    let Some(asked) = FollowRequest::of(request.body)? else {
+    let Some(asked) = FollowRequest::of(payload)? else {
         if follows == Some(true) {
             return Err(Error::invalid(
                 "this secret follows a static role: give rotator=database with mount and static_role, or delete rotation/PATH first",
@@ -141,11 +145,11 @@ pub fn write(
     // The rotator that AWS's API named may no longer be what the secret follows.
     rotation.aws = None;
     let mut txn = mount.guarded_txn(ctx);
-    rotation.bind(ctx, request.engines, &mut txn, &Target::new(mount, &name), asked)?;
+    rotation.bind(ctx, engines, &mut txn, &Target::new(mount, &name), asked)?;
     put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
 
     let mut reply = Reply::no_content();
-    reply.warnings = fields::body_warnings(request.body, &[RotatorChoice::FIELDS, FollowRequest::FIELDS]);
+    reply.warnings = fields::body_warnings(payload.json(), &[RotatorChoice::FIELDS, FollowRequest::FIELDS]);
     if !reply.warnings.is_empty() {
         reply.status = 200;
     }
@@ -219,7 +223,8 @@ impl Source {
 
     /// Returns the part of a secret's rotation status that comes from its role.
     pub fn status(&self, ctx: &Context<'_>, engines: Engines) -> Result<RotationStatus, Error> {
-        let mut status = RotationStatus { rotator: DATABASE.to_owned(), ..RotationStatus::default() };
+        let mut status =
+            RotationStatus { rotator: RotatorKind::Database.to_string(), ..RotationStatus::default() };
         let mount = match self.credentials(ctx, engines) {
             Ok((credentials, mount)) => {
                 status.next_rotation = Some(agreed_time_text(ctx, credentials.next_ms));

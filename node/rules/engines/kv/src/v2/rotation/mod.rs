@@ -53,6 +53,7 @@ use conclave_kernel::{
 };
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_schema::Payload;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -60,9 +61,8 @@ pub(crate) use self::carried::merge;
 pub(super) use self::consumers::report;
 use self::following::Source;
 pub(crate) use self::following::{FollowRequest, source_path};
-pub(super) use self::settings::RotationRequest;
-use self::settings::Settings;
-pub(super) use self::status::{RotationStatus, read};
+use self::settings::{RotationRequest, Settings};
+pub(super) use self::status::read;
 pub(crate) use self::steps::{answered, fall_due};
 use self::webhook::Step;
 use super::Slot;
@@ -392,17 +392,12 @@ pub(crate) fn is_there(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<b
     Ok(ctx.view.stamp(&record_key(ctx.barrier, mount.uuid(), name))?.is_some())
 }
 
-pub(super) fn list(
-    ctx: &Context<'_>,
-    mount: &Mount,
-    path: &str,
-    request: &Request<'_>,
-) -> Result<Plan, Error> {
+pub(super) fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let page = Page::of(request.query)?;
     let root = &[&[mount.uuid()], RECORDS.area].concat();
-    let prefix = prefix_to_list(path)?;
+    let prefix = prefix_to_list(request.param("path"))?;
     let names = Listing { kind: RECORDS.kind, root, prefix, page, with_payloads: false }.children(ctx)?;
-    if names.is_empty() { nothing_listed(false) } else { Ok(keys_reply(&names).into()) }
+    if names.is_empty() { nothing_listed(false) } else { Ok(keys_reply(&names)) }
 }
 
 /// Refuses to configure a rotation where changes need approval. Rotations write without approval, and a
@@ -455,13 +450,15 @@ pub(crate) fn find_function(
 pub(super) fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    path: &SecretPath,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, (RotationRequest, FollowRequest)>,
+) -> Result<Plan<WebhookKey>, Error> {
+    let path = &super::path_to_change(request)?;
     let slot = Slot::load(ctx, mount, path)?;
     slot.meta.as_ref().ok_or_else(|| Error::invalid(NOT_THERE))?.check_rotatable()?;
     check_configurable(mount, path.as_str())?;
-    if let Some(plan) = following::write(ctx, mount, path, request)? {
+    let (settings, followed_role) = payload.split();
+    if let Some(plan) = following::write(ctx, request.engines, (mount, path), followed_role)? {
         return Ok(plan);
     }
 
@@ -473,7 +470,7 @@ pub(super) fn write(
     let rotation = &mut found.value;
     let schedule = rotation.settings.schedule.clone();
     let was_paused = rotation.settings.is_paused;
-    let made_key = rotation.settings.configure(ctx, request.body, is_new)?;
+    let made_key = rotation.settings.configure(ctx, settings, is_new)?;
     if is_new || rotation.settings.schedule != schedule || rotation.settings.is_paused != was_paused {
         rotation.plan_next(ctx);
     }
@@ -487,17 +484,18 @@ pub(super) fn write(
     put(ctx, &mut txn, mount.uuid(), &name, found)?;
 
     let mut reply = match made_key {
-        Some(secret_key) => Reply::legacy(&WebhookKey { secret_key }),
+        Some(secret_key) => Reply::of(&WebhookKey { secret_key }),
         None => Reply::no_content(),
     };
-    reply.warnings = fields::body_warnings(request.body, &[RotationRequest::FIELDS]);
+    reply.warnings = fields::body_warnings(payload.json(), &[RotationRequest::FIELDS]);
     if !reply.warnings.is_empty() {
         reply.status = 200;
     }
     Ok(Plan { txn, reply })
 }
 
-pub(super) fn delete(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+pub(super) fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let path = &super::path_to_change(request)?;
     let mut txn = mount.guarded_txn(ctx);
     end(ctx, &mut txn, mount, path)?;
     if !txn.is_empty() {

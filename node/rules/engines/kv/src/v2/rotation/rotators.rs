@@ -12,7 +12,7 @@ use conclave_kernel::object::{Object, ObjectType};
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::{Encode, Request, Response};
+use conclave_schema::{Choice, Encode, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 
 use super::settings::{Address, AddressRequest, AddressResponse};
@@ -24,7 +24,7 @@ pub(crate) const RECORDS: RecordType =
 
 const OTHER_TYPE: &str = "the type of a rotator cannot be changed: register one with another name";
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 pub enum Type {
     /// The rotator is sent the values, and the cluster stores the new value.
@@ -42,8 +42,8 @@ struct Rotator {
 #[derive(Request)]
 pub struct RotatorRequest {
     /// A function stores values itself, by AWS's API. A new one needs it.
-    #[api(rename = "type", choice = "webhook function")]
-    kind: Option<String>,
+    #[api(rename = "type")]
+    kind: Option<OneOf<Type>>,
     #[api(flatten)]
     address: AddressRequest,
 }
@@ -51,18 +51,14 @@ pub struct RotatorRequest {
 #[derive(Response)]
 pub struct RotatorResponse {
     #[api(rename = "type")]
-    kind: String,
+    kind: OneOf<Type>,
     #[api(flatten)]
     address: AddressResponse,
 }
 
 impl Rotator {
     fn shown(&self) -> RotatorResponse {
-        let kind = match self.kind {
-            Type::Webhook => "webhook",
-            Type::Function => "function",
-        };
-        RotatorResponse { kind: kind.to_owned(), address: self.address.to_response() }
+        RotatorResponse { kind: self.kind.into(), address: self.address.to_response() }
     }
 }
 
@@ -139,26 +135,31 @@ pub(crate) fn is_about(path: &str) -> bool {
     path.strip_prefix(AREA).is_some_and(|rest| rest.starts_with('/'))
 }
 
-pub(crate) fn list(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub(crate) fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     named::list(ctx, mount, &RECORDS, request.query)
 }
 
-pub(crate) fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value.shown()).into())
+pub(crate) fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<RotatorResponse>, Error> {
+    let found = load(ctx, mount, request.param("name"))?.ok_or(Error::NotFound)?;
+    Ok(Reply::of(&found.value.shown()))
 }
 
 pub(crate) fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, RotatorRequest>,
+) -> Result<Plan<WebhookKey>, Error> {
+    let name = request.param("name");
     named::check_name(name)?;
     let found = load(ctx, mount, name)?;
-    let request = RotatorRequest::parse(request.body)?;
-    let kind = match (request.kind.as_deref(), &found) {
-        (Some("webhook"), _) => Type::Webhook,
-        (Some("function"), _) => Type::Function,
+    let request = payload.parse()?;
+    let kind = match (&request.kind, &found) {
+        (Some(OneOf::Known(kind)), _) => *kind,
         (None, Some(found)) => found.value.kind,
         _ => return Err(Error::invalid("type must be webhook or function")),
     };
@@ -174,13 +175,13 @@ pub(crate) fn write(
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, name, &Rotator { kind, address }, 0)?;
-    let reply =
-        made_key.map_or_else(Reply::no_content, |secret_key| Reply::legacy(&WebhookKey { secret_key }));
+    let reply = made_key.map_or_else(Reply::no_content, |secret_key| Reply::of(&WebhookKey { secret_key }));
     Ok(Plan { txn, reply })
 }
 
 /// Deletes a rotator. The rotations that name it fail until it is registered again.
-pub(crate) fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub(crate) fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = request.param("name");
     if load(ctx, mount, name)?.is_none() {
         return Ok(Reply::no_content().into());
     }

@@ -4,28 +4,32 @@ use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
 use conclave_credentials::schedule::Schedule;
 use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::{Context, Error, format, webhook};
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::rotators::{Named, Type};
 
-const WEBHOOK: &str = "webhook";
-const RANDOM: &str = "random";
 /// The default field that gets a new value, unless the webhook makes the value.
 const FIELD: &str = "password";
 /// Minimum time between two rotations, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 pub const FIELD_BYTES_MAX: usize = 256;
 
+/// The rotators that `rotation/PATH` can configure. Only AWS's API can choose a function.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum RotatorKind {
+    Webhook,
+    Random,
+    Database,
+}
+
 /// It decides which other fields are read.
 #[derive(Request)]
 #[api(ignored = "path")]
 pub struct RotatorChoice {
     /// What replaces the secret. Default: `webhook`.
-    #[api(choice = "webhook random database")]
-    pub rotator: Option<String>,
+    pub rotator: Option<OneOf<RotatorKind>>,
 }
 
 /// For all rotators but `database`.
@@ -174,10 +178,10 @@ impl Settings {
     pub fn configure(
         &mut self,
         ctx: &mut Context<'_>,
-        body: &Map<String, Value>,
+        payload: Payload<'_, RotationRequest>,
         is_new: bool,
     ) -> Result<Option<Zeroizing<String>>, Error> {
-        let request = RotationRequest::parse(body)?;
+        let request = payload.parse()?;
         self.choose_rotator(ctx, &request, is_new)?;
         let made_key = match &self.named {
             None if self.is_random => None,
@@ -192,6 +196,7 @@ impl Settings {
 
         // Even a period of `null` resumes a paused rotation. The parsed request does not show that, so the
         // body is checked.
+        let body = payload.json();
         self.is_paused &= !body.contains_key("rotation_period") && !body.contains_key("rotation_schedule");
         if request.schedule.rotation_period == Some(0) {
             self.schedule = Schedule::default();
@@ -220,10 +225,10 @@ impl Settings {
         request: &RotationRequest,
         is_new: bool,
     ) -> Result<(), Error> {
-        let is_random = match request.choice.rotator.as_deref() {
+        let is_random = match &request.choice.rotator {
             None => self.is_random,
-            Some(WEBHOOK) => false,
-            Some(RANDOM) => true,
+            Some(OneOf::Known(RotatorKind::Webhook)) => false,
+            Some(OneOf::Known(RotatorKind::Random)) => true,
             Some(_) => return Err(Error::invalid("rotator must be webhook, random or database")),
         };
 
@@ -282,11 +287,11 @@ impl Settings {
 
     pub fn rotator(&self) -> &'static str {
         if self.is_function() {
-            "function"
+            Type::Function.name()
         } else if self.is_random {
-            RANDOM
+            RotatorKind::Random.name()
         } else {
-            WEBHOOK
+            RotatorKind::Webhook.name()
         }
     }
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::backend::Engines;
 use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
-use conclave_proto::path::SecretPath;
-use conclave_schema::Response;
+use conclave_kernel::{Context, Error, Mount, Reply, Request};
+use conclave_schema::{OneOf, Response};
 
 use super::settings::SettingsResponse;
+use super::webhook::Step;
 use super::{load, name_of};
+use crate::v2::path_to_read;
 
 #[derive(Default, Response)]
 pub struct RotationStatus {
@@ -42,7 +42,7 @@ pub struct OwnRotation {
     #[api(flatten)]
     settings: SettingsResponse,
     /// Null: there is nothing to do.
-    step: Option<String>,
+    step: Option<OneOf<Step>>,
 }
 
 #[derive(Response)]
@@ -64,17 +64,22 @@ pub struct PastRotation {
     error: Option<String>,
 }
 
-pub fn read(ctx: &Context<'_>, engines: Engines, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<RotationStatus>, Error> {
+    let path = &path_to_read(request)?;
     let rotation = load(ctx, mount.uuid(), &name_of(path))?.ok_or(Error::NotFound)?.value;
     let time = |at_ms: u64| (at_ms != u64::MAX).then(|| agreed_time_text(ctx, at_ms));
     let mut status = match &rotation.follows {
-        Some(source) => source.status(ctx, engines)?,
+        Some(source) => source.status(ctx, request.engines)?,
         None => RotationStatus {
             rotator: rotation.settings.rotator().to_owned(),
             next_rotation: time(rotation.begins_ms),
             own: Some(OwnRotation {
                 settings: rotation.settings.to_response(),
-                step: rotation.step(ctx.now_ms).map(|step| step.name().to_owned()),
+                step: rotation.step(ctx.now_ms).map(OneOf::from),
             }),
             ..RotationStatus::default()
         },
@@ -94,5 +99,5 @@ pub fn read(ctx: &Context<'_>, engines: Engines, mount: &Mount, path: &SecretPat
         status.failures = Some(failure.times);
     }
 
-    Ok(Reply::legacy(&status).into())
+    Ok(Reply::of(&status))
 }

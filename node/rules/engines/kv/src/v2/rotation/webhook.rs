@@ -5,6 +5,7 @@ use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::webhook::Receiver;
 use conclave_kernel::{Context, Error};
+use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -21,27 +22,21 @@ const SECRET_BYTES_MIN: usize = 4;
 /// The 4xx statuses that mean "try again later" instead of a refusal.
 const NOT_NOW: [u16; 3] = [408, 425, 429];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// A step of a rotation. On the wire it has the name that AWS's functions know, except that these functions
+/// have no `revokeSecret`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 pub enum Step {
+    #[api(rename = "createSecret")]
     Create,
+    #[api(rename = "setSecret")]
     Set,
+    #[api(rename = "testSecret")]
     Test,
+    #[api(rename = "finishSecret")]
     Finish,
+    #[api(rename = "revokeSecret")]
     Revoke,
-}
-
-impl Step {
-    /// Returns the step's name as AWS's functions know it. They have no `revokeSecret`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Create => "createSecret",
-            Self::Set => "setSecret",
-            Self::Test => "testSecret",
-            Self::Finish => "finishSecret",
-            Self::Revoke => "revokeSecret",
-        }
-    }
 }
 
 /// The content of one request to a rotator, without its timestamp and signature.
