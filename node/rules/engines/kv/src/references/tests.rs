@@ -14,12 +14,32 @@ use crate::{ENGINES, transfer};
 struct Store {
     harness: Harness,
     caller: Caller,
+    /// Whether requests have [`PreviewRights`] instead of the rights of `caller`.
+    only_inherits: bool,
+}
+
+/// The rights of somebody who may read `v2/preview`, and may only inherit from other secrets.
+struct PreviewRights<'a>(&'a MountTable);
+
+impl ReadRights for PreviewRights<'_> {
+    fn mounts(&self) -> &MountTable {
+        self.0
+    }
+
+    fn may_read(&self, _: &Context<'_>, path: &ResolvedPath<'_>) -> Result<bool, Error> {
+        Ok(path.present() == "v2/data/preview")
+    }
+
+    fn may_resolve(&self, _: &Context<'_>, _: &ResolvedPath<'_>) -> Result<bool, Error> {
+        Ok(true)
+    }
 }
 
 impl Store {
     /// `v2/app` refers to `v2/db`.
     fn new() -> Self {
-        let mut store = Self { harness: Harness::with_mounts(ENGINES), caller: Acl::root().into() };
+        let mut store =
+            Self { harness: Harness::with_mounts(ENGINES), caller: Acl::root().into(), only_inherits: false };
         store.put("db", json!({ "password": "a\"b", "port": 5432, "list": [] })).unwrap();
         store.put("app", json!({ "url": "pg://${v2/db#password}@h" })).unwrap();
         store
@@ -28,8 +48,10 @@ impl Store {
     fn send(&mut self, operation: Operation, name: &str, body: &Value) -> Result<Value, Error> {
         let (table, query, path) = (self.harness.table(), Query::default(), format!("data/{name}"));
         let (mount, rights) = (table.find("v2").unwrap(), Rights { caller: &self.caller, table: &table });
+        let preview_rights = PreviewRights(&table);
+        let rights: &dyn ReadRights = if self.only_inherits { &preview_rights } else { &rights };
         let request = Request {
-            read_rights: Some(&rights),
+            read_rights: Some(rights),
             ..Request::new(operation, &path, &query, body.as_object().unwrap())
         };
         let outcome = ENGINES.of(mount)?.handle(&mut self.harness.context(), mount, &request)?;
@@ -101,6 +123,27 @@ fn a_patch_does_not_turn_the_text_of_another_writer_into_a_reference() {
     let expected =
         json!({ "planted": "${v2/db#password}", "on": "5432", "kept": "5432", "off": "${v2/db#port}" });
     assert_eq!(store.get("a").unwrap(), expected);
+}
+
+#[test]
+fn a_patch_confirms_no_guess_at_a_key_that_a_preview_hides() {
+    let mut store = Store::new();
+    store.harness.view.older_format = Some(conclave_kernel::format::KEYS);
+    store.put("parent", json!({ "hidden": "hunter2" })).unwrap();
+    let list = r#"["${#a}"]"#;
+    store.put("preview", json!({ "*": "${v2/parent#*}", "hidden": null, "a": "", "b": list })).unwrap();
+    store.only_inherits = true;
+
+    // `0` can be resolved only if `b` keeps its reference, and `b` would read as the right guess.
+    let [right, wrong] = ["hunter2", "hunter3"].map(|guess| {
+        let data = json!({ "0": "${#b}", "a": "${v2/parent#hidden}", "b": [guess] });
+        store.send(Operation::Patch, "preview", &json!({ "data": data })).unwrap_err().to_string()
+    });
+    assert_eq!(right, wrong);
+
+    // A value that the caller has read still keeps its reference.
+    store.send(Operation::Patch, "preview", &json!({ "data": { "b": r#"[""]"# } })).unwrap();
+    assert_eq!(store.harness.send("GET v2/data/preview?raw=true").data["data"]["b"], list);
 }
 
 #[test]

@@ -56,7 +56,16 @@ impl WriteBack<'_, '_> {
                 fields.insert(key.clone(), value.clone()).iter_mut().for_each(wipe);
             }
         }
-        let rest_written = Value::from_fields(JsonText::of(&own.0).into_bytes()).with_references(true);
+        let mut rest_written = Value::from_fields(JsonText::of(&own.0).into_bytes()).with_references(true);
+
+        // The caller chooses the references in the rest of the write, and a preview's right to inherit resolves
+        // even the keys that the preview hides. So values are compared only if the caller could write this
+        // version and then read it. Otherwise the outcome would confirm a guess at a hidden value.
+        let place = (self.origin.mount, self.origin.path);
+        match expansion::check_write(self.ctx, Some(self.rights), place, &mut rest_written) {
+            Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(BTreeSet::new()),
+            checked => drop(checked?),
+        }
         let Some(next) = self.expand(&rest_written)? else { return Ok(BTreeSet::new()) };
 
         // Values are compared as text, because a `.env` file has no other type.
