@@ -75,19 +75,19 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
         mount: &Mount,
         name: &str,
         show: fn(&Self) -> S,
-    ) -> Result<Plan, Error> {
+    ) -> Result<Reply<S>, Error> {
         let found = named::load::<Self>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-        Ok(Reply::legacy(&show(&found.value)).into())
+        Ok(Reply::of(&show(&found.value)))
     }
 
-    pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
         let mut names = Vec::new();
         named::each(ctx, mount, |_, mapping: Self| {
             names.push(mapping.name);
             Ok(())
         })?;
         names.sort_unstable();
-        Ok(Reply::legacy(&Keys { keys: paging::page(names, request.query)? }).into())
+        Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
     }
 
     /// Returns the object for a mapping's record.

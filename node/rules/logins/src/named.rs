@@ -134,9 +134,9 @@ pub(crate) fn list<T: Named>(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
+) -> Result<Reply<Keys>, Error> {
     let names = stored::names_below(ctx.view, ctx.barrier, &prefix::<T>(ctx, mount.uuid()), ctx.now_ms)?;
-    Ok(Reply::legacy(&Keys { keys: paging::page(names, request.query)? }).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
 }
 
 /// Calls `visit` with the name and the record of each user or role of a mount.

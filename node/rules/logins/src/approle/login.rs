@@ -8,22 +8,37 @@ use conclave_access::params::is_within;
 use conclave_access::token::{LoginOrigin, Method};
 use conclave_api::auth::AppRoleLogin;
 use conclave_kernel::fields::body_warnings;
-use conclave_kernel::{Context, Error, Mount, Request, stored};
-use serde_json::{Map, Value};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, stored};
+use conclave_schema::Payload;
 
 use super::role::{self, ById};
 use super::{secret_id, service_secret};
 use crate::named;
+use crate::outcome::LoginOutcome;
 use crate::setting::{required, trimmed};
+
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AppRoleLogin>,
+) -> Result<PlanOutcome, Error> {
+    LoginOutcome::Accepted(authenticate(ctx, mount, request, payload)?).complete(ctx, mount, request)
+}
 
 /// Plans the login.
 ///
 /// # Errors
 /// [`Error::Invalid`]: a field is missing, or one of the IDs is wrong; the message does not reveal
 /// which. [`Error::Denied`]: the token could not be used from the client's address.
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Error> {
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AppRoleLogin>,
+) -> Result<AcceptedLogin, Error> {
     let invalid = || Error::invalid("invalid role or secret ID");
-    let given = AppRoleLogin::parse(request.body)?;
+    let given = payload.parse()?;
     let role_id = required(Some(trimmed(&given.role_id)), "role_id")?;
 
     let id_key = role::id_key(ctx.barrier, mount.uuid(), &role_id);
@@ -76,7 +91,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: entry.map(|entry| entry.token_bound_cidrs.as_slice()).unwrap_or_default(),
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[AppRoleLogin::FIELDS]),
+        warnings: body_warnings(payload.json(), &[AppRoleLogin::FIELDS]),
     };
 
     let mut plan = plan_login(ctx, mount, accepted)?;
@@ -92,8 +107,12 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 }
 
 /// Returns the name of the role whose ID is in a login request.
-pub fn role_of(ctx: &Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    let Ok(given) = AppRoleLogin::parse(body) else { return Ok(None) };
+pub fn role_of(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    payload: Payload<'_, AppRoleLogin>,
+) -> Result<Option<String>, Error> {
+    let Ok(given) = payload.parse() else { return Ok(None) };
     let role_id = given.role_id.trim();
     if role_id.is_empty() {
         return Ok(None);

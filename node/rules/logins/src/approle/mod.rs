@@ -13,119 +13,91 @@ pub mod service_secret;
 mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::old_names::OldPeriod;
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::{AppRoleLogin, NewSecretId};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
-use conclave_kernel::{Context, Error, Mount, Reply, Request};
+use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_schema::Payload;
 
-use self::role::{Role, RoleRequest};
-use self::role_field::RoleSetting;
-use self::secret_id::SecretIdResponse;
-use self::secret_id_api::{
-    AccessorQuery, AccessorRequest, NewSecretIdRequest, SecretIdQuery, SecretIdRequest,
-};
-use crate::outcome::LoginOutcome;
+use self::role::Role;
+use self::secret_id_api::{AccessorQuery, SecretIdQuery};
 use crate::{named, rows};
 
 pub struct AppRole;
 
-/// The warning for `tidy/secret-id`. OpenBao scans all secret IDs on that request, but here each one is
-/// deleted when it expires.
-const TIDY_WARNING: &str = "Secret IDs are deleted when they expire: there is nothing to tidy.";
-
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(
-        "login",
-        "Log in with a role ID and a secret ID.",
-        &[with_effects(Write, |ctx, mount, request| {
-            LoginOutcome::Accepted(login::login(ctx, mount, request)?).complete(ctx, mount, request)
-        })],
-    )
-    .unchecked_fields(&[AppRoleLogin::FIELDS])
-    .open(),
+    Endpoint::new("login", "Log in with a role ID and a secret ID.", &[with_payload(Write, &login::login)])
+        .allow_unknown_fields()
+        .open(),
     rows::list_roles::<Role>("role"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
-        &[
-            rows::read::<Role>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, &named::in_path(request)?, request.body)
-            }),
-            legacy_on(Delete, |ctx, mount, request| role::delete(ctx, mount, &named::in_path(request)?)),
-        ],
-    )
-    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, OldPeriod::FIELDS]),
+        &[rows::read::<Role>(), with_payload(Write, &role::write), on(Delete, &role::delete)],
+    ),
     Endpoint::new(
         "role/{name}/secret-id",
         "Create a secret ID, or list the accessors of all.",
-        &[
-            legacy_on(Write, secret_id_api::create).returns::<NewSecretId>(),
-            legacy_on(List, secret_id_api::list),
-        ],
+        &[with_payload(Write, &secret_id_api::create), on(List, &secret_id_api::list)],
     )
-    .unchecked_fields(&[NewSecretIdRequest::FIELDS])
+    .allow_unknown_fields()
     .parameters(&[PAGE]),
     Endpoint::new(
         "role/{name}/custom-secret-id",
         "Register a secret ID that the operator chooses.",
-        &[legacy_on(Write, secret_id_api::register).returns::<NewSecretId>()],
+        &[with_payload(Write, &secret_id_api::register)],
     )
-    .unchecked_fields(&[SecretIdRequest::FIELDS, NewSecretIdRequest::FIELDS]),
+    .allow_unknown_fields(),
     Endpoint::new(
         "role/{name}/{field}",
         "Read, change or reset one setting of a role.",
         &[
-            legacy_on(Read, role_field::handle).returns::<RoleSetting>(),
-            legacy_on(Write, role_field::handle),
-            legacy_on(Delete, role_field::handle),
+            on(Read, &role_field::read),
+            with_payload(Write, &role_field::write),
+            on(Delete, &role_field::reset),
         ],
     )
-    .fields(&[RoleRequest::FIELDS, role_field::SETTING, OldPeriod::FIELDS])
     .parameters(&[role_field::SETTING_IN_PATH]),
     Endpoint::new(
         "role/{name}/secret-id/lookup",
         "Look up a secret ID.",
-        &[legacy_on(Write, secret_id_api::look_up).returns::<SecretIdResponse>()],
+        &[with_payload(Write, &secret_id_api::look_up)],
     )
-    .unchecked_fields(&[SecretIdRequest::FIELDS]),
+    .allow_unknown_fields(),
     Endpoint::new(
         "role/{name}/secret-id/destroy",
         "Destroy a secret ID.",
-        &[legacy_on(Write, secret_id_api::destroy_by_id), legacy_on(Delete, secret_id_api::destroy_by_id)],
+        &[
+            with_payload(Write, &secret_id_api::destroy_by_id),
+            with_payload(Delete, &secret_id_api::destroy_by_id),
+        ],
     )
-    .unchecked_fields(&[SecretIdRequest::FIELDS])
+    .allow_unknown_fields()
     .parameters(&[SecretIdQuery::FIELDS]),
     Endpoint::new(
         "role/{name}/secret-id-accessor/lookup",
         "Look up a secret ID by its accessor.",
-        &[legacy_on(Write, secret_id_api::look_up_accessor).returns::<SecretIdResponse>()],
+        &[with_payload(Write, &secret_id_api::look_up_accessor)],
     )
-    .unchecked_fields(&[AccessorRequest::FIELDS]),
+    .allow_unknown_fields(),
     Endpoint::new(
         "role/{name}/secret-id-accessor/destroy",
         "Destroy a secret ID by its accessor.",
         &[
-            legacy_on(Write, secret_id_api::destroy_by_accessor),
-            legacy_on(Delete, secret_id_api::destroy_by_accessor),
+            with_payload(Write, &secret_id_api::destroy_by_accessor),
+            with_payload(Delete, &secret_id_api::destroy_by_accessor),
         ],
     )
-    .unchecked_fields(&[AccessorRequest::FIELDS])
+    .allow_unknown_fields()
     .parameters(&[AccessorQuery::FIELDS]),
     Endpoint::new(
         "tidy/secret-id",
         "Accepted for compatibility; has no effect: secret IDs are deleted when they expire.",
-        &[legacy_on(Write, |_, _, _| {
-            Ok(Reply { warnings: vec![TIDY_WARNING.to_owned()], ..Reply::empty(202) }.into())
-        })],
-    )
-    .no_fields(),
+        &[on(Write, &secret_id_api::tidy)],
+    ),
 ];
 
 impl LoginMethod for AppRole {
@@ -158,7 +130,7 @@ impl LoginMethod for AppRole {
         mount: &Mount,
         request: &Request<'_>,
     ) -> Result<Option<String>, Error> {
-        login::role_of(ctx, mount, request.body)
+        login::role_of(ctx, mount, Payload::new(request.body))
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {

@@ -1,12 +1,12 @@
 //! Roles: the conditions for logins, and the settings of their tokens.
 
-use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings, lifetime_s};
+use conclave_access::old_names::{OldNames, OldPeriod};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings, lifetime_s};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -19,6 +19,9 @@ use crate::setting::{null_if_empty, update};
 const ROLE_ID_BYTES_MAX: usize = 4_096;
 /// Maximum number of CIDR blocks in a list.
 const CIDRS_MAX: usize = 256;
+
+/// The body of a write to a role.
+type RoleBody = (RoleRequest, TokenRequest, OldPeriod);
 
 #[derive(Default, Request)]
 #[api(ignored = "role_name")]
@@ -169,11 +172,13 @@ impl Role {
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let found = named::load::<Role>(ctx, mount.uuid(), name)?;
-    let mut given = RoleRequest::parse(body)?;
+    let (role_fields, ..) = payload.split();
+    let mut given = role_fields.parse()?;
     if let Some(local) = given.local_secret_ids {
         if found.is_some() {
             return Err(Error::invalid("local_secret_ids can only be modified during role creation"));
@@ -190,7 +195,7 @@ pub fn write(
     if let Some(role_id) = given.role_id.take().filter(|role_id| !role_id.is_empty()) {
         role.role_id = role_id;
     }
-    role.apply(given, body)?;
+    role.apply(given, payload.json())?;
 
     let warnings = role.params.warnings(mount);
     let txn = put(ctx, mount, name, revision, old_id.as_deref(), &role)?;
@@ -198,7 +203,8 @@ pub fn write(
 }
 
 /// Deletes a role, which invalidates its secret IDs. It is no error if there is no such role.
-pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let Some(found) = named::load::<Role>(ctx, mount.uuid(), name)? else {
         return Ok(Reply::no_content().into());
     };

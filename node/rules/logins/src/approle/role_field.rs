@@ -1,9 +1,11 @@
 //! `role/NAME/FIELD`: one setting of a role.
 
+use conclave_access::old_names::OldPeriod;
 use conclave_access::params::TokenParams;
 use conclave_kernel::backend::schema::{Field, choice, duration, integer, texts};
-use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, known_fields};
-use conclave_schema::Response;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, known_fields};
+use conclave_schema::payload::FieldGroup;
+use conclave_schema::{Choice, Payload, Response};
 use serde_json::{Map, Value};
 
 use super::role::{self, Role, RoleRequest};
@@ -12,21 +14,22 @@ use crate::setting::{null_if_empty, update};
 
 /// The fields of the token settings that have a path of their own. They are parsed as in a write of the whole
 /// role.
-pub const SETTING: &[Field] = &[
-    texts("token_policies", "At `policies`: the policies of the tokens."),
-    texts("policies", "Older name of `token_policies`."),
-    duration("token_period", "At `period`: how long each renewal of a token gives."),
-    duration("token_ttl", "At `token-ttl`: the lifetime of a token at first."),
-    duration("token_max_ttl", "At `token-max-ttl`: the limit of a token's lifetime."),
-    integer("token_num_uses", "At `token-num-uses`: how many requests a token is good for."),
-    texts("token_bound_cidrs", "At `token-bound-cidrs`: networks from which tokens work."),
-];
+pub struct TokenFields;
+
+impl FieldGroup for TokenFields {
+    const FIELDS: &'static [Field] = &[
+        texts("token_policies", "At `policies`: the policies of the tokens."),
+        texts("policies", "Older name of `token_policies`."),
+        duration("token_period", "At `period`: how long each renewal of a token gives."),
+        duration("token_ttl", "At `token-ttl`: the lifetime of a token at first."),
+        duration("token_max_ttl", "At `token-max-ttl`: the limit of a token's lifetime."),
+        integer("token_num_uses", "At `token-num-uses`: how many requests a token is good for."),
+        texts("token_bound_cidrs", "At `token-bound-cidrs`: networks from which tokens work."),
+    ];
+}
 
 pub const SETTING_IN_PATH: &[Field] =
-    &[choice("field", SETTINGS, "The setting. A write has only the field for this one.")];
-
-const SETTINGS: &str = "role-id policies period bind-secret-id secret-id-bound-cidrs secret-id-num-uses \
-    secret-id-ttl token-bound-cidrs token-num-uses token-ttl token-max-ttl bound-cidr-list local-secret-ids";
+    &[choice("field", RoleField::NAMES, "The setting. A write has only the field for this one.")];
 
 /// Has only the setting that the path names. An empty list of networks is `null`.
 #[derive(Default, Response)]
@@ -68,67 +71,39 @@ pub struct RoleSetting {
     role_id: Option<String>,
 }
 
-/// A setting with a path of its own.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RoleField {
-    Policies,
-    LocalSecretIds,
-    SecretIdBoundCidrs,
-    /// The deprecated name of `secret-id-bound-cidrs`.
-    BoundCidrList,
-    TokenBoundCidrs,
-    BindSecretId,
-    SecretIdNumUses,
-    SecretIdTtl,
-    Period,
-    TokenNumUses,
-    TokenTtl,
-    TokenMaxTtl,
+/// A setting with a path of its own. A variant's name on the wire is the last segment of that path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+enum RoleField {
+    #[api(rename = "role-id")]
     RoleId,
+    Policies,
+    Period,
+    #[api(rename = "bind-secret-id")]
+    BindSecretId,
+    #[api(rename = "secret-id-bound-cidrs")]
+    SecretIdBoundCidrs,
+    #[api(rename = "secret-id-num-uses")]
+    SecretIdNumUses,
+    #[api(rename = "secret-id-ttl")]
+    SecretIdTtl,
+    #[api(rename = "token-bound-cidrs")]
+    TokenBoundCidrs,
+    #[api(rename = "token-num-uses")]
+    TokenNumUses,
+    #[api(rename = "token-ttl")]
+    TokenTtl,
+    #[api(rename = "token-max-ttl")]
+    TokenMaxTtl,
+    /// The deprecated name of `secret-id-bound-cidrs`.
+    #[api(rename = "bound-cidr-list")]
+    BoundCidrList,
+    #[api(rename = "local-secret-ids")]
+    LocalSecretIds,
 }
 
 impl RoleField {
-    const ALL: [Self; 13] = [
-        Self::Policies,
-        Self::LocalSecretIds,
-        Self::SecretIdBoundCidrs,
-        Self::BoundCidrList,
-        Self::TokenBoundCidrs,
-        Self::BindSecretId,
-        Self::SecretIdNumUses,
-        Self::SecretIdTtl,
-        Self::Period,
-        Self::TokenNumUses,
-        Self::TokenTtl,
-        Self::TokenMaxTtl,
-        Self::RoleId,
-    ];
-
-    pub fn named(part: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|field| field.part() == part)
-    }
-
-    /// Returns the last segment of the setting's path.
-    fn part(self) -> &'static str {
-        match self {
-            Self::Policies => "policies",
-            Self::LocalSecretIds => "local-secret-ids",
-            Self::SecretIdBoundCidrs => "secret-id-bound-cidrs",
-            Self::BoundCidrList => "bound-cidr-list",
-            Self::TokenBoundCidrs => "token-bound-cidrs",
-            Self::BindSecretId => "bind-secret-id",
-            Self::SecretIdNumUses => "secret-id-num-uses",
-            Self::SecretIdTtl => "secret-id-ttl",
-            Self::Period => "period",
-            Self::TokenNumUses => "token-num-uses",
-            Self::TokenTtl => "token-ttl",
-            Self::TokenMaxTtl => "token-max-ttl",
-            Self::RoleId => "role-id",
-        }
-    }
-
     /// Returns the field names that a body may use for the setting, the current name first.
-    fn names(self) -> &'static [&'static str] {
+    fn body_names(self) -> &'static [&'static str] {
         match self {
             Self::Policies => &["token_policies", "policies"],
             Self::LocalSecretIds => &["local_secret_ids"],
@@ -190,7 +165,7 @@ impl RoleField {
             Self::TokenMaxTtl => role.params.max_ttl_s = 0,
             Self::LocalSecretIds | Self::RoleId => {}
         }
-        role.old_names.forget(self.names());
+        role.old_names.forget(self.body_names());
     }
 
     fn can_be_reset(self) -> bool {
@@ -198,56 +173,86 @@ impl RoleField {
     }
 }
 
-/// Reads, changes or resets one setting of a role.
-pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
-    let field = RoleField::named(request.param("field")).ok_or(Error::NotFound)?;
-    let found = named::load::<role::Role>(ctx, mount.uuid(), name)?;
+/// Returns the role's name and the setting in the request's path, and the role if it exists.
+fn load_target(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<(String, RoleField, Option<Stored<Role>>), Error> {
+    let name = named::in_path(request)?;
+    let field = RoleField::from_name(request.param("field")).ok_or(Error::NotFound)?;
+    let found = named::load::<Role>(ctx, mount.uuid(), &name)?;
+    Ok((name, field, found))
+}
 
-    match request.operation {
-        Operation::Read => Ok(Reply::legacy(&field.show(&found.ok_or(Error::NotFound)?.value)).into()),
-        Operation::Write if field != RoleField::LocalSecretIds => {
-            let found = found.ok_or(Error::NotFound)?;
-            let body: Map<String, Value> = field
-                .names()
-                .iter()
-                .filter_map(|name| Some(((*name).to_owned(), request.body.get(*name)?.clone())))
-                .collect();
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<RoleSetting>, Error> {
+    let (_, field, found) = load_target(ctx, mount, request)?;
+    Ok(Reply::of(&field.show(&found.ok_or(Error::NotFound)?.value)))
+}
 
-            let mut role = found.value.clone();
-            let mut given = RoleRequest::parse(&body)?;
-            update(&mut role.role_id, given.role_id.take());
-            if body.is_empty() || role.role_id.is_empty() {
-                return Err(Error::invalid(format!("missing {}", field.names()[0])));
-            }
-            // As in Vault, a script whose variable is unset does not lift the limit.
-            let limits_networks = matches!(field, RoleField::SecretIdBoundCidrs | RoleField::BoundCidrList);
-            if limits_networks && body.values().any(|value| value.is_null() || *value == "") {
-                let message =
-                    format!("missing {}: to allow all networks, delete this path", field.names()[0]);
-                return Err(Error::Invalid(message));
-            }
-            role.apply(given, &body)?;
-            // OpenBao does not keep the capitals of policy names that are written at this path.
-            if field == RoleField::Policies {
-                role.params.spellings = TokenParams::default().spellings;
-            }
-
-            let mut plan = change(ctx, mount, name, found.revision, &found.value.role_id, &role)?;
-            // The endpoint's row has the fields of all settings, but only those of this one were read.
-            let known = [field.names(), &["role_name"]].concat();
-            known_fields::warn_of_others(&mut plan.reply, request.body, &known);
-            Ok(plan)
-        }
-        Operation::Delete if field.can_be_reset() => {
-            let Some(found) = found else { return Ok(Reply::no_content().into()) };
-            let mut role = found.value.clone();
-            field.reset(&mut role);
-            role.apply(RoleRequest::default(), &Map::new())?;
-            change(ctx, mount, name, found.revision, &found.value.role_id, &role)
-        }
-        _ => Err(Error::Unsupported),
+/// Changes the setting that the path names. The body's fields for other settings are ignored.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, (RoleRequest, TokenFields, OldPeriod)>,
+) -> Result<Plan, Error> {
+    let (name, field, found) = load_target(ctx, mount, request)?;
+    if field == RoleField::LocalSecretIds {
+        return Err(Error::Unsupported);
     }
+    let found = found.ok_or(Error::NotFound)?;
+
+    let body_names = field.body_names();
+    let body: Map<String, Value> = body_names
+        .iter()
+        .filter_map(|name| Some(((*name).to_owned(), payload.json().get(*name)?.clone())))
+        .collect();
+
+    let mut role = found.value.clone();
+    let mut given = RoleRequest::parse(&body)?;
+    update(&mut role.role_id, given.role_id.take());
+    if body.is_empty() || role.role_id.is_empty() {
+        return Err(Error::invalid(format!("missing {}", body_names[0])));
+    }
+
+    // As in Vault, an empty value is refused, so that a script whose variable is unset does not lift the limit.
+    let limits_networks = matches!(field, RoleField::SecretIdBoundCidrs | RoleField::BoundCidrList);
+    if limits_networks && body.values().any(|value| value.is_null() || *value == "") {
+        let message = format!("missing {}: to allow all networks, delete this path", body_names[0]);
+        return Err(Error::Invalid(message));
+    }
+
+    role.apply(given, &body)?;
+    // OpenBao does not keep the capitals of policy names that are written at this path.
+    if field == RoleField::Policies {
+        role.params.spellings = TokenParams::default().spellings;
+    }
+
+    let mut plan = change(ctx, mount, &name, found.revision, &found.value.role_id, &role)?;
+    // The endpoint's row has the fields of all settings, but only those of this one were read.
+    let known = [body_names, &["role_name"]].concat();
+    known_fields::warn_of_others(&mut plan.reply, payload.json(), &known);
+    Ok(plan)
+}
+
+/// Resets the setting that the path names to its default. It is no error if there is no such role.
+pub fn reset(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let (name, field, found) = load_target(ctx, mount, request)?;
+    if !field.can_be_reset() {
+        return Err(Error::Unsupported);
+    }
+    let Some(found) = found else { return Ok(Reply::no_content().into()) };
+
+    let mut role = found.value.clone();
+    field.reset(&mut role);
+    // Applying an empty request checks that the role still has a constraint.
+    role.apply(RoleRequest::default(), &Map::new())?;
+    change(ctx, mount, &name, found.revision, &found.value.role_id, &role)
 }
 
 fn change(

@@ -10,13 +10,13 @@ use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields, paging, restore};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::{Invalid, Request, Response, lenient};
+use conclave_schema::{Invalid, Payload, Request, Response, lenient};
 use ipnet::IpNet;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::role::{self, Role, cidr_blocks};
-use super::secret_id::{self, SecretId, SecretIdEntry};
+use super::secret_id::{self, SecretId, SecretIdEntry, SecretIdResponse};
 use super::service_secret;
 use crate::named;
 use crate::setting::required;
@@ -28,6 +28,9 @@ const METADATA_ENTRIES_MAX: usize = 64;
 const METADATA_BYTES_MAX: usize = 16 * 1024;
 /// The error for an accessor that the role has no secret ID for.
 const NO_ACCESSOR: &str = "failed to find accessor entry for secret_id_accessor";
+/// The warning for `tidy/secret-id`. OpenBao scans all secret IDs on that request, but here each one is
+/// deleted when it expires.
+const TIDY_WARNING: &str = "Secret IDs are deleted when they expire: there is nothing to tidy.";
 
 #[derive(Request)]
 #[api(ignored = "secret_id")]
@@ -81,45 +84,66 @@ struct UnknownAccessor {
 }
 
 /// Creates a random secret ID.
-pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, NewSecretIdRequest>,
+) -> Result<Plan<NewSecretId>, Error> {
     let name = &named::in_path(request)?;
     let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
     let secret_id = Zeroizing::new(new_uuid(ctx));
-    make(ctx, mount, name, &role, &secret_id, request)
+    make(ctx, mount, name, &role, &secret_id, request, payload)
 }
 
 /// Stores a secret ID that the operator has chosen.
-pub fn register(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn register(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, (SecretIdRequest, NewSecretIdRequest)>,
+) -> Result<Plan<NewSecretId>, Error> {
     let name = &named::in_path(request)?;
     let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    let secret_id = secret_id_in(request)?;
+    let (chosen, limits) = payload.split();
+    let secret_id = secret_id_in(request, chosen)?;
     if secret_id.len() > SECRET_ID_BYTES_MAX {
         return Err(Error::invalid(format!("a secret_id has at most {SECRET_ID_BYTES_MAX} bytes")));
     }
     if secret_id::find(ctx, mount, &role.value, &secret_id)?.is_some() {
         return Err(Error::invalid("failed to store secret_id: SecretID is already registered"));
     }
-    make(ctx, mount, name, &role, &secret_id, request)
+    make(ctx, mount, name, &role, &secret_id, request, limits)
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
     let name = &named::in_path(request)?;
     let role = existing_role(ctx, mount, name)?;
     let accessors = secret_id::accessors(ctx, mount, &role.value)?;
-    Ok(Reply::legacy(&Keys { keys: paging::page(accessors, request.query)? }).into())
+    Ok(Reply::of(&Keys { keys: paging::page(accessors, request.query)? }))
 }
 
-pub fn look_up(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn look_up(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SecretIdRequest>,
+) -> Result<Reply<SecretIdResponse>, Error> {
     let name = &named::in_path(request)?;
-    let secret_id = secret_id_in(request)?;
+    let secret_id = secret_id_in(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
     let found = secret_id::find(ctx, mount, &role.value, &secret_id)?;
-    Ok(found.map_or_else(Reply::no_content, |found| shown(&found)).into())
+    Ok(found.map_or_else(Reply::no_content, |found| Reply::of(&found.stored.value.show())))
 }
 
-pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn destroy_by_id(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SecretIdRequest>,
+) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
-    let secret_id = secret_id_in(request)?;
+    let secret_id = secret_id_in(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
 
     // The secret ID may be stored under two hashes. If a restore removed it, undoing that restore must not
@@ -139,29 +163,38 @@ pub fn destroy_by_id(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
     Ok(plan)
 }
 
-pub fn look_up_accessor(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn look_up_accessor(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AccessorRequest>,
+) -> Result<Reply<SecretIdResponse>, Error> {
     let name = &named::in_path(request)?;
-    let accessor = accessor_in(request)?;
+    let accessor = accessor_in(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
-    Ok(match secret_id::by_accessor(ctx, mount, &role.value, &accessor)? {
-        Some(found) => shown(&found).into(),
-        None => {
-            Reply { status: 404, ..Reply::legacy(&UnknownAccessor { error: NO_ACCESSOR.to_owned() }) }.into()
-        }
-    })
+    let Some(found) = secret_id::by_accessor(ctx, mount, &role.value, &accessor)? else {
+        let unknown = Reply::of(&UnknownAccessor { error: NO_ACCESSOR.to_owned() });
+        return Ok(Reply { data: unknown.data, ..Reply::empty(404) });
+    };
+    Ok(Reply::of(&found.stored.value.show()))
 }
 
 pub fn destroy_by_accessor(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
+    payload: Payload<'_, AccessorRequest>,
 ) -> Result<Plan, Error> {
     let name = &named::in_path(request)?;
-    let accessor = accessor_in(request)?;
+    let accessor = accessor_in(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
     let found = secret_id::by_accessor(ctx, mount, &role.value, &accessor)?;
     let found = found.ok_or_else(|| Error::invalid(NO_ACCESSOR))?;
     Ok(Plan { txn: destroy(ctx, mount, &role.value, &found), reply: destroyed(mount, name) })
+}
+
+pub fn tidy(_: &mut Context<'_>, _: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
+    Ok(Reply { warnings: vec![TIDY_WARNING.to_owned()], ..Reply::empty(202) })
 }
 
 /// Returns the reply to destroying a secret ID, with a warning that its tokens stay valid. The warning does
@@ -183,21 +216,20 @@ fn existing_role(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<
 
 /// Returns the secret ID from the body, or else from the query, because many clients send no body with a
 /// DELETE.
-fn secret_id_in(request: &Request<'_>) -> Result<Zeroizing<String>, Error> {
-    let in_body = SecretIdRequest::parse(request.body)?.secret_id;
+fn secret_id_in(
+    request: &Request<'_>,
+    payload: Payload<'_, SecretIdRequest>,
+) -> Result<Zeroizing<String>, Error> {
+    let in_body = payload.parse()?.secret_id;
     let in_query = SecretIdQuery::parse(&request.query.first_fields())?.secret_id;
     required(in_body.or(Some(in_query)), "secret_id")
 }
 
 /// Returns the accessor from the body, or else from the query, as [`secret_id_in`] does for the secret ID.
-fn accessor_in(request: &Request<'_>) -> Result<String, Error> {
-    let in_body = AccessorRequest::parse(request.body)?.secret_id_accessor;
+fn accessor_in(request: &Request<'_>, payload: Payload<'_, AccessorRequest>) -> Result<String, Error> {
+    let in_body = payload.parse()?.secret_id_accessor;
     let in_query = AccessorQuery::parse(&request.query.first_fields())?.secret_id_accessor;
     required(in_body.or(in_query), "secret_id_accessor")
-}
-
-fn shown(found: &SecretIdEntry) -> Reply {
-    Reply::legacy(&found.stored.value.show())
 }
 
 fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: &SecretIdEntry) -> Txn {
@@ -214,15 +246,15 @@ fn make(
     role: &Stored<Role>,
     secret_id: &str,
     request: &Request<'_>,
-) -> Result<Plan, Error> {
-    let body = request.body;
+    payload: Payload<'_, NewSecretIdRequest>,
+) -> Result<Plan<NewSecretId>, Error> {
     let Stored { revision, value: role, .. } = role;
     if !role.bind_secret_id {
         return Err(Error::invalid("bind_secret_id is not set on the role"));
     }
 
     // The request can narrow the role's limits, but not widen them.
-    let given = NewSecretIdRequest::parse(body)?;
+    let given = payload.parse()?;
     let uses = num_uses(role, given.num_uses)?;
     let ttl_s = ttl_s(role, mount, given.ttl)?;
     let cidr_list = cidr_blocks(&given.cidr_list, "cidr_list")?;
@@ -258,8 +290,8 @@ fn make(
         secret_id_num_uses: uses,
         secret_id_ttl: ttl_s,
     };
-    let warnings = fields::body_warnings(body, &[NewSecretIdRequest::FIELDS]);
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&made) } })
+    let warnings = fields::body_warnings(payload.json(), &[NewSecretIdRequest::FIELDS]);
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&made) } })
 }
 
 /// Returns the number of uses of a new secret ID. The role's number is the default and the limit; 0 means

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, stored};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, stored};
+use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 /// Version of the record's format. Every field that was added later has a default.
 const VERSION: u32 = 1;
@@ -19,7 +18,7 @@ const RESET: &str = "default";
 const EC2_ALIAS: &str = "role_id";
 
 /// The property of a login that becomes the alias of its entity.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "snake_case")]
 pub enum IamAlias {
     /// All logins with a role have the same alias.
@@ -33,28 +32,10 @@ pub enum IamAlias {
     FullArn,
 }
 
-impl IamAlias {
-    const ALL: [(&str, Self); 4] = [
-        ("role_id", Self::RoleId),
-        ("unique_id", Self::UniqueId),
-        ("canonical_arn", Self::CanonicalArn),
-        ("full_arn", Self::FullArn),
-    ];
-
-    fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, alias)| alias)
-    }
-
-    fn name(self) -> &'static str {
-        Self::ALL.into_iter().find(|(_, alias)| *alias == self).map_or("", |(name, _)| name)
-    }
-}
-
 #[derive(Request)]
 pub struct IdentityRequest {
     /// What names the alias. Default: `role_id`.
-    #[api(choice = "role_id unique_id canonical_arn full_arn")]
-    iam_alias: Option<String>,
+    iam_alias: Option<OneOf<IamAlias>>,
     /// Metadata of tokens: `default` (`account_id`, `auth_type`), or a choice of these, `canonical_arn`, `client_arn` and `client_user_id`.
     iam_metadata: Option<Vec<String>>,
     #[api(hidden)]
@@ -67,7 +48,7 @@ pub struct IdentityRequest {
 pub struct IdentityResponse {
     ec2_alias: String,
     ec2_metadata: Vec<String>,
-    iam_alias: String,
+    iam_alias: OneOf<IamAlias>,
     iam_metadata: Vec<String>,
 }
 
@@ -135,9 +116,9 @@ pub const OBJECT: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<IdentityResponse>, Error> {
     let config = load(ctx, mount)?.map(|found| found.value).unwrap_or_default();
-    Ok(Reply::legacy(&show(&config)).into())
+    Ok(Reply::of(&show(&config)))
 }
 
 fn show(config: &IdentityConfig) -> IdentityResponse {
@@ -145,16 +126,21 @@ fn show(config: &IdentityConfig) -> IdentityResponse {
     IdentityResponse {
         ec2_alias: EC2_ALIAS.to_owned(),
         ec2_metadata: ec2_metadata.iter().copied().map(str::to_owned).collect(),
-        iam_alias: config.iam_alias.name().to_owned(),
+        iam_alias: config.iam_alias.into(),
         iam_metadata: config.metadata_names().into_iter().map(str::to_owned).collect(),
     }
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, IdentityRequest>,
+) -> Result<Plan, Error> {
     let found = load(ctx, mount)?;
     let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut config = found.map(|found| found.value).unwrap_or_default();
-    let given = IdentityRequest::parse(body)?;
+    let given = payload.parse()?;
 
     if given.ec2_alias.is_some_and(|alias| alias != EC2_ALIAS) {
         return Err(Error::invalid("ec2_alias is not supported: logins of the type ec2 are not supported"));
@@ -172,9 +158,8 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     }
 
     if let Some(alias) = given.iam_alias {
-        config.iam_alias = IamAlias::named(&alias).ok_or_else(|| {
-            let names = IamAlias::ALL.map(|(name, _)| name).join(" ");
-            Error::invalid(format!("iam_alias not in set of allowed values: [{names}]"))
+        config.iam_alias = alias.known().ok_or_else(|| {
+            Error::invalid(format!("iam_alias not in set of allowed values: [{}]", IamAlias::NAMES))
         })?;
     }
     if let Some(mut names) = given.iam_metadata {

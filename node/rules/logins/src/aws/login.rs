@@ -7,7 +7,8 @@ use conclave_access::token::{LoginOrigin, Method};
 use conclave_api::auth::{AwsLogin, AwsSignedRequest};
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::body_warnings;
-use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_schema::{Choice, Payload};
 use serde_json::{Map, Value};
 
 use super::arn::Principal;
@@ -15,15 +16,25 @@ use super::bound::Holder;
 use super::client::{self, ClientConfig};
 use super::iam::Entry;
 use super::identity_config::{self, IamAlias};
-use super::role::{self, IAM};
+use super::role::{self, AuthType};
 use super::signed::Signed;
 use super::sts::CallerIdentity;
 use crate::named;
+use crate::outcome::LoginOutcome;
 
 /// Fields of logins of the type `ec2`.
 const EC2: [&str; 5] = ["pkcs7", "identity", "signature", "nonce", "ec2_login"];
 /// The metadata key for the ID of the token's role.
 pub const ROLE_ID: &str = "role_id";
+
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AwsLogin>,
+) -> Result<PlanOutcome, Error> {
+    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+}
 
 /// Plans the login. The first decision asks for STS's response.
 ///
@@ -31,12 +42,17 @@ pub const ROLE_ID: &str = "role_id";
 /// [`Error::Invalid`]: the signed request is not `GetCallerIdentity`, STS refuses it, or the role does not
 /// allow the principal. [`Error::Upstream`]: STS fails. [`Error::Denied`]: the client's address is not
 /// allowed.
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
-    check_type(request.body)?;
-    let VerifiedCaller { caller, principal, config, config_revision } = proven(ctx, mount, request)?;
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AwsLogin>,
+) -> Result<AcceptedLogin, Halt> {
+    check_type(payload.json())?;
+    let VerifiedCaller { caller, principal, config, config_revision } = proven(ctx, mount, request, payload)?;
 
     let unknown = || Error::invalid("entry for the role not found");
-    let name = AwsLogin::parse(request.body)?.role.filter(|name| !name.is_empty());
+    let name = payload.parse()?.role.filter(|name| !name.is_empty());
     let name = method::subject(name.as_deref().unwrap_or(&principal.name)).map_err(|_| unknown())?;
     let found = named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or_else(unknown)?;
     let role = &found.value;
@@ -65,7 +81,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     };
     let alias_meta = identity.metadata([
         ("account_id", principal.account.as_str()),
-        ("auth_type", IAM),
+        ("auth_type", AuthType::Iam.name()),
         ("canonical_arn", &holder.canonical),
         ("client_arn", &caller.arn),
         ("client_user_id", &caller.unique_id),
@@ -94,7 +110,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[AwsLogin::FIELDS]),
+        warnings: body_warnings(payload.json(), &[AwsLogin::FIELDS]),
     };
 
     let mut plan = plan_login(ctx, mount, accepted)?;
@@ -113,14 +129,19 @@ struct VerifiedCaller {
 }
 
 /// Checks the signed request, and asks STS which principal has signed it.
-fn proven(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<VerifiedCaller, Halt> {
+fn proven(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AwsLogin>,
+) -> Result<VerifiedCaller, Halt> {
     let config = client::load(ctx, mount)?;
     let (config_revision, config) =
         config.map_or_else(Default::default, |found| (found.revision, found.value));
 
     // The request is built again at each decision, because the settings may have changed meanwhile. Only a
     // response to the request under the current settings counts.
-    let external = config.external(Signed::read(request.body, &config)?)?;
+    let external = config.external(Signed::read(payload.json(), &config)?)?;
     let caller = CallerIdentity::read(request.responses().outcome(external)?)?;
 
     let principal =
@@ -133,7 +154,7 @@ fn proven(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Ver
 /// Returns the role for a login that names none: the role with the principal's name. Returns `None` until STS
 /// has identified the principal.
 pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
-    proven(ctx, mount, request).ok().map(|proven| proven.principal.name)
+    proven(ctx, mount, request, Payload::new(request.body)).ok().map(|proven| proven.principal.name)
 }
 
 /// Checks that the body is a login with a signed request, and not one of the type `ec2`.

@@ -27,26 +27,19 @@ mod tests;
 mod xml;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::old_names::{OldPeriod, OldTtls};
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::AwsLogin;
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_kernel::{Context, Error, Mount, Request};
 use serde_json::{Map, Value};
 
 use self::bound::Holder;
-use self::client::{ClientRequest, ClientResponse};
-use self::identity_config::{IdentityRequest, IdentityResponse};
-use self::role::RoleRequest;
 pub use self::role::{Role, import as import_role};
-use crate::outcome::LoginOutcome;
 use crate::{named, objects, rows};
 
 pub struct Aws;
@@ -54,48 +47,26 @@ pub struct Aws;
 const CLIENT_PATH: &str = "config/client";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(
-        "login",
-        "Log in with a signed request to AWS STS.",
-        &[with_effects(Write, |ctx, mount, request| {
-            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
-        })],
-    )
-    .unchecked_fields(&[AwsLogin::FIELDS])
-    .open(),
+    Endpoint::new("login", "Log in with a signed request to AWS STS.", &[with_payload(Write, &login::login)])
+        .allow_unknown_fields()
+        .open(),
     Endpoint::new(
         CLIENT_PATH,
         "Read, change or delete the settings for requests to AWS.",
-        &[
-            legacy_on(Read, |ctx, mount, _| client::read(ctx, mount)).returns::<ClientResponse>(),
-            legacy_on(Write, |ctx, mount, request| client::write(ctx, mount, request.body)),
-            legacy_on(Delete, |ctx, mount, _| client::delete(ctx, mount)),
-        ],
-    )
-    .fields(&[ClientRequest::FIELDS]),
+        &[on(Read, &client::read), with_payload(Write, &client::write), on(Delete, &client::delete)],
+    ),
     Endpoint::new(
         "config/identity",
         "Read or change which property of a principal identifies its entity.",
-        &[
-            legacy_on(Read, |ctx, mount, _| identity_config::read(ctx, mount)).returns::<IdentityResponse>(),
-            legacy_on(Write, |ctx, mount, request| identity_config::write(ctx, mount, request.body)),
-        ],
-    )
-    .fields(&[IdentityRequest::FIELDS]),
+        &[on(Read, &identity_config::read), with_payload(Write, &identity_config::write)],
+    ),
     rows::list_roles::<Role>("role"),
     rows::list_roles::<Role>("roles"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
-        &[
-            rows::read::<Role>(),
-            with_effects(Write, |ctx, mount, request| {
-                PlanOutcome::of(role::write(ctx, mount, &named::in_path(request)?, request))
-            }),
-            rows::delete::<Role>(),
-        ],
-    )
-    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, OldTtls::FIELDS, OldPeriod::FIELDS]),
+        &[rows::read::<Role>(), with_payload(Write, &role::write), rows::delete::<Role>()],
+    ),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[

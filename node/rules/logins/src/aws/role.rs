@@ -1,13 +1,13 @@
 //! `role/NAME`: which IAM principals can log in, and the settings of their tokens.
 
-use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings};
+use conclave_access::old_names::{OldNames, OldPeriod, OldTtls};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings};
 use conclave_access::token::Method;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request};
-use conclave_schema::{Invalid, Request, Response, lenient};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request};
+use conclave_schema::{Choice, Invalid, OneOf, Payload, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -16,8 +16,6 @@ use super::client::{self, refuse_unless_default};
 use super::iam::Entry;
 use crate::named::{self, Named, Shown};
 
-/// The only supported type of logins: with a signed request.
-pub const IAM: &str = "iam";
 /// Restrictions of Vault's `ec2` type, which would need lookups in EC2.
 const EC2_LISTS: [&str; 8] = [
     "bound_account_id",
@@ -38,6 +36,16 @@ const EC2_OTHERS: [&str; 5] = [
 ];
 const OLD_NAMES: [&str; 4] = ["policies", "period", "ttl", "max_ttl"];
 
+/// The supported types of logins.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum AuthType {
+    /// A login with a signed request.
+    Iam,
+}
+
+/// The body of a write to a role.
+type RoleBody = (RoleRequest, TokenRequest, OldTtls, OldPeriod);
+
 #[derive(Request)]
 #[api(ignored = "role allow_instance_migration bound_account_id bound_ami_id bound_ec2_instance_id \
     bound_iam_instance_profile_arn bound_iam_role_arn bound_region bound_subnet_id \
@@ -46,8 +54,7 @@ pub struct RoleRequest {
     #[api(flatten)]
     bound: BoundRequest,
     /// The type of logins.
-    #[api(choice = "iam")]
-    auth_type: Option<String>,
+    auth_type: Option<OneOf<AuthType>>,
 }
 
 /// What only an import can set.
@@ -86,7 +93,7 @@ pub struct RoleResponse {
     token: TokenSettings,
     #[api(flatten)]
     ec2: Ec2Settings,
-    auth_type: String,
+    auth_type: OneOf<AuthType>,
     bound_iam_principal_arn: Vec<String>,
     bound_iam_principal_id: Vec<String>,
     resolve_aws_unique_ids: bool,
@@ -121,7 +128,7 @@ impl Shown for Role {
         RoleResponse {
             token: self.old_names.show(&self.params),
             ec2: Ec2Settings::default(),
-            auth_type: IAM.to_owned(),
+            auth_type: AuthType::Iam.into(),
             bound_iam_principal_arn: self.bound.arns.clone(),
             bound_iam_principal_id: self.bound.ids.clone(),
             resolve_aws_unique_ids: self.bound.resolves,
@@ -131,11 +138,26 @@ impl Shown for Role {
 }
 
 /// Creates or updates a role.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request<'_>) -> Result<Plan, Halt> {
-    let body = request.body;
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleBody>,
+) -> Result<PlanOutcome, Error> {
+    PlanOutcome::of(plan_write(ctx, mount, request, payload))
+}
+
+fn plan_write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleBody>,
+) -> Result<Plan, Halt> {
+    let name = &named::in_path(request)?;
     let found = named::load::<Role>(ctx, mount.uuid(), name)?;
-    let given = RoleRequest::parse(body)?;
-    refuse_ec2(&given, body)?;
+    let (role_fields, ..) = payload.split();
+    let given = role_fields.parse()?;
+    refuse_ec2(&given, payload.json())?;
 
     let is_new = found.is_none();
     let revision = found.as_ref().map_or(0, |found| found.revision);
@@ -158,7 +180,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
     role.bound.apply(given.bound, is_new, |principal| {
         Entry::look_up(principal, &config, request.responses(), now_ms)
     })?;
-    role.old_names.apply(&mut role.params, body, &OLD_NAMES)?;
+    role.old_names.apply(&mut role.params, payload.json(), &OLD_NAMES)?;
 
     let warnings = role.params.warnings(mount);
     let mut txn = named::put(ctx, mount, name, revision, &role)?;
@@ -168,7 +190,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, name: &str, request: &Request
 
 /// Refuses the settings of the login type `ec2`, unless they have their default values.
 fn refuse_ec2(given: &RoleRequest, body: &Map<String, Value>) -> Result<(), Error> {
-    if given.auth_type.as_ref().is_some_and(|kind| kind != IAM) {
+    if given.auth_type.as_ref().is_some_and(|kind| *kind != AuthType::Iam) {
         return Err(Error::invalid("auth_type must be \"iam\": other types are not supported"));
     }
     refuse_unless_default(body, &EC2_LISTS, "it restricts logins of the type ec2")?;

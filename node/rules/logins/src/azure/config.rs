@@ -2,11 +2,10 @@
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_keys::jose::document::WELL_KNOWN;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::named::{self, Named};
 use crate::platform::{self, CONFIG, TEXT_BYTES_MAX};
@@ -90,9 +89,9 @@ pub const OBJECT: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<ConfigResponse>, Error> {
     let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::legacy(&show(&config)).into())
+    Ok(Reply::of(&show(&config)))
 }
 
 fn show(config: &Config) -> ConfigResponse {
@@ -105,9 +104,14 @@ fn show(config: &Config) -> ConfigResponse {
     }
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, ConfigRequest>,
+) -> Result<Plan, Error> {
     let (mut config, revision) = named::load_or(ctx, mount.uuid(), CONFIG, Config::default)?;
-    let given = ConfigRequest::parse(body)?;
+    let given = payload.parse()?;
 
     config.version = Config::VERSION;
     for (text, setting) in [
@@ -136,5 +140,9 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     }
 
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
-    Ok(Plan { txn, reply: named::done(platform::unused_credentials(body, &["client_secret"])) })
+    Ok(Plan { txn, reply: named::done(platform::unused_credentials(payload.json(), &["client_secret"])) })
+}
+
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
+    named::delete::<Config>(ctx, mount, CONFIG)
 }

@@ -5,17 +5,34 @@ use conclave_access::token::{LoginOrigin, Method};
 use conclave_api::auth::AzureLogin;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::body_warnings;
-use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_schema::Payload;
 use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::config::Config;
 use super::role::Role;
 use crate::named;
+use crate::outcome::LoginOutcome;
 use crate::platform::{self, Attempt, CONFIG, Claims};
 
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
-    let AzureLogin { role, jwt } = AzureLogin::parse(request.body)?;
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AzureLogin>,
+) -> Result<PlanOutcome, Error> {
+    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+}
+
+/// Verifies the token, checks that the role allows its caller, and plans the login.
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AzureLogin>,
+) -> Result<AcceptedLogin, Halt> {
+    let AzureLogin { role, jwt } = payload.parse()?;
     let Attempt { role_name, role, token } =
         Attempt::<Role>::of(ctx, mount, request, role, jwt, |role| &role.params)?;
     let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?;
@@ -50,7 +67,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[AzureLogin::FIELDS]),
+        warnings: body_warnings(payload.json(), &[AzureLogin::FIELDS]),
     };
 
     let mut plan = plan_login(ctx, mount, accepted)?;

@@ -9,12 +9,9 @@ mod role;
 pub mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::old_names::AllOldFields;
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::AzureLogin;
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -22,9 +19,8 @@ use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request};
 
-use self::config::{Config, ConfigRequest, ConfigResponse};
-use self::role::{Role, RoleRequest};
-use crate::outcome::LoginOutcome;
+use self::config::Config;
+use self::role::Role;
 use crate::platform::CONFIG;
 use crate::{named, objects, rows};
 
@@ -34,35 +30,21 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "login",
         "Log in with the access token of a managed identity or an application.",
-        &[with_effects(Write, |ctx, mount, request| {
-            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
-        })],
+        &[with_payload(Write, &login::login)],
     )
-    .unchecked_fields(&[AzureLogin::FIELDS])
+    .allow_unknown_fields()
     .open(),
     Endpoint::new(
         "config",
         "Read, change or delete the tenant and the audience of tokens.",
-        &[
-            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
-            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
-            legacy_on(Delete, |ctx, mount, _| named::delete::<Config>(ctx, mount, CONFIG)),
-        ],
-    )
-    .fields(&[ConfigRequest::FIELDS]),
+        &[on(Read, &config::read), with_payload(Write, &config::write), on(Delete, &config::delete)],
+    ),
     rows::list_roles::<Role>("role"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
-        &[
-            rows::read::<Role>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, &named::in_path(request)?, request.body)
-            }),
-            rows::delete::<Role>(),
-        ],
-    )
-    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, AllOldFields::FIELDS]),
+        &[rows::read::<Role>(), with_payload(Write, &role::write), rows::delete::<Role>()],
+    ),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[

@@ -1,12 +1,11 @@
 //! Roles: which identities of the tenant can log in, and the settings of their tokens.
 
-use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings};
+use conclave_access::old_names::{AllOldFields, OldNames};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::caller::{Caller, ResourceId};
 use crate::named::{self, Named, Shown};
@@ -18,6 +17,9 @@ const SUBSCRIPTIONS: &str = "bound_subscription_ids";
 const RESOURCE_GROUPS: &str = "bound_resource_groups";
 const SCALE_SETS: &str = "bound_scale_sets";
 const LOCATIONS: &str = "bound_locations";
+
+/// The body of a write to a role.
+type RoleBody = (RoleRequest, TokenRequest, AllOldFields);
 
 #[derive(Request)]
 #[api(ignored = "name bound_locations")]
@@ -87,15 +89,17 @@ impl Shown for Role {
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, Role::default)?;
-    let given = RoleRequest::parse(body)?;
+    let (role_fields, ..) = payload.split();
+    let given = role_fields.parse()?;
 
     role.version = Role::VERSION;
-    role.old_names.apply(&mut role.params, body, &OldNames::ALL)?;
-    platform::refuse_unchecked(body, LOCATIONS, RESOURCE_GROUPS)?;
+    role.old_names.apply(&mut role.params, payload.json(), &OldNames::ALL)?;
+    platform::refuse_unchecked(payload.json(), LOCATIONS, RESOURCE_GROUPS)?;
     platform::update(&mut role.principals, given.bound_service_principal_ids, PRINCIPALS)?;
     platform::update(&mut role.groups, given.bound_group_ids, GROUPS)?;
     platform::update(&mut role.subscriptions, given.bound_subscription_ids, SUBSCRIPTIONS)?;

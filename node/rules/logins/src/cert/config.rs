@@ -6,11 +6,10 @@ use std::ops::RangeInclusive;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::ObjectType;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, format, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, format, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::objects;
 use crate::setting::update;
@@ -110,13 +109,18 @@ impl Settings {
     }
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&load(ctx, mount.uuid())?.show()).into())
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<ConfigResponse>, Error> {
+    Ok(Reply::of(&load(ctx, mount.uuid())?.show()))
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, ConfigRequest>,
+) -> Result<Plan, Error> {
     let mut settings = load(ctx, mount.uuid())?;
-    let given = ConfigRequest::parse(body)?;
+    let given = payload.parse()?;
 
     if let Some(is_enabled) = given.enable_identity_alias_metadata {
         if is_enabled && ctx.view.format() < format::HISTORY {

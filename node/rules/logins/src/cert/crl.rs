@@ -6,12 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_access::token::Method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::{Difference, Outcome};
-use conclave_kernel::{
-    Barrier, Context, Error, Mount, MountTable, Operation, Plan, Query, Reply, Request, paging, stored,
-};
+use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Plan, Reply, Request, paging, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
@@ -118,39 +116,52 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     settings.put(ctx, txn, difference.mount_uuid())
 }
 
-pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
     let names = config::load(ctx, mount.uuid())?.crls;
-    Ok(Reply::legacy(&Keys { keys: paging::page(names, query)? }).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
 }
 
-/// Reads, writes or deletes the CRL in the request's path.
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<CrlResponse>, Error> {
+    let name = &named::in_path(request)?;
+    let crl = find(ctx, mount.uuid(), name)?.ok_or_else(|| no_such_crl(name))?;
+    let serials = crl.serials.split_whitespace().map(|serial| (serial.to_owned(), Map::new())).collect();
+    Ok(Reply::of(&CrlResponse { cdp: None, serials }))
+}
+
+/// Creates or replaces a CRL.
 ///
 /// # Errors
-/// `Error::Invalid`: the CRL to read or delete does not exist, the new CRL is malformed, or the mount has too
-/// many CRLs. `Error::TooLarge`: the new CRL is too large.
-pub fn handle(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let name = named::in_path(request)?;
-    let name = name.as_str();
-    let no_such = || Error::invalid(format!("no such CRL {name}"));
-    match request.operation {
-        Operation::Read => {
-            let crl = find(ctx, mount.uuid(), name)?.ok_or_else(no_such)?;
-            let serials =
-                crl.serials.split_whitespace().map(|serial| (serial.to_owned(), Map::new())).collect();
-            Ok(Reply::legacy(&CrlResponse { cdp: None, serials }).into())
-        }
-        Operation::Write => put(ctx, mount, name, &parse(request.body)?),
-        Operation::Delete => {
-            let mut settings = config::load(ctx, mount.uuid())?;
-            let at = settings.crls.iter().position(|known| known == name).ok_or_else(no_such)?;
-            settings.crls.remove(at);
-            let mut txn = mount.guarded_txn(ctx);
-            settings.put(ctx, &mut txn, mount.uuid())?;
-            txn.delete(key(ctx.barrier, mount.uuid(), name));
-            Ok(Plan { txn, reply: Reply::no_content() })
-        }
-        _ => Err(Error::Unsupported),
-    }
+/// [`Error::Invalid`]: the CRL is malformed, or the mount has too many CRLs. [`Error::TooLarge`]: the CRL is too
+/// large.
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, CrlRequest>,
+) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
+    put(ctx, mount, name, &parse(payload)?)
+}
+
+/// Deletes a CRL. It is an error if there is no such CRL.
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
+    let mut settings = config::load(ctx, mount.uuid())?;
+    let position = settings.crls.iter().position(|known| known == name).ok_or_else(|| no_such_crl(name))?;
+    settings.crls.remove(position);
+
+    let mut txn = mount.guarded_txn(ctx);
+    settings.put(ctx, &mut txn, mount.uuid())?;
+    txn.delete(key(ctx.barrier, mount.uuid(), name));
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+fn no_such_crl(name: &str) -> Error {
+    Error::invalid(format!("no such CRL {name}"))
 }
 
 /// Stores a CRL, and adds its name to the mount's settings.
@@ -188,9 +199,9 @@ pub fn import(
     put(ctx, mount, &name, &Crl { version: VERSION, issuer: String::new(), serials: format!(" {serials} ") })
 }
 
-fn parse(body: &Map<String, Value>) -> Result<Crl, Error> {
-    let Some(text) = CrlRequest::parse(body)?.crl else {
-        if body.contains_key("url") {
+fn parse(payload: Payload<'_, CrlRequest>) -> Result<Crl, Error> {
+    let Some(text) = payload.parse()?.crl else {
+        if payload.json().contains_key("url") {
             return Err(Error::invalid(
                 "fetching a CRL from a URL is not supported: send the CRL itself as 'crl'",
             ));

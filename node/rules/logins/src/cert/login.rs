@@ -9,13 +9,24 @@ use conclave_api::auth::CertLogin;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::body_warnings;
-use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_schema::Payload;
 
 use super::parsed::Certificate;
 use super::role::{self, Role};
 use super::trust::PeerChain;
 use super::{config, trial};
 use crate::named;
+use crate::outcome::LoginOutcome;
+
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, CertLogin>,
+) -> Result<PlanOutcome, Error> {
+    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+}
 
 /// Plans the login.
 ///
@@ -23,10 +34,15 @@ use crate::named;
 /// [`Error::Invalid`]: there is no client certificate, or no role accepts it. [`Error::Denied`]: the client's
 /// address is not allowed. [`Halt::Blocked`]: all other checks have passed, and an OCSP responder must be
 /// asked whether the certificate was revoked.
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, CertLogin>,
+) -> Result<AcceptedLogin, Halt> {
     let settings = config::load(ctx, mount.uuid())?;
     let shown = PeerChain::read(request.certificates, ctx.agreed_ms)?;
-    let name = CertLogin::parse(request.body)?.name.filter(|name| !name.is_empty());
+    let name = payload.parse()?.name.filter(|name| !name.is_empty());
     // With an invalid role name, the login finds no role.
     let name = name.map(|name| method::subject(&name).unwrap_or_default());
     let taken = trial::role(ctx, mount.uuid(), &shown, &settings, name.as_deref(), request.responses())?;
@@ -36,7 +52,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         return Err(Error::invalid("missing name in alias: the certificate has no common name").into());
     }
 
-    let mut warnings = body_warnings(request.body, &[CertLogin::FIELDS]);
+    let mut warnings = body_warnings(payload.json(), &[CertLogin::FIELDS]);
     warnings.extend(taken.warning());
     let meta = metadata(leaf, &role.value);
     let accepted = Accepted {

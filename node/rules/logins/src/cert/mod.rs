@@ -19,12 +19,9 @@ mod trust;
 use bytes::Bytes;
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::old_names::{OldCidrs, OldPeriod, OldTtls};
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::CertLogin;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
@@ -37,12 +34,9 @@ use conclave_proto::log::Precondition;
 use conclave_schema::Encode;
 use serde_json::{Map, Value};
 
-use self::config::{ConfigRequest, ConfigResponse};
 pub use self::crl::{CrlImport, import as import_crl};
-use self::crl::{CrlRequest, CrlResponse};
-use self::role::{Role, RoleRequest};
+use self::role::Role;
 use crate::named::{self, Shown};
-use crate::outcome::LoginOutcome;
 use crate::{objects, rows};
 
 pub struct Cert;
@@ -51,56 +45,28 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "login",
         "Log in with the client's TLS certificate.",
-        &[with_effects(Write, |ctx, mount, request| {
-            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
-        })],
+        &[with_payload(Write, &login::login)],
     )
-    .unchecked_fields(&[CertLogin::FIELDS])
+    .allow_unknown_fields()
     .open(),
     Endpoint::new(
         "config",
         "Read or change the settings for all roles.",
-        &[
-            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
-            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
-        ],
-    )
-    .fields(&[ConfigRequest::FIELDS]),
+        &[on(Read, &config::read), with_payload(Write, &config::write)],
+    ),
     rows::list_roles::<Role>("certs"),
     Endpoint::new(
         "certs/{name}",
         "Create, read, update or delete a role.",
-        &[
-            rows::read::<Role>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, &named::in_path(request)?, request.body)
-            }),
-            rows::delete::<Role>(),
-        ],
-    )
-    .fields(&[
-        RoleRequest::FIELDS,
-        TokenRequest::FIELDS,
-        OldTtls::FIELDS,
-        OldPeriod::FIELDS,
-        OldCidrs::FIELDS,
-    ]),
-    Endpoint::new(
-        "crls",
-        "List certificate revocation lists (CRLs).",
-        &[legacy_on(List, |ctx, mount, request| crl::list(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+        &[rows::read::<Role>(), with_payload(Write, &role::write), rows::delete::<Role>()],
+    ),
+    Endpoint::new("crls", "List certificate revocation lists (CRLs).", &[on(List, &crl::list)])
+        .parameters(&[PAGE]),
     Endpoint::new(
         "crls/{name}",
         "Create, read, replace or delete a CRL.",
-        &[
-            legacy_on(Read, crl::handle).returns::<CrlResponse>(),
-            legacy_on(Write, crl::handle),
-            legacy_on(Delete, crl::handle),
-        ],
-    )
-    .fields(&[CrlRequest::FIELDS]),
+        &[on(Read, &crl::read), with_payload(Write, &crl::write), on(Delete, &crl::delete)],
+    ),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[

@@ -1,12 +1,12 @@
 //! Roles: which certificates can log in, and the settings of their tokens.
 
-use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings, lifetime_s};
+use conclave_access::old_names::{OldCidrs, OldNames, OldPeriod, OldTtls};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings, lifetime_s};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Difference;
-use conclave_kernel::{Context, Error, Mount, Plan};
+use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_proto::log::Txn;
-use conclave_schema::{Deferred, Invalid, Request, Response, lenient};
+use conclave_schema::{Deferred, Invalid, Payload, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -26,6 +26,9 @@ const ENTRY_BYTES_MAX: usize = 1_024;
 const VERSION_WITH_ORGANIZATIONS: u32 = 2;
 /// Deprecated field names.
 const OLD_NAMES: [&str; 5] = ["policies", "ttl", "max_ttl", "period", "bound_cidrs"];
+
+/// The body of a write to a role.
+type RoleBody = (RoleRequest, TokenRequest, OldTtls, OldPeriod, OldCidrs);
 
 #[derive(Request)]
 #[api(ignored = "name ocsp_max_retries")]
@@ -192,9 +195,11 @@ impl Role {
         }
     }
 
-    /// Sets the fields that `body` has, also under their deprecated names.
-    fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        let given = RoleRequest::parse(body)?;
+    /// Sets the fields that the request has, also under their deprecated names.
+    fn apply(&mut self, payload: Payload<'_, RoleBody>) -> Result<(), Error> {
+        let (role_fields, ..) = payload.split();
+        let given = role_fields.parse()?;
+
         self.ocsp.apply(given.ocsp, given.ocsp_this_update_max_age)?;
         update(&mut self.certificate, given.certificate);
         if let Some(display_name) = given.display_name {
@@ -220,9 +225,9 @@ impl Role {
             ));
         }
 
-        self.old_names.apply(&mut self.params, body, &OLD_NAMES)?;
+        self.old_names.apply(&mut self.params, payload.json(), &OLD_NAMES)?;
         // `lease` is an even older name of `ttl`. It may exceed `token_max_ttl`, which limits each token anyway.
-        let is_given = |name: &str| body.get(name).is_some_and(|value| !value.is_null());
+        let is_given = |name: &str| payload.json().get(name).is_some_and(|value| !value.is_null());
         if is_given("lease")
             && !is_given("token_ttl")
             && !is_given("ttl")
@@ -316,11 +321,12 @@ pub fn merge(ctx: &mut Context<'_>, _: &mut Txn, difference: &mut Difference<'_>
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, || Role::new(name))?;
-    role.apply(body)?;
+    role.apply(payload)?;
     if role.display_name.is_empty() {
         name.clone_into(&mut role.display_name);
     }
@@ -342,8 +348,8 @@ mod tests {
     fn earlier_releases_read_a_role_only_while_it_has_no_organizations() {
         let mut role = Role::new("web");
         for (given, version, kept) in [("corp", 2, Some(json!(["corp"]))), ("", 1, None)] {
-            role.apply(json!({ "allowed_organizations": given }).as_object().unwrap()).unwrap();
-            role.apply(&Map::new()).unwrap();
+            role.apply(Payload::new(json!({ "allowed_organizations": given }).as_object().unwrap())).unwrap();
+            role.apply(Payload::new(&Map::new())).unwrap();
             let stored = serde_json::to_value(&role).unwrap();
             assert_eq!((&stored["version"], stored.get("organizations")), (&json!(version), kept.as_ref()));
             let opened: Role = serde_json::from_value(stored).unwrap();

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::named::{self, Named};
 use crate::platform::{self, CONFIG};
@@ -26,17 +25,28 @@ const GCE_METADATA: &[&str] = &[
     "zone",
 ];
 
+/// The property that names the alias of a service account's login.
+#[derive(Clone, Copy, Choice)]
+enum IamAlias {
+    RoleId,
+}
+
+/// The property that names the alias of an instance's login.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum GceAlias {
+    RoleId,
+    InstanceId,
+}
+
 #[derive(Request)]
 #[api(ignored = "credentials")]
 pub struct ConfigRequest {
     /// Under `api`: the URL to use in place of `https://www.googleapis.com`.
     custom_endpoint: BTreeMap<String, String>,
     /// What names the alias of a service account.
-    #[api(choice = "role_id")]
-    iam_alias: Option<String>,
+    iam_alias: OneOf<IamAlias>,
     /// What names the alias of an instance. Default: `role_id`.
-    #[api(choice = "role_id instance_id")]
-    gce_alias: Option<String>,
+    gce_alias: Option<OneOf<GceAlias>>,
     /// Metadata of service accounts' tokens, such as `project_id`. Default: all.
     iam_metadata: Option<Vec<String>>,
     /// Metadata of instances' tokens, such as `zone`. Default: all.
@@ -48,7 +58,7 @@ pub struct ConfigResponse {
     iam_metadata: Vec<String>,
     gce_metadata: Vec<String>,
     #[api(omit_empty)]
-    gce_alias: Option<String>,
+    gce_alias: Option<OneOf<GceAlias>>,
     #[api(omit_empty)]
     custom_endpoint: BTreeMap<String, String>,
 }
@@ -102,34 +112,39 @@ pub const OBJECT: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<ConfigResponse>, Error> {
     let (config, _) = load(ctx, mount)?;
-    Ok(Reply::legacy(&show(&config)).into())
+    Ok(Reply::of(&show(&config)))
 }
 
 fn show(config: &Config) -> ConfigResponse {
     ConfigResponse {
         iam_metadata: config.iam_metadata.clone(),
         gce_metadata: config.gce_metadata.clone(),
-        gce_alias: config.alias_by_instance.then(|| "instance_id".to_owned()),
+        gce_alias: config.alias_by_instance.then(|| GceAlias::InstanceId.into()),
         custom_endpoint: config.endpoints.clone(),
     }
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, ConfigRequest>,
+) -> Result<Plan, Error> {
     let (mut config, revision) = load(ctx, mount)?;
-    let given = ConfigRequest::parse(body)?;
+    let given = payload.parse()?;
 
-    if !matches!(given.iam_alias.as_deref(), None | Some("" | "role_id")) {
+    if given.iam_alias.known_or(IamAlias::RoleId).is_none() {
         return Err(Error::invalid(
             "iam_alias must be role_id: a token of a service account does not prove its unique ID. Give each account a role",
         ));
     }
-    match given.gce_alias.as_deref() {
-        None => {}
-        Some("" | "role_id") => config.alias_by_instance = false,
-        Some("instance_id") => config.alias_by_instance = true,
-        Some(_) => return Err(Error::invalid("gce_alias must be role_id or instance_id")),
+    if let Some(alias) = given.gce_alias {
+        let alias = alias
+            .known_or(GceAlias::RoleId)
+            .ok_or_else(|| Error::invalid("gce_alias must be role_id or instance_id"))?;
+        config.alias_by_instance = alias == GceAlias::InstanceId;
     }
 
     for (service, url) in given.custom_endpoint {
@@ -146,7 +161,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
     choose(&mut config.gce_metadata, given.gce_metadata, "gce_metadata", GCE_METADATA)?;
 
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
-    Ok(Plan { txn, reply: named::done(platform::unused_credentials(body, &["credentials"])) })
+    Ok(Plan { txn, reply: named::done(platform::unused_credentials(payload.json(), &["credentials"])) })
 }
 
 /// Replaces `chosen` with the fields of `all` that the request names. The name `default` selects all of them.

@@ -5,22 +5,39 @@ use conclave_access::token::{LoginOrigin, Method};
 use conclave_api::auth::GcpLogin;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::fields::body_warnings;
-use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use conclave_keys::jose::{Compact, audiences};
+use conclave_schema::Payload;
 use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::config::{self, Config};
 use super::role::{JWT_LIFETIME_S_MAX, Role, RoleType};
 use crate::named;
+use crate::outcome::LoginOutcome;
 use crate::platform::{self, Attempt, CONFIG, Claims};
 
 const GOOGLE: &str = "https://accounts.google.com";
 /// How far the caller's clock may be ahead, in seconds.
 const CLOCK_SKEW_S: u64 = 60;
 
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
-    let GcpLogin { role, jwt } = GcpLogin::parse(request.body)?;
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, GcpLogin>,
+) -> Result<PlanOutcome, Error> {
+    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+}
+
+/// Verifies the token, checks that the role allows its caller, and plans the login.
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, GcpLogin>,
+) -> Result<AcceptedLogin, Halt> {
+    let GcpLogin { role, jwt } = payload.parse()?;
     let attempt = Attempt::<Role>::of(ctx, mount, request, role, jwt, |role| &role.params)?;
     let (config, config_revision) = config::load(ctx, mount)?;
     let caller = prove(ctx, request, &config, &attempt)?;
@@ -53,7 +70,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[GcpLogin::FIELDS]),
+        warnings: body_warnings(payload.json(), &[GcpLogin::FIELDS]),
     };
 
     let mut plan = plan_login(ctx, mount, accepted)?;

@@ -9,12 +9,9 @@ mod role;
 pub mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::old_names::AllOldFields;
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::GcpLogin;
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
@@ -23,10 +20,7 @@ use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Request, stored};
 use serde_json::{Map, Value, json};
 
-use self::config::{ConfigRequest, ConfigResponse};
 pub use self::role::Role;
-use self::role::{AccountsRequest, RoleRequest};
-use crate::outcome::LoginOutcome;
 use crate::{named, objects, rows};
 
 pub struct Gcp;
@@ -35,43 +29,27 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "login",
         "Log in with a token of a service account or an instance.",
-        &[with_effects(Write, |ctx, mount, request| {
-            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
-        })],
+        &[with_payload(Write, &login::login)],
     )
-    .unchecked_fields(&[GcpLogin::FIELDS])
+    .allow_unknown_fields()
     .open(),
     Endpoint::new(
         "config",
         "Read or change where Google's keys are, and what names an entity's alias.",
-        &[
-            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
-            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
-        ],
-    )
-    .fields(&[ConfigRequest::FIELDS]),
+        &[on(Read, &config::read), with_payload(Write, &config::write)],
+    ),
     rows::list_roles::<Role>("role"),
     rows::list_roles::<Role>("roles"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
-        &[
-            rows::read::<Role>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, &named::in_path(request)?, request.body)
-            }),
-            rows::delete::<Role>(),
-        ],
-    )
-    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, AllOldFields::FIELDS]),
+        &[rows::read::<Role>(), with_payload(Write, &role::write), rows::delete::<Role>()],
+    ),
     Endpoint::new(
         "role/{name}/service-accounts",
         "Add service accounts to a role, or remove them.",
-        &[legacy_on(Write, |ctx, mount, request| {
-            role::edit_accounts(ctx, mount, &named::in_path(request)?, request.body)
-        })],
-    )
-    .fields(&[AccountsRequest::FIELDS]),
+        &[with_payload(Write, &role::edit_accounts)],
+    ),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[

@@ -1,11 +1,11 @@
 //! Roles: which service accounts or instances can log in, and the settings of their tokens.
 
-use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings};
+use conclave_access::old_names::{AllOldFields, OldNames};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -18,19 +18,22 @@ pub const JWT_LIFETIME_S_MAX: u64 = 3_600;
 const JWT_LIFETIME_S_DEFAULT: u64 = 900;
 const ACCOUNTS: &str = "bound_service_accounts";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleType {
     Iam,
     Gce,
 }
 
+/// The body of a write to a role.
+type RoleBody = (RoleRequest, TokenRequest, AllOldFields);
+
 #[derive(Request)]
 #[api(ignored = "name bound_instance_groups bound_instance_group bound_labels")]
 pub struct RoleRequest {
     /// For service accounts, or for instances. A new role needs it, and keeps it.
-    #[api(rename = "type", choice = "iam gce")]
-    role_type: Option<String>,
+    #[api(rename = "type")]
+    role_type: Option<OneOf<RoleType>>,
     /// Service accounts that may log in, or `*`.
     bound_service_accounts: Option<Vec<String>>,
     /// The caller must be in one of these projects.
@@ -76,7 +79,7 @@ pub struct RoleResponse {
     token: TokenSettings,
     role_id: String,
     #[api(rename = "type")]
-    role_type: String,
+    role_type: OneOf<RoleType>,
     add_group_aliases: bool,
     /// In seconds.
     #[api(omit_empty)]
@@ -126,7 +129,7 @@ impl Shown for Role {
         RoleResponse {
             token: self.old_names.show(&self.params),
             role_id: self.role_id.clone(),
-            role_type: if is_iam { "iam" } else { "gce" }.to_owned(),
+            role_type: self.role_type.into(),
             add_group_aliases: false,
             max_jwt_exp: is_iam.then_some(self.jwt_lifetime_s_max),
             allow_gce_inference: is_iam.then_some(self.allow_gce_inference),
@@ -142,15 +145,16 @@ impl Shown for Role {
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
-    let given = RoleRequest::parse(body)?;
-    let role_type = match given.role_type.as_deref() {
+    let name = &named::in_path(request)?;
+    let (role_fields, ..) = payload.split();
+    let given = role_fields.parse()?;
+    let role_type = match given.role_type {
         None => None,
-        Some("iam") => Some(RoleType::Iam),
-        Some("gce") => Some(RoleType::Gce),
-        Some(_) => return Err(Error::invalid("type must be iam or gce")),
+        Some(OneOf::Known(role_type)) => Some(role_type),
+        Some(OneOf::Other(_)) => return Err(Error::invalid("type must be iam or gce")),
     };
 
     let (mut role, revision) = match (named::load::<Role>(ctx, mount.uuid(), name)?, role_type) {
@@ -162,7 +166,7 @@ pub fn write(
         (None, None) => return Err(Error::invalid("role type cannot be empty: it is iam or gce")),
     };
 
-    role.apply(given, body)?;
+    role.apply(given, payload.json())?;
     role.check()?;
     Ok(Plan { txn: named::put(ctx, mount, name, revision, &role)?, reply: role.reply() })
 }
@@ -171,11 +175,12 @@ pub fn write(
 pub fn edit_accounts(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, AccountsRequest>,
 ) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let found = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    let AccountsRequest { add, remove } = AccountsRequest::parse(body)?;
+    let AccountsRequest { add, remove } = payload.parse()?;
     platform::check(&remove, "remove")?;
 
     let mut role = found.value;

@@ -1,18 +1,21 @@
 //! The settings of a mount: the organization whose members may log in.
 
-use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings};
+use conclave_access::old_names::{OldNames, OldTtls};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings};
 use conclave_access::token::Method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::{Context, Error, Mount, Plan, Request};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 
 use super::api::{Account, Api};
 use crate::mapping::Rules;
 use crate::named::{self, Named, Shown};
 use crate::platform::{self, CONFIG, TEXT_BYTES_MAX};
+
+/// The body of a write to the settings.
+type ConfigBody = (ConfigRequest, TokenRequest, OldTtls);
 
 #[derive(Request)]
 pub struct ConfigRequest {
@@ -77,9 +80,29 @@ impl Config {
     }
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<ConfigResponse>, Error> {
+    let found = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.ok_or(Error::NotFound)?;
+    Ok(Reply::of(&found.value.show()))
+}
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ConfigBody>,
+) -> Result<PlanOutcome, Error> {
+    PlanOutcome::of(plan_write(ctx, mount, request, payload))
+}
+
+fn plan_write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ConfigBody>,
+) -> Result<Plan, Halt> {
     let (mut config, revision) = named::load_or(ctx, mount.uuid(), CONFIG, Config::default)?;
-    let given = ConfigRequest::parse(request.body)?;
+    let (config_fields, ..) = payload.split();
+    let given = config_fields.parse()?;
     config.version = Config::VERSION;
 
     let before = (config.organization.to_lowercase(), config.base_url.clone());
@@ -94,7 +117,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     if let Some(url) = given.base_url {
         config.base_url = if url.is_empty() { url } else { platform::endpoint("base_url", &url)? + "/" };
     }
-    config.old_names.apply(&mut config.params, request.body, &["policies", "ttl", "max_ttl"])?;
+    config.old_names.apply(&mut config.params, payload.json(), &["policies", "ttl", "max_ttl"])?;
 
     // Without a given ID, ask GitHub for it, unless the organization and the server are unchanged.
     match given.organization_id.filter(|id| *id != 0) {

@@ -4,13 +4,14 @@ use conclave_access::identity;
 use conclave_access::login::AcceptedLogin;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::fields::body_warnings;
-use conclave_kernel::{Context, Error, Mount, Request};
-use conclave_schema::{Request, lenient};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_schema::{Payload, Request, lenient};
 use zeroize::Zeroizing;
 
 use super::api::{Account, Api, Team};
 use super::config::Config;
 use crate::mapping::{self, Member};
+use crate::outcome::LoginOutcome;
 use crate::platform::TEXT_BYTES_MAX;
 
 const USER_ID: &str = "user_id";
@@ -22,15 +23,30 @@ pub struct GithubLogin {
     token: Option<Zeroizing<String>>,
 }
 
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, GithubLogin>,
+) -> Result<PlanOutcome, Error> {
+    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+}
+
+/// Asks GitHub for the token's user and teams, and plans the login.
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, GithubLogin>,
+) -> Result<AcceptedLogin, Halt> {
     let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
     config.rules().expect_from(request)?;
 
-    let token = GithubLogin::parse(request.body)?.token.unwrap_or_default();
+    let token = payload.parse()?.token.unwrap_or_default();
     let mut member = member(&config, &token, request.responses())?;
     refuse_namesake(ctx, mount, &member)?;
 
-    member.warnings.extend(body_warnings(request.body, &[GithubLogin::FIELDS]));
+    member.warnings.extend(body_warnings(payload.json(), &[GithubLogin::FIELDS]));
     let mut login = config.rules().accept(ctx, mount, request, "login", member, &token)?;
     login.txn.preconditions.push(unchanged);
     Ok(login)

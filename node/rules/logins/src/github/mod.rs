@@ -7,11 +7,9 @@ mod login;
 pub mod tests;
 
 use conclave_access::method::{LoginMethod, RenewalTerms, VisitSubject};
-use conclave_access::old_names::OldTtls;
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
@@ -19,17 +17,15 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::log::Txn;
-use conclave_schema::{Invalid, Request, Response, lenient};
+use conclave_schema::{Invalid, Payload, Request, Response, lenient};
 use serde_json::{Map, Value};
 
-use self::config::{Config, ConfigRequest, ConfigResponse};
-use self::login::GithubLogin;
+use self::config::Config;
 use crate::mapping::{self, Group, MAPPINGS, Mapping, User};
 use crate::named::{self, Shown};
 use crate::objects;
-use crate::outcome::LoginOutcome;
 use crate::platform::CONFIG;
 
 pub struct Github;
@@ -38,62 +34,36 @@ const USERS: &str = "map/users";
 const TEAMS: &str = "map/teams";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(
-        "login",
-        "Log in with a token of GitHub.",
-        &[with_effects(Write, |ctx, mount, request| {
-            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
-        })],
-    )
-    .unchecked_fields(&[GithubLogin::FIELDS])
-    .open(),
+    Endpoint::new("login", "Log in with a token of GitHub.", &[with_payload(Write, &login::login)])
+        .allow_unknown_fields()
+        .open(),
     Endpoint::new(
         CONFIG,
         "Read or change the organization, and the settings of all tokens.",
-        &[
-            legacy_on(Read, |ctx, mount, _| {
-                let found = named::load::<Config>(ctx, mount.uuid(), CONFIG)?.ok_or(Error::NotFound)?;
-                Ok(Reply::legacy(&found.value.show()).into())
-            })
-            .returns::<ConfigResponse>(),
-            with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
-        ],
-    )
-    .fields(&[ConfigRequest::FIELDS, TokenRequest::FIELDS, OldTtls::FIELDS]),
+        &[on(Read, &config::read), with_payload(Write, &config::write)],
+    ),
     Endpoint::new(
         TEAMS,
         "List the teams that have policies.",
-        &[legacy_on(Read, Group::list), legacy_on(List, Group::list)],
+        &[on(Read, &list_by_get::<true>), on(List, &Group::list)],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "map/teams/{name}",
         "Read, replace or delete the policies of a team, by its slug.",
-        &[
-            legacy_on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(request), show))
-                .returns::<MappingResponse>(),
-            legacy_on(Write, write::<true>),
-            legacy_on(Delete, |ctx, mount, request| named::delete::<Group>(ctx, mount, &name(request))),
-        ],
-    )
-    .fields(&[MappingRequest::FIELDS]),
+        &[on(Read, &read::<true>), with_payload(Write, &write::<true>), on(Delete, &delete::<true>)],
+    ),
     Endpoint::new(
         USERS,
         "List the users that have policies.",
-        &[legacy_on(Read, User::list), legacy_on(List, User::list)],
+        &[on(Read, &list_by_get::<false>), on(List, &User::list)],
     )
     .parameters(&[PAGE]),
     Endpoint::new(
         "map/users/{name}",
         "Read, replace or delete the policies of a user.",
-        &[
-            legacy_on(Read, |ctx, mount, request| User::read(ctx, mount, &name(request), show))
-                .returns::<MappingResponse>(),
-            legacy_on(Write, write::<false>),
-            legacy_on(Delete, |ctx, mount, request| named::delete::<User>(ctx, mount, &name(request))),
-        ],
-    )
-    .fields(&[MappingRequest::FIELDS]),
+        &[on(Read, &read::<false>), with_payload(Write, &write::<false>), on(Delete, &delete::<false>)],
+    ),
 ];
 
 #[derive(Request)]
@@ -124,12 +94,38 @@ fn name(request: &Request<'_>) -> String {
     request.param("name").to_lowercase()
 }
 
-fn write<const IS_GROUP: bool>(
+/// Lists the users or teams for a plain GET, for which the API's description declares no response.
+fn list_by_get<const IS_GROUP: bool>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply, Error> {
+    Mapping::<IS_GROUP>::list(ctx, mount, request).map(Reply::erase_type)
+}
+
+fn read<const IS_GROUP: bool>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<MappingResponse>, Error> {
+    Mapping::<IS_GROUP>::read(ctx, mount, &name(request), show)
+}
+
+fn delete<const IS_GROUP: bool>(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let (policies, written) = MappingRequest::parse(request.body)?.value;
+    named::delete::<Mapping<IS_GROUP>>(ctx, mount, &name(request))
+}
+
+fn write<const IS_GROUP: bool>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, MappingRequest>,
+) -> Result<Plan, Error> {
+    let (policies, written) = payload.parse()?.value;
     let mut mapping = Mapping::<IS_GROUP>::new(name(request), &policies)?;
     mapping.written = written;
     mapping.write(ctx, mount)

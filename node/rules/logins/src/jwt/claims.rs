@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use conclave_proto::glob::matches_glob;
+use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// How the values of bound claims are compared.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 pub enum Comparison {
     #[default]

@@ -7,15 +7,18 @@ use conclave_kernel::external_call::{Halt, holds_authorities, is_url};
 use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, format, stored};
+use conclave_kernel::{
+    Barrier, Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, format, stored,
+};
 use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
 use conclave_keys::jose::{Algorithm, Key};
-use conclave_schema::{Invalid, Request, Response, lenient};
+use conclave_schema::{Choice, Invalid, OneOf, Payload, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::provider::{self, Provider};
 use super::provider_config::ProviderConfig;
+use super::role::CallbackMode;
 use crate::named;
 use crate::objects::{self, keep};
 
@@ -28,12 +31,19 @@ pub const PEM_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of any other text, in bytes.
 const TEXT_BYTES_MAX: usize = 4_096;
 
-/// The response mode in which the provider sends the code in a form, and not in the URL.
-pub const FORM_POST: &str = "form_post";
 /// The storage format that introduced `form_post`.
 const FORM_POST_SINCE_FORMAT: u32 = 7;
 /// The storage format that introduced `provider_config` and the device flow.
 const PROVIDERS_SINCE_FORMAT: u32 = 8;
+
+/// How the provider sends the authorization code back.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum ResponseMode {
+    /// In the URL.
+    Query,
+    /// In a form.
+    FormPost,
+}
 
 #[derive(Default, Request)]
 #[api(ignored = "unsupported_critical_cert_extensions")]
@@ -53,8 +63,8 @@ pub struct ConfigRequest {
     /// That client has no secret, as in the device flow of Entra ID.
     oidc_public_client: bool,
     /// How the provider returns the code. Default: `query`.
-    #[api(choice = "query form_post", bytes_max = TEXT_BYTES_MAX)]
-    oidc_response_mode: String,
+    #[api(bytes_max = TEXT_BYTES_MAX)]
+    oidc_response_mode: OneOf<ResponseMode>,
     /// Only `code` is possible.
     #[api(drop_blanks)]
     oidc_response_types: Vec<String>,
@@ -105,7 +115,7 @@ pub struct ConfigResponse {
     oidc_public_client: bool,
     oidc_discovery_ca_pem: String,
     oidc_discovery_url: String,
-    oidc_response_mode: String,
+    oidc_response_mode: OneOf<ResponseMode>,
     oidc_response_types: Vec<String>,
     override_allowed_server_names: Vec<String>,
     provider_config: Map<String, Value>,
@@ -126,7 +136,7 @@ pub struct Config {
     pub client: Option<Client>,
     #[serde(default, skip_serializing_if = "ProviderConfig::is_empty")]
     pub provider: ProviderConfig,
-    response_mode: String,
+    response_mode: OneOf<ResponseMode>,
     response_types: Vec<String>,
     /// Stored only so that reads return it. This server has no namespaces.
     namespace_in_state: bool,
@@ -181,11 +191,13 @@ pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
         .get("provider_config")
         .and_then(lenient::object_of)
         .is_some_and(|config| config.contains_key("provider"))
-        || body.get("callback_mode").is_some_and(|mode| mode == "device")
+        || body.get("callback_mode").is_some_and(|mode| mode == CallbackMode::Device.name())
     {
         return Some(PROVIDERS_SINCE_FORMAT);
     }
-    body.get("oidc_response_mode").is_some_and(|mode| mode == FORM_POST).then_some(FORM_POST_SINCE_FORMAT)
+    body.get("oidc_response_mode")
+        .is_some_and(|mode| mode == ResponseMode::FormPost.name())
+        .then_some(FORM_POST_SINCE_FORMAT)
 }
 
 pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
@@ -251,7 +263,15 @@ pub const OBJECT: ObjectType = ObjectType {
 
 /// Reads the settings without their secrets, and reports whether the provider's discovery document can be
 /// fetched.
-pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<PlanOutcome<ConfigResponse>, Error> {
+    PlanOutcome::of(plan_read(ctx, mount, request))
+}
+
+fn plan_read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan<ConfigResponse>, Halt> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
     let checked = match &config.signer {
         Signer::Discovered { url, ca_pem } => {
@@ -272,15 +292,29 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<P
     };
 
     let shown = ConfigResponse { status: status.to_owned(), ..config.show() };
-    Ok(Reply { warnings, ..Reply::legacy(&shown) }.into())
+    Ok(Reply { warnings, ..Reply::of(&shown) }.into())
 }
 
 /// Replaces the settings. The issuer's documents must be readable now, unless
 /// `skip_jwks_validation` is true.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ConfigRequest>,
+) -> Result<PlanOutcome, Error> {
+    PlanOutcome::of(plan_write(ctx, mount, request, payload))
+}
+
+fn plan_write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ConfigRequest>,
+) -> Result<Plan, Halt> {
     let found = load(ctx, mount)?;
     let mut warnings = Vec::new();
-    let given = ConfigRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let skip = given.skip_jwks_validation;
     let config = Config::of(given, found.as_ref().map(|found| &found.value), &mut warnings)?;
     let ignored_before = found.as_ref().and_then(|found| found.value.ignored_ca());
@@ -350,7 +384,7 @@ impl Config {
     }
 
     pub fn is_form_post(&self) -> bool {
-        self.response_mode == FORM_POST
+        self.response_mode == ResponseMode::FormPost
     }
 
     /// Validates a request, and converts it into settings. Only `namespace_in_state` is kept from `before`.
@@ -365,7 +399,7 @@ impl Config {
         if given.oidc_response_types.iter().any(|kind| kind != "code") {
             return Err(Error::invalid("invalid response_types: only 'code' is supported"));
         }
-        if !matches!(given.oidc_response_mode.as_str(), "" | "query" | FORM_POST) {
+        if given.oidc_response_mode.known_or(ResponseMode::Query).is_none() {
             return Err(Error::invalid("invalid response_mode: it must be query or form_post"));
         }
         let default_role = match given.default_role.as_str() {

@@ -8,15 +8,17 @@ use conclave_api::auth::JwtLogin;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::fields::body_warnings;
-use conclave_kernel::{Context, Error, Mount, Request, Stored};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request, Stored};
 use conclave_keys::jose::document::FetchError;
 use conclave_keys::jose::{Expected, Unverified, Verified, audiences, verify_by};
+use conclave_schema::Payload;
 use serde_json::Value;
 
 use super::config::{self, Config, Signer};
 use super::role::{self, Role, RoleType};
 use super::{identity, provider};
 use crate::named;
+use crate::outcome::LoginOutcome;
 use crate::setting::trimmed;
 
 const MS_PER_S: u64 = 1_000;
@@ -24,19 +26,29 @@ const MS_PER_S: u64 = 1_000;
 const INVALID: &str = "error validating token: ";
 const UNVERIFIED: &str = "error verifying token signature: ";
 
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, JwtLogin>,
+) -> Result<PlanOutcome, Error> {
+    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+}
+
 /// Plans the login.
 ///
 /// # Errors
 /// [`Halt::Blocked`]: the issuer's keys must be fetched first. [`Error::Invalid`],
 /// [`Error::Denied`]: the login is refused.
-pub fn login(
+fn authenticate(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    method: Method,
     request: &Request<'_>,
+    payload: Payload<'_, JwtLogin>,
 ) -> Result<AcceptedLogin, Halt> {
+    let method = Method::of(mount).ok_or(Error::NotFound)?;
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
-    let given = JwtLogin::parse(request.body)?;
+    let given = payload.parse()?;
     let (name, mut role) = role_of(ctx, mount, &config.value, given.role)?;
     if role.value.role_type == RoleType::Oidc {
         return Err(Error::invalid("role with oidc role_type is not allowed").into());
@@ -71,7 +83,7 @@ pub fn login(
     let proof = identity::Proof { claims, access_token, is_from_provider: false };
     let known = identity::known(ctx, &config.value, (&name, &role.value), request, proof, Error::Invalid)?;
 
-    let warnings = body_warnings(request.body, &[JwtLogin::FIELDS]);
+    let warnings = body_warnings(payload.json(), &[JwtLogin::FIELDS]);
     let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), known, warnings)?;
     if !planted::is(Bug::SignerUnguarded) {
         plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);

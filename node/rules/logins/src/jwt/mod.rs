@@ -18,26 +18,21 @@ pub mod service_role;
 mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::old_names::AllOldFields;
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::{JwtLogin, OidcAuthUrl, OidcAuthUrlRequest, OidcPoll};
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{ObjectType, Source};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request};
+use conclave_kernel::{Context, Error, Mount, MountTable, Request};
 
-use self::config::{ConfigRequest, ConfigResponse};
 pub use self::config::{since_format, trust_issuer};
 pub use self::device::is_pending;
-use self::oidc::{Callback, CallbackQuery, PostedCode};
-use self::role::{Role, RoleRequest};
-use crate::outcome::LoginOutcome;
+use self::oidc::CallbackQuery;
+use self::role::Role;
 use crate::{named, objects, rows};
 
 /// The method under one of its two names, `jwt` or `oidc`.
@@ -46,73 +41,43 @@ pub struct Jwt(pub Method);
 const CALLBACK: &str = "oidc/callback";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(
-        "login",
-        "Log in with a JWT of a trusted issuer.",
-        &[with_effects(Write, |ctx, mount, request| {
-            LoginOutcome::of(login::login(ctx, mount, kind(mount)?, request))?.complete(ctx, mount, request)
-        })],
-    )
-    .unchecked_fields(&[JwtLogin::FIELDS])
-    .open(),
+    Endpoint::new("login", "Log in with a JWT of a trusted issuer.", &[with_payload(Write, &login::login)])
+        .allow_unknown_fields()
+        .open(),
     Endpoint::new(
         "oidc/auth_url",
         "Return the URL for a login at the OpenID Connect provider.",
-        &[with_effects(Write, |ctx, mount, request| PlanOutcome::of(oidc::auth_url(ctx, mount, request)))
-            .returns::<OidcAuthUrl>()],
+        &[with_payload(Write, &oidc::auth_url)],
     )
-    .unchecked_fields(&[OidcAuthUrlRequest::FIELDS])
+    .allow_unknown_fields()
     .open(),
     Endpoint::new(
         CALLBACK,
         "Complete a login after the provider has sent the user back.",
-        &[
-            with_effects(Read, |ctx, mount, request| {
-                oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)
-            }),
-            legacy_on(Write, |ctx, mount, request| oidc::posted(ctx, mount, request)).returns::<PostedCode>(),
-        ],
+        &[on(Read, &oidc::callback), with_payload(Write, &oidc::posted)],
     )
-    .unchecked_fields(&[Callback::FIELDS])
+    .allow_unknown_fields()
     .parameters(&[CallbackQuery::FIELDS])
     .open(),
     Endpoint::new(
         oidc::POLL,
         "Complete a login by the device flow, once the user has agreed at the provider.",
-        &[with_effects(Write, |ctx, mount, request| {
-            oidc::callback(ctx, mount, kind(mount)?, request)?.complete(ctx, mount, request)
-        })],
+        &[with_payload(Write, &oidc::poll)],
     )
-    .unchecked_fields(&[OidcPoll::FIELDS])
+    .allow_unknown_fields()
     .open(),
     Endpoint::new(
         "config",
         "Read or change the trusted issuer or OpenID Connect provider.",
-        &[
-            with_effects(Read, |ctx, mount, request| PlanOutcome::of(config::read(ctx, mount, request)))
-                .returns::<ConfigResponse>(),
-            with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
-        ],
-    )
-    .fields(&[ConfigRequest::FIELDS]),
+        &[on(Read, &config::read), with_payload(Write, &config::write)],
+    ),
     rows::list_roles::<Role>("role"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
-        &[
-            rows::read::<Role>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, &named::in_path(request)?, request.body)
-            }),
-            rows::delete::<Role>(),
-        ],
-    )
-    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, AllOldFields::FIELDS]),
+        &[rows::read::<Role>(), with_payload(Write, &role::write), rows::delete::<Role>()],
+    ),
 ];
-
-fn kind(mount: &Mount) -> Result<Method, Error> {
-    Method::of(mount).ok_or(Error::NotFound)
-}
 
 const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::JwtConfig, objects::SETTINGS, Class::Configuration(&config::OBJECT, config::MERGE))

@@ -16,17 +16,17 @@ use conclave_api::auth::readers::exact_text;
 use conclave_api::auth::{OidcAuthUrl, OidcAuthUrlRequest, OidcPoll};
 use conclave_kernel::crypto::{Carried, Kind};
 use conclave_kernel::external_call::{Halt, URL_BYTES_MAX};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, stored};
 use conclave_keys::jose::document::{FetchError, Library};
 use conclave_schema::input::bounded;
-use conclave_schema::{Invalid, Request, Response};
+use conclave_schema::{Choice, Invalid, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use url::Url;
 use zeroize::Zeroizing;
 
-use super::config::{self, Client, Config, Signer};
+use super::config::{self, Client, Config, ResponseMode, Signer};
 use super::login::{expect_from, role_of};
 use super::provider::Provider;
 use super::role::{self, Role};
@@ -161,10 +161,24 @@ struct UsedState {}
 
 /// Returns the URL for the user's login at the provider. If `redirect_uri` is not allowed, the URL
 /// is empty, and the response does not reveal why, since clients need no token.
-pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
+pub fn auth_url(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, OidcAuthUrlRequest>,
+) -> Result<PlanOutcome<OidcAuthUrl>, Error> {
+    PlanOutcome::of(begin_login(ctx, mount, request, payload))
+}
+
+fn begin_login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, OidcAuthUrlRequest>,
+) -> Result<Plan<OidcAuthUrl>, Halt> {
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
     let flow = Flow::of(&config.value)?;
-    let given = OidcAuthUrlRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let (role_name, role) = role_of(ctx, mount, &config.value, given.role)?;
     let client_nonce = bounded(given.client_nonce, "client_nonce", CLIENT_NONCE_BYTES_MAX)?;
     let redirect_uri = bounded(given.redirect_uri, "redirect_uri", URL_BYTES_MAX)?;
@@ -187,7 +201,7 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     if sent.redirect_uri.is_empty() {
         return Err(Error::invalid("missing redirect_uri").into());
     }
-    let nowhere = || -> Plan { Reply::legacy(&OidcAuthUrl::default()).into() };
+    let nowhere = || -> Plan<OidcAuthUrl> { Reply::of(&OidcAuthUrl::default()).into() };
     if !is_allowed(&sent.redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
         return Ok(nowhere());
     }
@@ -209,9 +223,9 @@ pub fn auth_url(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
     let state = sent.seal(ctx);
     complete(&mut url, &flow, &role.value, &state, &sent);
     if config.value.is_form_post() {
-        url.query_pairs_mut().append_pair("response_mode", config::FORM_POST);
+        url.query_pairs_mut().append_pair("response_mode", ResponseMode::FormPost.name());
     }
-    Ok(Reply::legacy(&OidcAuthUrl { auth_url: url.into(), ..OidcAuthUrl::default() }).into())
+    Ok(Reply::of(&OidcAuthUrl { auth_url: url.into(), ..OidcAuthUrl::default() }).into())
 }
 
 /// Starts the device flow: gets a device code from the provider, and returns the page for the user together
@@ -222,7 +236,7 @@ fn begin_at_device(
     role: &Role,
     request: &Request<'_>,
     sent: LoginState,
-) -> Result<Plan, Halt> {
+) -> Result<Plan<OidcAuthUrl>, Halt> {
     if sent.client_nonce.is_empty() {
         return Err(Error::invalid("missing client_nonce").into());
     }
@@ -235,7 +249,7 @@ fn begin_at_device(
 
     let until_ms = ctx.now_ms.saturating_add(lifetime_s * 1_000);
     shown.state = Some(LoginState { device_code, until_ms, redirect_uri: String::new(), ..sent }.seal(ctx));
-    Ok(Reply::legacy(&shown).into())
+    Ok(Reply::of(&shown).into())
 }
 
 /// Adds the parameters of the authorization request, including the PKCE challenge, to the provider's URL.
@@ -278,26 +292,43 @@ fn is_allowed(uri: &str, allowed: &[String]) -> bool {
     without_port(uri).is_some_and(|url| allowed.iter().any(|one| without_port(one).as_ref() == Some(&url)))
 }
 
-/// Completes a login after the provider has redirected the user, or at a poll. An accepted login marks the state
+/// Completes a login in a browser, after the provider has redirected the user.
+pub fn callback(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    redeem_state(ctx, mount, request, Completion::Redirect)?.complete(ctx, mount, request)
+}
+
+/// Completes a login by the device flow, if the user has approved it.
+pub fn poll(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, OidcPoll>,
+) -> Result<PlanOutcome, Error> {
+    redeem_state(ctx, mount, request, Completion::Poll(payload))?.complete(ctx, mount, request)
+}
+
+/// Plans the login that the request's state belongs to. An accepted login marks the state
 /// as used, whether or not a second factor is then proven. A refused one stores nothing, since any
 /// client can cause it.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the state is unknown, expired or used; or the login is refused.
-pub fn callback(
+fn redeem_state(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    method: Method,
     request: &Request<'_>,
+    completion: Completion<'_>,
 ) -> Result<LoginOutcome, Error> {
+    let method = Method::of(mount).ok_or(Error::NotFound)?;
     let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
-    let sent = sent(ctx, mount, request).ok_or_else(|| failed("Expired or missing OAuth state."))?;
+    let sent =
+        sent(ctx, mount, request, completion).ok_or_else(|| failed("Expired or missing OAuth state."))?;
     let key = sent.key(ctx);
     if stored::load::<UsedState>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.is_some() {
         return Err(failed("Expired or missing OAuth state."));
     }
 
-    match finish(ctx, mount, method, request, &config, &sent) {
+    match finish(ctx, mount, method, request, completion, &config, &sent) {
         Ok(mut login) => {
             let spent = &mut login.token.spent;
             spent.require(key.clone(), 0);
@@ -317,13 +348,18 @@ pub fn callback(
 /// # Errors
 /// [`Error::Unsupported`]: the mount has another response mode. [`Error::Invalid`]: the state is unknown or
 /// expired, or the form has an error instead of a code.
-pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn posted(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, Callback>,
+) -> Result<Reply<PostedCode>, Error> {
     let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
     if !config.value.is_form_post() {
         return Err(Error::Unsupported);
     }
 
-    let given = Callback::parse(request.body)?;
+    let given = payload.parse()?;
     let state = bounded(given.state, "state", STATE_BYTES_MAX)?;
     LoginState::open(ctx, mount, &state).ok_or_else(|| failed("Expired or missing OAuth state."))?;
     expect_no_refusal(&given.error)?;
@@ -333,7 +369,7 @@ pub fn posted(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
     }
 
     let warning = "the login is not complete yet: send code and state to this path with GET".to_owned();
-    Ok(Reply { warnings: vec![warning], ..Reply::legacy(&PostedCode { code, state }) }.into())
+    Ok(Reply { warnings: vec![warning], ..Reply::of(&PostedCode { code, state }) })
 }
 
 /// Fails if the provider has sent an error code. The error message repeats the code only if it is a known
@@ -348,30 +384,50 @@ fn expect_no_refusal(error: &str) -> Result<(), Error> {
     Err(failed(known.copied().unwrap_or(unknown)))
 }
 
-/// Parses the parameters of a callback, or the fields of a poll into the same form.
-fn callback_in(request: &Request<'_>) -> Result<CallbackQuery, Invalid> {
-    if !is_poll(request) {
-        return CallbackQuery::parse(&request.query.first_fields());
-    }
-    let OidcPoll { state, client_nonce, error } = OidcPoll::parse(request.body)?;
-    Ok(CallbackQuery { callback: Callback { state, code: String::new(), error }, client_nonce })
+/// The kind of request that completes a login.
+#[derive(Clone, Copy)]
+enum Completion<'a> {
+    /// The provider has redirected the user's browser. The parameters are in the query.
+    Redirect,
+    /// The client polls in the device flow. The parameters are in the body.
+    Poll(Payload<'a, OidcPoll>),
 }
 
-fn is_poll(request: &Request<'_>) -> bool {
-    request.path.trim_end_matches('/') == POLL
+impl Completion<'_> {
+    /// Parses the parameters of a redirect, or the fields of a poll into the same form.
+    fn parse(self, request: &Request<'_>) -> Result<CallbackQuery, Invalid> {
+        match self {
+            Self::Redirect => CallbackQuery::parse(&request.query.first_fields()),
+            Self::Poll(payload) => {
+                let OidcPoll { state, client_nonce, error } = payload.parse()?;
+                Ok(CallbackQuery { callback: Callback { state, code: String::new(), error }, client_nonce })
+            }
+        }
+    }
 }
 
 /// Decrypts the login state in a request. Returns `None` if the state is invalid or expired, or belongs to
 /// the other flow: polls are only for the device flow, and callbacks only for the browser's.
-fn sent(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<LoginState> {
-    let state =
-        Some(callback_in(request).ok()?.callback.state).filter(|state| state.len() <= STATE_BYTES_MAX)?;
-    LoginState::open(ctx, mount, &state).filter(|sent| sent.is_device() == is_poll(request))
+fn sent(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    completion: Completion<'_>,
+) -> Option<LoginState> {
+    let state = completion.parse(request).ok()?.callback.state;
+    if state.len() > STATE_BYTES_MAX {
+        return None;
+    }
+    let is_poll = matches!(completion, Completion::Poll(_));
+    LoginState::open(ctx, mount, &state).filter(|sent| sent.is_device() == is_poll)
 }
 
 /// Returns the name of the role in the request's `state`.
 pub fn role_in_state(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
-    sent(ctx, mount, request).map(|sent| sent.role)
+    let is_poll = request.path.trim_end_matches('/') == POLL;
+    let completion =
+        if is_poll { Completion::Poll(Payload::new(request.body)) } else { Completion::Redirect };
+    sent(ctx, mount, request, completion).map(|sent| sent.role)
 }
 
 /// Checks a callback or poll against its login state, exchanges the code for the user's claims, and plans the
@@ -381,6 +437,7 @@ fn finish(
     mount: &Mount,
     method: Method,
     request: &Request<'_>,
+    completion: Completion<'_>,
     config: &Stored<Config>,
     sent: &LoginState,
 ) -> Result<AcceptedLogin, Halt> {
@@ -391,7 +448,7 @@ fn finish(
         return Err(failed("The role's callback_mode has changed.").into());
     }
 
-    let CallbackQuery { callback, client_nonce } = callback_in(request)?;
+    let CallbackQuery { callback, client_nonce } = completion.parse(request)?;
     expect_no_refusal(&callback.error)?;
     let is_same = sent.client_nonce.as_bytes().ct_eq(client_nonce.as_bytes());
     if !sent.client_nonce.is_empty() && !bool::from(is_same) {

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings, lifetime_s};
+use conclave_access::old_names::{AllOldFields, OldNames};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings, lifetime_s};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::URL_BYTES_MAX;
-use conclave_kernel::{Context, Error, Mount, Plan};
+use conclave_kernel::{Context, Error, Mount, Plan, Request};
 use conclave_keys::jose::{CLOCK_SKEW_S_MAX, LEEWAY_S_MAX, Leeways};
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -34,21 +34,32 @@ const FIXED: [(&str, &[&str]); 3] = [
 ];
 
 /// How the users of a role log in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleType {
-    /// With a token.
-    Jwt,
     /// At the OpenID Connect provider.
     Oidc,
+    /// With a token.
+    Jwt,
 }
+
+/// How a login at the provider returns to the client.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum CallbackMode {
+    /// The provider redirects the user's browser to the client.
+    Client,
+    /// The client polls, in the device flow.
+    Device,
+}
+
+/// The body of a write to a role.
+type RoleBody = (RoleRequest<'static>, TokenRequest, AllOldFields);
 
 #[derive(Request)]
 #[api(ignored = "name oauth2_metadata oidc_disable_confirmation token_policies_template_claims")]
 pub struct RoleRequest<'a> {
     /// Logins in a browser, or with a token. Default, also in updates: `oidc`.
-    #[api(choice = "oidc jwt")]
-    role_type: Option<String>,
+    role_type: Option<OneOf<RoleType>>,
     /// The claim that names the user's alias. A new role needs it.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     user_claim: Option<String>,
@@ -82,8 +93,7 @@ pub struct RoleRequest<'a> {
     #[api(duration)]
     clock_skew_leeway: Option<i64>,
     /// `device`: the device flow. Default, also in updates: `client`.
-    #[api(choice = "client device")]
-    callback_mode: Option<String>,
+    callback_mode: OneOf<CallbackMode>,
     /// Between the polls of the device flow. Default: the provider's.
     #[api(duration)]
     poll_interval: Option<u64>,
@@ -96,8 +106,7 @@ struct ClaimsRequest<'a> {
     /// Claims that tokens must have, each with a value or a list of allowed values.
     bound_claims: Option<Cow<'a, Map<String, Value>>>,
     /// How they are compared. Default, also in updates: `string`.
-    #[api(choice = "string glob")]
-    bound_claims_type: Option<String>,
+    bound_claims_type: Option<OneOf<Comparison>>,
     /// Claims to copy, each with its name in the token's metadata.
     claim_mappings: Option<BTreeMap<String, String>>,
 }
@@ -109,9 +118,9 @@ pub struct RoleResponse {
     allowed_redirect_uris: Option<Vec<String>>,
     bound_audiences: Option<Vec<String>>,
     bound_claims: Option<BTreeMap<String, Value>>,
-    bound_claims_type: String,
+    bound_claims_type: OneOf<Comparison>,
     bound_subject: String,
-    callback_mode: String,
+    callback_mode: OneOf<CallbackMode>,
     claim_mappings: Option<BTreeMap<String, String>>,
     /// In seconds.
     clock_skew_leeway: i64,
@@ -131,7 +140,7 @@ pub struct RoleResponse {
     /// Of a project's service: the events of GitHub Actions whose jobs cannot log in.
     #[api(omit_empty)]
     refused_events: Option<Vec<String>>,
-    role_type: String,
+    role_type: OneOf<RoleType>,
     token_policies_template_claims: bool,
     user_claim: String,
     user_claim_json_pointer: bool,
@@ -187,22 +196,15 @@ impl Shown for Role {
     type Response = RoleResponse;
 
     fn show(&self) -> RoleResponse {
-        let role_type = match self.role_type {
-            RoleType::Jwt => "jwt",
-            RoleType::Oidc => "oidc",
-        };
-        let bound_claims_type = match self.comparison {
-            Comparison::String => "string",
-            Comparison::Glob => "glob",
-        };
+        let callback_mode = if self.is_device { CallbackMode::Device } else { CallbackMode::Client };
         RoleResponse {
             token: self.old_names.show(&self.params),
             allowed_redirect_uris: self.redirect_uris.clone(),
             bound_audiences: self.bound_audiences.clone(),
             bound_claims: self.bound_claims.clone(),
-            bound_claims_type: bound_claims_type.to_owned(),
+            bound_claims_type: self.comparison.into(),
             bound_subject: self.bound_subject.clone(),
-            callback_mode: if self.is_device { "device" } else { "client" }.to_owned(),
+            callback_mode: callback_mode.into(),
             claim_mappings: self.claim_mappings.clone(),
             clock_skew_leeway: self.leeways.clock_skew_s,
             expiration_leeway: self.leeways.expiration_s,
@@ -214,7 +216,7 @@ impl Shown for Role {
             oidc_scopes: self.scopes.clone(),
             poll_interval: self.poll_interval_s,
             refused_events: self.github_actions.as_ref().map(|checks| checks.refused_events.clone()),
-            role_type: role_type.to_owned(),
+            role_type: self.role_type.into(),
             token_policies_template_claims: false,
             user_claim: self.user_claim.clone(),
             user_claim_json_pointer: self.user_claim_is_pointer,
@@ -227,23 +229,24 @@ impl Shown for Role {
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let (role, revision) = named::load_or(ctx, mount.uuid(), name, Role::new)?;
-    update(ctx, mount, name, (revision, role), body)
+    update(ctx, mount, name, (revision, role), payload)
 }
 
-/// Applies `body` to the role `before`, whose record is at `revision`, and plans the write.
+/// Applies a request to the role `before`, whose record is at `revision`, and plans the write.
 pub fn update(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
     (revision, before): (u64, Role),
-    body: &Map<String, Value>,
+    payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
     let mut role = before.clone();
-    role.apply(body)?;
+    role.apply(payload)?;
     role.keep_github_checks(&before);
     role.check()?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
@@ -257,7 +260,7 @@ pub fn update(
 
     let mut reply = named::done(warnings);
     // These warnings are added after `done`, because they must not change the status 204.
-    reply.warnings.extend(reset_warnings(&before, &role, body));
+    reply.warnings.extend(reset_warnings(&before, &role, payload.json()));
     Ok(Plan { txn, reply })
 }
 
@@ -306,16 +309,20 @@ impl Role {
         }
     }
 
-    /// Sets the fields that `body` has. `role_type`, `callback_mode` and `bound_claims_type` are reset to
-    /// their defaults if `body` omits them. The role of a project's service in GitHub Actions keeps
+    /// Sets the fields that the request has. `role_type`, `callback_mode` and `bound_claims_type` are reset to
+    /// their defaults if the request omits them. The role of a project's service in GitHub Actions keeps
     /// `role_type` and `bound_claims_type`, because its project has chosen them.
-    fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        let given = RoleRequest::parse(body)?;
-        self.role_type = match given.role_type.as_deref() {
+    fn apply(&mut self, payload: Payload<'_, RoleBody>) -> Result<(), Error> {
+        let (role_fields, ..) = payload.split();
+        let given: RoleRequest<'_> = role_fields.parse()?;
+        let body = payload.json();
+
+        self.role_type = match given.role_type {
             None if self.github_actions.is_some() => self.role_type,
-            None | Some("" | "oidc") => RoleType::Oidc,
-            Some("jwt") => RoleType::Jwt,
-            Some(_) => return Err(Error::invalid("invalid 'role_type': it must be jwt or oidc")),
+            None => RoleType::Oidc,
+            Some(role_type) => role_type
+                .known_or(RoleType::Oidc)
+                .ok_or_else(|| Error::invalid("invalid 'role_type': it must be jwt or oidc"))?,
         };
         self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
 
@@ -355,10 +362,9 @@ impl Role {
             self.max_age_s = lifetime_s(max_age_s, "max_age")?;
         }
 
-        self.is_device = match given.callback_mode.as_deref() {
-            None | Some("" | "client") => false,
-            Some("device") => true,
-            Some(_) => return Err(Error::invalid("callback_mode can only be client or device")),
+        self.is_device = match given.callback_mode.known_or(CallbackMode::Client) {
+            Some(mode) => mode == CallbackMode::Device,
+            None => return Err(Error::invalid("callback_mode can only be client or device")),
         };
         self.poll_interval_s = given.poll_interval.unwrap_or(self.poll_interval_s);
 
@@ -375,11 +381,13 @@ impl Role {
     }
 
     fn apply_claims(&mut self, given: ClaimsRequest<'_>) -> Result<(), Error> {
-        self.comparison = match given.bound_claims_type.as_deref() {
+        self.comparison = match given.bound_claims_type {
             None if self.github_actions.is_some() => self.comparison,
-            None | Some("string") => Comparison::String,
-            Some("glob") => Comparison::Glob,
-            Some(_) => return Err(Error::invalid("invalid 'bound_claims_type': it must be string or glob")),
+            None => Comparison::String,
+            Some(OneOf::Known(comparison)) => comparison,
+            Some(OneOf::Other(_)) => {
+                return Err(Error::invalid("invalid 'bound_claims_type': it must be string or glob"));
+            }
         };
 
         if let Some(bound) = given.bound_claims {

@@ -5,6 +5,7 @@ use conclave_kernel::object::{Earlier, PutBack};
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan};
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 use serde_json::{Map, Value};
 
 use super::config::{self, Signer};
@@ -22,7 +23,7 @@ pub fn create(
 ) -> Result<Plan, Error> {
     let mut role = Role::new();
     role.github_actions = checks;
-    role::update(ctx, mount, name, (0, role), body)
+    role::update(ctx, mount, name, (0, role), Payload::new(body))
 }
 
 /// Returns a role's bound claims and its GitHub Actions checks, or `None` if there is no such role.

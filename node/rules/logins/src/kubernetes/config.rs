@@ -5,9 +5,11 @@ use conclave_kernel::external_call::{Halt, holds_authorities, is_secret, is_url}
 use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, format, stored};
+use conclave_kernel::{
+    Barrier, Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, format, stored,
+};
 use conclave_keys::jose::Key;
-use conclave_schema::{Request, Response, lenient};
+use conclave_schema::{Payload, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use url::Url;
 use zeroize::Zeroizing;
@@ -145,9 +147,9 @@ pub const OBJECT: ObjectType = ObjectType {
 };
 
 /// Reads the settings, without the reviewer's token.
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<ConfigResponse>, Error> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::legacy(&show(&config)).into())
+    Ok(Reply::of(&show(&config)))
 }
 
 fn show(config: &Config) -> ConfigResponse {
@@ -167,10 +169,24 @@ fn show(config: &Config) -> ConfigResponse {
 }
 
 /// Replaces the settings. Missing ones must be available from the pod that this node runs in.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Halt> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ConfigRequest>,
+) -> Result<PlanOutcome, Error> {
+    PlanOutcome::of(plan_write(ctx, mount, request, payload))
+}
+
+fn plan_write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ConfigRequest>,
+) -> Result<Plan, Halt> {
     let found = load(ctx, mount)?;
     let revision = found.as_ref().map_or(0, |found| found.revision);
-    let mut config = Config::of(ConfigRequest::parse(request.body)?)?;
+    let mut config = Config::of(payload.parse()?)?;
     let ignored_before = found.and_then(|found| found.value.ignored_ca());
     let ca_warning = IgnoredCa::check_request(request.is_import, config.ignored_ca(), ignored_before)?;
 

@@ -9,9 +9,10 @@ use conclave_access::token::{LoginOrigin, Method};
 use conclave_api::auth::KubernetesLogin;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::fields::body_warnings;
-use conclave_kernel::{Context, Error, Mount, Request};
+use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use conclave_keys::jose::{Algorithm, Compact, Expected, Leeways, Verified, verify_by};
 use conclave_proto::glob::matches_glob;
+use conclave_schema::Payload;
 
 use super::access::Access;
 use super::account::Account;
@@ -20,6 +21,7 @@ use super::keys::keys;
 use super::role::{self, AliasSource, Role};
 use super::{annotations, review};
 use crate::named;
+use crate::outcome::LoginOutcome;
 use crate::setting::required;
 
 const MS_PER_S: u64 = 1_000;
@@ -33,13 +35,27 @@ const ALGORITHMS: [Algorithm; 6] = [
     Algorithm::Es512,
 ];
 
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, KubernetesLogin>,
+) -> Result<PlanOutcome, Error> {
+    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+}
+
 /// Plans the login. The cluster is asked only when the role exists and allows the caller's address.
 ///
 /// # Errors
 /// [`Halt::Blocked`]: the cluster must be asked first. [`Error::Invalid`], [`Error::Refused`],
 /// [`Error::Denied`]: the login is refused.
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<AcceptedLogin, Halt> {
-    let given = KubernetesLogin::parse(request.body)?;
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, KubernetesLogin>,
+) -> Result<AcceptedLogin, Halt> {
+    let given = payload.parse()?;
     let named = required(given.role, "role")?;
     let token = required(given.jwt, "jwt")?;
 
@@ -59,7 +75,8 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     }
     let annotations = annotations::read(&config.value, request.responses(), &token, &account)?;
 
-    let mut plan = accept(ctx, mount, request, (&name, &role.value), &account, annotations)?;
+    let warnings = body_warnings(payload.json(), &[KubernetesLogin::FIELDS]);
+    let mut plan = accept(ctx, mount, request, (&name, &role.value), &account, annotations, warnings)?;
     plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
     Ok(plan)
@@ -148,6 +165,7 @@ fn accept(
     role: (&str, &Role),
     account: &Account,
     annotations: BTreeMap<String, String>,
+    warnings: Vec<String>,
 ) -> Result<AcceptedLogin, Error> {
     let (role_name, role) = role;
     let alias = match role.alias_source {
@@ -184,7 +202,7 @@ fn accept(
         bound_cidrs: &[],
         path: request.full_path,
         from: request.from,
-        warnings: body_warnings(request.body, &[KubernetesLogin::FIELDS]),
+        warnings,
     };
     plan_login(ctx, mount, accepted)
 }

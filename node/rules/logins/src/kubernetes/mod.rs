@@ -13,58 +13,36 @@ mod role;
 mod tests;
 
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::old_names::AllOldFields;
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::KubernetesLogin;
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_kernel::{Context, Error, Mount, Request};
 
-use self::config::{ConfigRequest, ConfigResponse};
-use self::role::{Role, RoleRequest};
-use crate::outcome::LoginOutcome;
+use self::role::Role;
 use crate::{named, objects, rows};
 
 pub struct Kubernetes;
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(
-        "login",
-        "Log in with a service account's token.",
-        &[with_effects(Write, |ctx, mount, request| {
-            LoginOutcome::of(login::login(ctx, mount, request))?.complete(ctx, mount, request)
-        })],
-    )
-    .unchecked_fields(&[KubernetesLogin::FIELDS])
-    .open(),
+    Endpoint::new("login", "Log in with a service account's token.", &[with_payload(Write, &login::login)])
+        .allow_unknown_fields()
+        .open(),
     Endpoint::new(
         "config",
         "Read or change how to reach the Kubernetes cluster, and how tokens are verified.",
-        &[
-            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<ConfigResponse>(),
-            with_effects(Write, |ctx, mount, request| PlanOutcome::of(config::write(ctx, mount, request))),
-        ],
-    )
-    .fields(&[ConfigRequest::FIELDS]),
+        &[on(Read, &config::read), with_payload(Write, &config::write)],
+    ),
     rows::list_roles::<Role>("role"),
     Endpoint::new(
         "role/{name}",
         "Create, read, update or delete a role.",
-        &[
-            rows::read::<Role>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, &named::in_path(request)?, request.body)
-            }),
-            rows::delete::<Role>(),
-        ],
-    )
-    .fields(&[RoleRequest::FIELDS, TokenRequest::FIELDS, AllOldFields::FIELDS]),
+        &[rows::read::<Role>(), with_payload(Write, &role::write), rows::delete::<Role>()],
+    ),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[

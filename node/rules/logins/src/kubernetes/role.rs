@@ -1,12 +1,11 @@
 //! Roles: which service accounts can log in, and the settings of their tokens.
 
-use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings};
+use conclave_access::old_names::{AllOldFields, OldNames};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::named::{self, Named, Shown};
 use crate::setting::update;
@@ -23,15 +22,20 @@ const NAMESPACES: &str = "bound_service_account_namespaces";
 const SELECTOR: &str = "bound_service_account_namespace_selector";
 
 /// The property of an account that becomes the alias of its entity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Choice)]
 pub enum AliasSource {
     /// The account's UID: an account that is deleted and created again has another one.
     #[serde(rename = "serviceaccount_uid")]
+    #[api(rename = "serviceaccount_uid")]
     Uid,
     /// The account's namespace and name.
     #[serde(rename = "serviceaccount_name")]
+    #[api(rename = "serviceaccount_name")]
     Name,
 }
+
+/// The body of a write to a role.
+type RoleBody = (RoleRequest, TokenRequest, AllOldFields);
 
 #[derive(Request)]
 #[api(ignored = "name")]
@@ -44,8 +48,7 @@ pub struct RoleRequest {
     #[api(bytes_max = TEXT_BYTES_MAX)]
     audience: Option<String>,
     /// What names the alias. Default: `serviceaccount_uid`.
-    #[api(choice = "serviceaccount_uid serviceaccount_name")]
-    alias_name_source: Option<String>,
+    alias_name_source: OneOf<AliasSource>,
     #[api(hidden, bytes_max = TEXT_BYTES_MAX)]
     bound_service_account_namespace_selector: String,
 }
@@ -54,7 +57,7 @@ pub struct RoleRequest {
 pub struct RoleResponse {
     #[api(flatten)]
     token: TokenSettings,
-    alias_name_source: String,
+    alias_name_source: OneOf<AliasSource>,
     #[api(omit_empty)]
     audience: String,
     bound_service_account_names: Vec<String>,
@@ -89,13 +92,9 @@ impl Shown for Role {
     type Response = RoleResponse;
 
     fn show(&self) -> RoleResponse {
-        let alias_name_source = match self.alias_source {
-            AliasSource::Uid => "serviceaccount_uid",
-            AliasSource::Name => "serviceaccount_name",
-        };
         RoleResponse {
             token: self.old_names.show(&self.params),
-            alias_name_source: alias_name_source.to_owned(),
+            alias_name_source: self.alias_source.into(),
             audience: self.audience.clone(),
             bound_service_account_names: self.names.clone(),
             bound_service_account_namespaces: self.namespaces.clone(),
@@ -108,11 +107,12 @@ impl Shown for Role {
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, Role::new)?;
-    role.apply(body)?;
+    role.apply(payload)?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
 
     if role.params.max_ttl_s <= mount.effective_max_lease_s() {
@@ -136,9 +136,10 @@ impl Role {
         }
     }
 
-    fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
-        let given = RoleRequest::parse(body)?;
-        self.old_names.apply(&mut self.params, body, &OldNames::ALL)?;
+    fn apply(&mut self, payload: Payload<'_, RoleBody>) -> Result<(), Error> {
+        let (role_fields, ..) = payload.split();
+        let given = role_fields.parse()?;
+        self.old_names.apply(&mut self.params, payload.json(), &OldNames::ALL)?;
 
         update(&mut self.names, given.bound_service_account_names);
         if self.names.is_empty() {
@@ -158,16 +159,11 @@ impl Role {
         alone(&self.namespaces)?;
 
         update(&mut self.audience, given.audience);
-        match given.alias_name_source.as_deref() {
-            None | Some("") => {}
-            Some("serviceaccount_uid") => self.alias_source = AliasSource::Uid,
-            Some("serviceaccount_name") => self.alias_source = AliasSource::Name,
-            Some(_) => {
-                return Err(Error::invalid(
-                    "invalid alias_name_source, must be one of: serviceaccount_uid, serviceaccount_name",
-                ));
-            }
-        }
+        self.alias_source = given.alias_name_source.known_or(self.alias_source).ok_or_else(|| {
+            Error::invalid(
+                "invalid alias_name_source, must be one of: serviceaccount_uid, serviceaccount_name",
+            )
+        })?;
         Ok(())
     }
 }

@@ -3,20 +3,20 @@
 use std::net::IpAddr;
 
 use conclave_access::old_names::OldNames;
-use conclave_access::params::{TokenParams, TokenSettings};
+use conclave_access::params::{TokenParams, TokenRequest, TokenSettings};
 use conclave_access::token::Method;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::holds_authorities;
 use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, Plan, Request};
-use conclave_schema::Response;
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_schema::{OneOf, Payload, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use url::Url;
 
-use super::config_request::ConfigRequest;
+use super::config_request::{ConfigRequest, Dereference, TlsVersion};
 use super::filter::{Filter, is_attribute};
 use crate::mapping::Rules;
 use crate::named::{self, Named, Shown};
@@ -26,9 +26,6 @@ use crate::setting::update;
 
 const USER_FILTER: &str = "({{.UserAttr}}={{.Username}})";
 const GROUP_FILTER: &str = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))";
-/// The values of `dereference_aliases`, in the order of their numbers in the LDAP protocol.
-pub const DEREFERENCES: [&str; 4] = ["never", "searching", "finding", "always"];
-const TLS_VERSIONS: [&str; 4] = ["tls10", "tls11", "tls12", "tls13"];
 const URLS_MAX: usize = 16;
 /// Longest setting, in bytes.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
@@ -59,8 +56,8 @@ pub struct Settings {
     pub starttls: bool,
     pub insecure_tls: bool,
     pub certificate: String,
-    pub tls_min_version: String,
-    tls_max_version: String,
+    pub tls_min_version: OneOf<TlsVersion>,
+    tls_max_version: OneOf<TlsVersion>,
     /// In seconds.
     pub connection_timeout: u64,
     /// In seconds.
@@ -81,7 +78,7 @@ pub struct Settings {
     pub anonymous_group_search: bool,
     pub use_token_groups: bool,
     pub use_pre111_group_cn_behavior: bool,
-    pub dereference_aliases: String,
+    pub dereference_aliases: OneOf<Dereference>,
 }
 
 /// The settings that reads never return.
@@ -147,19 +144,29 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<(Config, u64), Error>
     named::load_or(ctx, mount_uuid, CONFIG, Config::new)
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let body = request.body;
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<ConfigResponse>, Error> {
+    let (config, _) = load(ctx, mount.uuid())?;
+    Ok(Reply::of(&config.show()))
+}
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, (ConfigRequest, TokenRequest)>,
+) -> Result<Plan, Error> {
     let (mut config, revision) = load(ctx, mount.uuid())?;
-    if body.values().filter_map(Value::as_str).any(|text| text.len() > TEXT_BYTES_MAX) {
+    if payload.json().values().filter_map(Value::as_str).any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(Error::invalid(format!("a setting has at most {TEXT_BYTES_MAX} bytes")));
     }
 
-    let given = ConfigRequest::parse(body)?;
+    let (config_fields, _) = payload.split();
+    let given = config_fields.parse()?;
     let rotates = given.rotation_period > 0
         || given.rotation_schedule.as_ref().is_some_and(|schedule| !schedule.is_empty());
     let ignored_before = config.ignored_ca();
     config.apply(given);
-    OldNames::default().apply(&mut config.params, body, &["policies"])?;
+    OldNames::default().apply(&mut config.params, payload.json(), &["policies"])?;
     config.settings.complete();
     config.check()?;
     let ca_warning = IgnoredCa::check_request(request.is_import, config.ignored_ca(), ignored_before)?;
@@ -207,18 +214,24 @@ impl Settings {
     fn complete(&mut self) {
         for (setting, default) in [
             (&mut self.url, "ldap://127.0.0.1"),
-            (&mut self.tls_min_version, "tls12"),
-            (&mut self.tls_max_version, "tls12"),
             (&mut self.userattr, "cn"),
             (&mut self.userfilter, USER_FILTER),
             (&mut self.groupattr, "cn"),
             (&mut self.groupfilter, GROUP_FILTER),
-            (&mut self.dereference_aliases, DEREFERENCES[0]),
         ] {
             if setting.is_empty() {
                 default.clone_into(setting);
             }
         }
+        for version in [&mut self.tls_min_version, &mut self.tls_max_version] {
+            if version.is_empty() {
+                *version = TlsVersion::Tls12.into();
+            }
+        }
+        if self.dereference_aliases.is_empty() {
+            self.dereference_aliases = Dereference::Never.into();
+        }
+
         self.url.make_ascii_lowercase();
         self.userattr.make_ascii_lowercase();
     }
@@ -289,11 +302,11 @@ impl Config {
             ),
             (holds_authorities(&settings.certificate), "certificate must be certificates in PEM"),
             (
-                versions.iter().all(|version| TLS_VERSIONS.contains(&version.as_str())),
+                versions.iter().all(|version| version.known().is_some()),
                 "tls_min_version and tls_max_version must be tls10, tls11, tls12 or tls13",
             ),
             (
-                DEREFERENCES.contains(&settings.dereference_aliases.as_str()),
+                settings.dereference_aliases.known().is_some(),
                 "dereference_aliases must be never, searching, finding or always",
             ),
             (

@@ -1,8 +1,25 @@
 //! The request that writes a mount's settings.
 
 use conclave_api::auth::readers::text_if_valid;
-use conclave_schema::{Invalid, Request, lenient};
+use conclave_schema::{Choice, Invalid, OneOf, Request, lenient};
 use serde_json::{Map, Value};
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum TlsVersion {
+    Tls10,
+    Tls11,
+    Tls12,
+    Tls13,
+}
+
+/// When a search follows aliases. The numbers are those of the LDAP protocol (RFC 4511, 4.5.1).
+#[derive(Clone, Copy, Choice)]
+pub enum Dereference {
+    Never = 0,
+    Searching = 1,
+    Finding = 2,
+    Always = 3,
+}
 
 #[derive(Request)]
 #[api(ignored = "password_policy schema disable_automated_rotation rotation_policy rotation_url \
@@ -17,8 +34,7 @@ pub struct ConfigRequest {
     /// Do not verify the directory's certificate.
     pub insecure_tls: Option<bool>,
     /// Nothing older than TLS 1.2 is spoken in any case.
-    #[api(choice = "tls10 tls11 tls12 tls13")]
-    pub tls_min_version: Option<String>,
+    pub tls_min_version: Option<OneOf<TlsVersion>>,
     /// A certificate to show to the directory, in PEM.
     pub client_tls_cert: Option<String>,
     /// Its key, in PEM.
@@ -66,12 +82,11 @@ pub struct ConfigRequest {
     /// Search for groups in pages of this size. Default: no pages.
     pub max_page_size: Option<i64>,
     /// When searches follow aliases.
-    #[api(choice = "never searching finding always")]
-    pub dereference_aliases: Option<String>,
+    pub dereference_aliases: Option<OneOf<Dereference>>,
     #[api(hidden)]
     pub deny_null_bind: Option<bool>,
     #[api(hidden)]
-    pub tls_max_version: Option<String>,
+    pub tls_max_version: Option<OneOf<TlsVersion>>,
     #[api(hidden, duration)]
     pub rotation_period: u64,
     #[api(hidden, with = text_if_valid)]

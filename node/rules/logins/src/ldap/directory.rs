@@ -5,7 +5,8 @@ use conclave_kernel::Error;
 use conclave_kernel::external_call::ldap::{BROKEN_OFF, Entry, Operation, Outcome, Search, Session, element};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt, Task};
 
-use super::config::{Config, DEREFERENCES, Settings};
+use super::config::{Config, Settings};
+use super::config_request::{Dereference, TlsVersion};
 use super::filter::{self, Filter};
 use super::names::{common_name, dn_of_sid};
 use super::user::{self, User};
@@ -225,15 +226,15 @@ impl Directory<'_> {
             "" => String::new(),
             key => [secrets.client_tls_cert.as_str(), key].join("\n"),
         };
-        let dereference = DEREFERENCES.iter().position(|name| *name == settings.dereference_aliases);
+        let dereference = settings.dereference_aliases.known().unwrap_or(Dereference::Never);
         let session = Session {
             start_tls: settings.starttls,
             skips_verification: settings.insecure_tls,
-            needs_tls13: settings.tls_min_version == "tls13",
+            needs_tls13: settings.tls_min_version == TlsVersion::Tls13,
             identity: identity.into(),
             connect_timeout_s: settings.connection_timeout,
             request_timeout_s: settings.request_timeout,
-            dereference: dereference.unwrap_or_default() as u8,
+            dereference: dereference as u8,
             operations,
             tries_password,
         };

@@ -7,6 +7,7 @@ use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::fields::body_warnings;
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 
 use super::config::{Config, Settings};
 use super::directory::Directory;
@@ -19,13 +20,28 @@ use crate::outcome::LoginOutcome;
 /// The error for both a wrong name and a wrong password, so that it does not reveal which names exist.
 const REFUSED: &str = "invalid credentials";
 
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, LdapLogin>,
+) -> Result<PlanOutcome, Error> {
+    let outcome = authenticate(ctx, mount, request, payload).or_else(|halt| LoginOutcome::of(Err(halt)))?;
+    outcome.complete(ctx, mount, request)
+}
+
 /// Plans a login. A wrong name or password is counted towards the lockout.
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<LoginOutcome, Halt> {
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, LdapLogin>,
+) -> Result<LoginOutcome, Halt> {
     let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
     let rules = config.rules();
     rules.expect_from(request)?;
 
-    let password = LdapLogin::parse(request.body)?.password.unwrap_or_default();
+    let password = payload.parse()?.password.unwrap_or_default();
     // A server that is written in C may treat a password that begins with a zero byte as empty.
     if password.is_empty() || password.starts_with('\0') {
         return Err(Error::invalid("missing password").into());
@@ -62,7 +78,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     };
 
     let mut member = member(&alias(ctx, mount.accessor(), &config, &name, &user)?, &typed, &user, groups);
-    member.warnings = body_warnings(request.body, &[LdapLogin::FIELDS]);
+    member.warnings = body_warnings(payload.json(), &[LdapLogin::FIELDS]);
     if member.groups.is_empty() && !config.settings.groupdn.is_empty() {
         member
             .warnings

@@ -11,11 +11,9 @@ pub mod tests;
 mod user;
 
 use conclave_access::method::{LoginMethod, RenewalTerms, VisitSubject};
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::LdapLogin;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
@@ -25,16 +23,13 @@ use conclave_kernel::object::{self, ObjectType};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response, lenient};
+use conclave_schema::{Payload, Request, Response, lenient};
 use serde_json::{Map, Value};
 
-use self::config::{Config, ConfigResponse};
-use self::config_request::ConfigRequest;
+use self::config::Config;
 use crate::mapping::{self, Group, MAPPINGS, Mapping, User};
-use crate::named::{self, Shown};
-use crate::objects;
-use crate::outcome::LoginOutcome;
 use crate::platform::{self, CONFIG};
+use crate::{named, objects};
 
 pub struct Ldap;
 
@@ -45,55 +40,29 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "login/{name}",
         "Log in with a name and a password of the directory.",
-        &[with_effects(Write, |ctx, mount, request| {
-            let outcome = login::login(ctx, mount, request).or_else(|halt| LoginOutcome::of(Err(halt)))?;
-            outcome.complete(ctx, mount, request)
-        })],
+        &[with_payload(Write, &login::login)],
     )
-    .unchecked_fields(&[LdapLogin::FIELDS])
+    .allow_unknown_fields()
     .open(),
     Endpoint::new(
         CONFIG,
         "Read or change the directory, its searches, and the settings of all tokens.",
-        &[
-            legacy_on(Read, |ctx, mount, _| {
-                Ok(Reply::legacy(&config::load(ctx, mount.uuid())?.0.show()).into())
-            })
-            .returns::<ConfigResponse>(),
-            legacy_on(Write, config::write),
-        ],
-    )
-    .fields(&[ConfigRequest::FIELDS, TokenRequest::FIELDS]),
-    Endpoint::new(GROUPS, "List the groups that have policies.", &[legacy_on(List, Group::list)])
+        &[on(Read, &config::read), with_payload(Write, &config::write)],
+    ),
+    Endpoint::new(GROUPS, "List the groups that have policies.", &[on(List, &Group::list)])
         .parameters(&[PAGE]),
     Endpoint::new(
         "groups/{path}",
         "Read, replace or delete the policies of a group.",
-        &[
-            legacy_on(Read, |ctx, mount, request| Group::read(ctx, mount, &name(ctx, mount, request)?, show))
-                .returns::<MappingResponse>(),
-            legacy_on(Write, write::<true>),
-            legacy_on(Delete, |ctx, mount, request| {
-                named::delete::<Group>(ctx, mount, &name(ctx, mount, request)?)
-            }),
-        ],
-    )
-    .fields(&[PoliciesRequest::FIELDS]),
-    Endpoint::new(USERS, "List the users that have policies or groups here.", &[legacy_on(List, User::list)])
+        &[on(Read, &read::<true>), with_payload(Write, &write_group), on(Delete, &delete::<true>)],
+    ),
+    Endpoint::new(USERS, "List the users that have policies or groups here.", &[on(List, &User::list)])
         .parameters(&[PAGE]),
     Endpoint::new(
         "users/{path}",
         "Read, replace or delete the policies and further groups of a user.",
-        &[
-            legacy_on(Read, |ctx, mount, request| User::read(ctx, mount, &name(ctx, mount, request)?, show))
-                .returns::<MappingResponse>(),
-            legacy_on(Write, write::<false>),
-            legacy_on(Delete, |ctx, mount, request| {
-                named::delete::<User>(ctx, mount, &name(ctx, mount, request)?)
-            }),
-        ],
-    )
-    .fields(&[PoliciesRequest::FIELDS, GroupsRequest::FIELDS]),
+        &[on(Read, &read::<false>), with_payload(Write, &write_user), on(Delete, &delete::<false>)],
+    ),
 ];
 
 #[derive(Request)]
@@ -124,22 +93,50 @@ fn name(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Strin
     Ok(config::load(ctx, mount.uuid())?.0.rules().stored_name(request.param("path").trim_end_matches('/')))
 }
 
-fn write<const IS_GROUP: bool>(
+fn read<const IS_GROUP: bool>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<MappingResponse>, Error> {
+    Mapping::<IS_GROUP>::read(ctx, mount, &name(ctx, mount, request)?, show)
+}
+
+fn delete<const IS_GROUP: bool>(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    let policies = PoliciesRequest::parse(request.body)?.policies;
-    let mut mapping = Mapping::<IS_GROUP>::new(name(ctx, mount, request)?, &policies)?;
-    if !IS_GROUP {
-        let (config, _) = config::load(ctx, mount.uuid())?;
-        let groups = GroupsRequest::parse(request.body)?.groups;
-        platform::check(&groups, GROUPS)?;
-        mapping.groups = groups.iter().map(|name| config.rules().stored_name(name)).collect();
-        mapping.groups.sort_unstable();
-        mapping.groups.dedup();
-    }
-    mapping.write(ctx, mount)
+    named::delete::<Mapping<IS_GROUP>>(ctx, mount, &name(ctx, mount, request)?)
+}
+
+fn write_group(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, PoliciesRequest>,
+) -> Result<Plan, Error> {
+    let policies = payload.parse()?.policies;
+    Group::new(name(ctx, mount, request)?, &policies)?.write(ctx, mount)
+}
+
+fn write_user(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, (PoliciesRequest, GroupsRequest)>,
+) -> Result<Plan, Error> {
+    let (policy_fields, group_fields) = payload.split();
+    let policies = policy_fields.parse()?.policies;
+    let mut user = User::new(name(ctx, mount, request)?, &policies)?;
+
+    let (config, _) = config::load(ctx, mount.uuid())?;
+    let groups = group_fields.parse()?.groups;
+    platform::check(&groups, GROUPS)?;
+    user.groups = groups.iter().map(|name| config.rules().stored_name(name)).collect();
+    user.groups.sort_unstable();
+    user.groups.dedup();
+
+    user.write(ctx, mount)
 }
 
 fn show<const IS_GROUP: bool>(mapping: &Mapping<IS_GROUP>) -> MappingResponse {

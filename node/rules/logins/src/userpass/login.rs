@@ -9,6 +9,7 @@ use conclave_api::auth::UserpassLogin;
 use conclave_kernel::fields::body_warnings;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_schema::Payload;
 
 use super::user;
 use crate::lockout::failures;
@@ -16,15 +17,29 @@ use crate::named;
 use crate::outcome::LoginOutcome;
 use crate::setting::required;
 
+pub fn login(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, UserpassLogin>,
+) -> Result<PlanOutcome, Error> {
+    authenticate(ctx, mount, request, payload)?.complete(ctx, mount, request)
+}
+
 /// Plans the login. The first decision asks for the password to be checked; for a locked-out name
 /// no password is hashed.
 ///
 /// # Errors
 /// [`Error::Denied`]: the name is locked out, or the client's address is not allowed.
 /// [`Error::Invalid`]: a field is missing.
-pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<LoginOutcome, Error> {
+fn authenticate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, UserpassLogin>,
+) -> Result<LoginOutcome, Error> {
     let name = method::subject(request.path.strip_prefix("login/").unwrap_or_default())?;
-    let password = required(UserpassLogin::parse(request.body)?.password, "password")?;
+    let password = required(payload.parse()?.password, "password")?;
 
     let counted = failures::load(ctx, mount, &name)?;
     if counted.is_locked {
@@ -67,7 +82,7 @@ pub fn login(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         bound_cidrs: &[],
         path: &path,
         from: request.from,
-        warnings: body_warnings(request.body, &[UserpassLogin::FIELDS]),
+        warnings: body_warnings(payload.json(), &[UserpassLogin::FIELDS]),
     };
 
     let mut plan = plan_login(ctx, mount, accepted)?;

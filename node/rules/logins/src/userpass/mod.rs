@@ -10,19 +10,14 @@ mod user;
 
 use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::old_names::{OldCidrs, OldTtls};
-use conclave_access::params::TokenRequest;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
-use conclave_api::auth::UserpassLogin;
-use conclave_api::identity::EnrolmentRequest;
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::{Endpoint, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::{Context, Error, Mount};
 
-use self::second_factor::{PresentFactors, SecondFactor};
-use self::user::{ChangePasswordRequest, PasswordRequest, User};
+use self::user::User;
 use crate::{named, rows};
 
 pub struct Userpass;
@@ -31,56 +26,36 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "login/{name}",
         "Log in with a username and a password.",
-        &[with_effects(Write, |ctx, mount, request| {
-            login::login(ctx, mount, request)?.complete(ctx, mount, request)
-        })],
+        &[with_payload(Write, &login::login)],
     )
-    .unchecked_fields(&[UserpassLogin::FIELDS])
+    .allow_unknown_fields()
     .open(),
     Endpoint::new(
         "change-password",
         "Change the caller's own password, given the current one.",
-        &[with_effects(Write, user::change_own_password)],
-    )
-    .fields(&[ChangePasswordRequest::FIELDS]),
+        &[with_payload(Write, &user::change_own_password)],
+    ),
     Endpoint::new(
         "second-factor",
         "Get a new TOTP secret, or make one the caller's own second factor.",
-        &[
-            legacy_on(Read, second_factor::offer).returns::<SecondFactor>(),
-            with_effects(Write, second_factor::set),
-        ],
-    )
-    .fields(&[PresentFactors::FIELDS, EnrolmentRequest::FIELDS]),
+        &[on(Read, &second_factor::offer), with_payload(Write, &second_factor::set)],
+    ),
     rows::list::<User>("users", "List users."),
     Endpoint::new(
         "users/{name}",
         "Create, read, update or delete a user.",
-        &[
-            rows::read::<User>(),
-            with_effects(Write, |ctx, mount, request| {
-                user::write(ctx, mount, &named::in_path(request)?, request)
-            }),
-            legacy_on(Delete, |ctx, mount, request| user::delete(ctx, mount, &named::in_path(request)?)),
-        ],
-    )
-    .fields(&[PasswordRequest::FIELDS, TokenRequest::FIELDS, OldTtls::FIELDS, OldCidrs::FIELDS]),
+        &[rows::read::<User>(), with_payload(Write, &user::write), on(Delete, &user::delete)],
+    ),
     Endpoint::new(
         "users/{name}/password",
         "Change a user's password.",
-        &[with_effects(Write, |ctx, mount, request| {
-            user::write_password(ctx, mount, &named::in_path(request)?, request)
-        })],
-    )
-    .fields(&[PasswordRequest::FIELDS]),
+        &[with_payload(Write, &user::write_password)],
+    ),
     Endpoint::new(
         "users/{name}/policies",
         "Change a user's policies.",
-        &[legacy_on(Write, |ctx, mount, request| {
-            user::write_policies(ctx, mount, &named::in_path(request)?, request)
-        })],
-    )
-    .fields(&[user::POLICIES]),
+        &[with_payload(Write, &user::write_policies)],
+    ),
 ];
 
 impl LoginMethod for Userpass {

@@ -2,10 +2,10 @@
 //! change needs the same proofs as a login.
 
 use conclave_access::mfa::enrolment::{Enrolment, required_passcode};
-use conclave_api::identity::TotpOffer;
+use conclave_api::identity::{EnrolmentRequest, TotpOffer};
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Deferred, Payload, Request, Response};
 use zeroize::Zeroizing;
 
 use super::user::{self, User};
@@ -30,18 +30,27 @@ pub struct SecondFactor {
 }
 
 /// Offers the caller a new TOTP secret. Nothing is stored until the caller confirms the secret with `set`.
-pub fn offer(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn offer(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<SecondFactor>, Error> {
     let name = user::own_name(mount, request)?;
     let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
-    Ok(Reply::legacy(&SecondFactor { required: enrolment.is_required(), totp: enrolment.offer(ctx, name)? })
-        .into())
+    Ok(Reply::of(&SecondFactor { required: enrolment.is_required(), totp: enrolment.offer(ctx, name)? }))
 }
 
 /// Makes a TOTP secret the caller's second factor. This needs the caller's password, and also a code of the
 /// current device if logins require one.
-pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+pub fn set(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, (PresentFactors, EnrolmentRequest)>,
+) -> Result<PlanOutcome, Error> {
     let name = user::own_name(mount, request)?;
-    let given = PresentFactors::parse(request.body)?;
+    let (present_factors, new_factor) = payload.split();
+    let given = present_factors.parse()?;
     let password = required(given.current_password, "current_password")?;
 
     let counted = failures::load(ctx, mount, name)?;
@@ -50,7 +59,7 @@ pub fn set(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resul
     }
 
     let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
-    let enrolled = enrolment.plan(ctx, request.body)?;
+    let enrolled = enrolment.plan(ctx, new_factor.json())?;
 
     // Check the password. A wrong one counts towards the lockout, as at a login.
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or(Error::Denied)?;

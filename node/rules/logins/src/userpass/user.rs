@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::mfa::enrolment;
-use conclave_access::old_names::OldNames;
+use conclave_access::old_names::{OldCidrs, OldNames, OldTtls};
 use conclave_access::params::{TokenParams, TokenRequest, TokenSettings};
 use conclave_kernel::backend::schema::{Field, ignored, texts};
 use conclave_kernel::credential::Maker;
@@ -12,7 +12,8 @@ use conclave_kernel::password_hash::{PasswordDone, PasswordWork, StoredHash};
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, restore};
 use conclave_proto::log::Txn;
-use conclave_schema::Request;
+use conclave_schema::payload::FieldGroup;
+use conclave_schema::{Payload, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
@@ -22,6 +23,9 @@ use crate::named::{self, Named, Shown};
 use crate::setting::required;
 
 const PASSWORD_CHARS_MIN: usize = 12;
+
+/// The body of a write to a user.
+type UserBody = (PasswordRequest, TokenRequest, OldTtls, OldCidrs);
 
 #[derive(Request)]
 #[api(ignored = "username")]
@@ -43,11 +47,15 @@ pub struct ChangePasswordRequest {
 }
 
 /// The fields of `users/NAME/policies`. They are parsed as in a write of the whole user.
-pub const POLICIES: &[Field] = &[
-    texts("token_policies", "Policies of the user's tokens."),
-    texts("policies", "Older name of `token_policies`."),
-    ignored("username"),
-];
+pub struct PolicyFields;
+
+impl FieldGroup for PolicyFields {
+    const FIELDS: &'static [Field] = &[
+        texts("token_policies", "Policies of the user's tokens."),
+        texts("policies", "Older name of `token_policies`."),
+        ignored("username"),
+    ];
+}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct User {
@@ -142,8 +150,12 @@ enum PasswordInput {
 
 /// Parses the new password or password hash in a request. The password of an invited user must have the
 /// minimum length.
-fn password_in(request: &Request<'_>, is_invited: bool) -> Result<PasswordInput, Error> {
-    let given = PasswordRequest::parse(request.body)?;
+fn password_in(
+    request: &Request<'_>,
+    payload: Payload<'_, PasswordRequest>,
+    is_invited: bool,
+) -> Result<PasswordInput, Error> {
+    let given = payload.parse()?;
     let password = given.password.filter(|password| !password.is_empty());
     if is_invited && let Some(password) = &password {
         check_length(password)?;
@@ -172,24 +184,26 @@ fn no_user() -> Error {
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
+    payload: Payload<'_, UserBody>,
 ) -> Result<PlanOutcome, Error> {
+    let name = &named::in_path(request)?;
     let found = named::load::<User>(ctx, mount.uuid(), name)?;
-    let given = password_in(request, found.as_ref().is_some_and(|found| found.value.is_invited))?;
+    let (password, token_settings, ..) = payload.split();
+    let given = password_in(request, password, found.as_ref().is_some_and(|found| found.value.is_invited))?;
     let old = match (&found, &given) {
         (Some(found), _) => found.value.clone(),
         (None, PasswordInput::Nothing) => return Err(no_password()),
         (None, PasswordInput::Hash(hash)) => User::new(hash.clone(), ctx.now_ms),
         // Validate the token settings first, so that no password is hashed for an invalid request.
         (None, PasswordInput::Work(work)) => {
-            TokenParams::default().apply(TokenRequest::parse(request.body)?)?;
+            TokenParams::default().apply(token_settings.parse()?)?;
             return Ok(PlanOutcome::needs(work.clone()));
         }
     };
 
     let mut user = old;
-    user.apply(request.body)?;
+    user.apply(payload.json())?;
     let has_new = match given {
         PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
         PasswordInput::Hash(hash) => {
@@ -214,11 +228,12 @@ pub fn write(
 pub fn write_password(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
+    payload: Payload<'_, PasswordRequest>,
 ) -> Result<PlanOutcome, Error> {
+    let name = &named::in_path(request)?;
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
-    let hash = match password_in(request, found.value.is_invited)? {
+    let hash = match password_in(request, payload, found.value.is_invited)? {
         PasswordInput::Nothing => return Err(no_password()),
         PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
         PasswordInput::Hash(hash) => hash,
@@ -248,9 +263,10 @@ pub fn change_own_password(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
+    payload: Payload<'_, ChangePasswordRequest>,
 ) -> Result<PlanOutcome, Error> {
     let name = own_name(mount, request)?;
-    let given = ChangePasswordRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let current = required(given.current_password, "current_password")?;
     let new = required(given.password, "password")?;
 
@@ -295,20 +311,22 @@ pub fn own_name<'a>(mount: &Mount, request: &Request<'a>) -> Result<&'a str, Err
 pub fn write_policies(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
+    payload: Payload<'_, PolicyFields>,
 ) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
     let mut user = found.value;
     let named = |field: &String| matches!(field.as_str(), "policies" | "token_policies");
-    let body = request.body.iter().filter(|(field, _)| named(field));
+    let body = payload.json().iter().filter(|(field, _)| named(field));
     user.apply(&body.map(|(field, value)| (field.clone(), value.clone())).collect())?;
     let txn = named::put(ctx, mount, name, found.revision, &user)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 /// Deletes a user, and the count of wrong passwords. It is no error if there is no such user.
-pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = &named::in_path(request)?;
     let Some(found) = named::load::<User>(ctx, mount.uuid(), name)? else {
         // If a restore removed this user, undoing that restore must not bring the user back.
         let mut txn = Txn::default();

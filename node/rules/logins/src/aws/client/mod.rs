@@ -7,10 +7,10 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalRequest, Task, is_secret};
 use conclave_kernel::object::ObjectType;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Stored, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_proto::aws_partition::{self, GLOBAL_STS_HOST, Partition};
 use conclave_proto::aws_signature::Key;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::Url;
@@ -153,9 +153,9 @@ pub const OBJECT: ObjectType = ObjectType {
     },
 };
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<ClientResponse>, Error> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::legacy(&show(&config)).into())
+    Ok(Reply::of(&show(&config)))
 }
 
 fn show(config: &ClientConfig) -> ClientResponse {
@@ -173,12 +173,17 @@ fn show(config: &ClientConfig) -> ClientResponse {
     }
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, ClientRequest>,
+) -> Result<Plan, Error> {
     let found = load(ctx, mount)?;
     let revision = found.as_ref().map_or(0, |found| found.revision);
     let mut config = found.map(|found| found.value).unwrap_or_default();
     config.version = VERSION;
-    config.apply(body)?;
+    config.apply(payload)?;
 
     let mut txn = mount.guarded_txn(ctx);
     let key = key(ctx.barrier, mount.uuid());
@@ -188,7 +193,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
 }
 
 /// Deletes the settings. It is no error if there are none.
-pub fn delete(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
     let Some(found) = load(ctx, mount)? else { return Ok(Reply::no_content().into()) };
     let mut txn = mount.guarded_txn(ctx);
     let key = key(ctx.barrier, mount.uuid());
@@ -198,14 +203,14 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 }
 
 impl ClientConfig {
-    /// Sets the fields that `body` has.
-    fn apply(&mut self, body: &Map<String, Value>) -> Result<(), Error> {
+    /// Sets the fields that the request has.
+    fn apply(&mut self, payload: Payload<'_, ClientRequest>) -> Result<(), Error> {
         refuse_unless_default(
-            body,
+            payload.json(),
             &NOT_USED,
             "only STS and IAM are called, with the configured access key",
         )?;
-        let given = ClientRequest::parse(body)?;
+        let given = payload.parse()?;
         if given.max_retries.is_some_and(|retries| retries != RETRIES_DEFAULT) {
             return Err(Error::invalid("max_retries is not supported: the client can retry the login"));
         }

@@ -6,7 +6,7 @@ use super::*;
 
 fn applied(body: Value) -> Result<ClientConfig, Error> {
     let mut config = ClientConfig::default();
-    config.apply(body.as_object().unwrap()).map(|()| config)
+    config.apply(Payload::new(body.as_object().unwrap())).map(|()| config)
 }
 
 fn signed(host: &str, region: &str) -> Signed {

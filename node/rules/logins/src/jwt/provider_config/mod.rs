@@ -5,7 +5,7 @@ mod google;
 
 use conclave_kernel::external_call::{ExternalResponses, ExternalResult, Halt};
 use conclave_kernel::{Context, Error, strict_json};
-use conclave_schema::{Invalid, Request, lenient};
+use conclave_schema::{Choice, Invalid, OneOf, Request, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -21,9 +21,22 @@ const BYTES_MAX: usize = 16 * 1024;
 #[serde(transparent)]
 pub struct ProviderConfig(Map<String, Value>);
 
+/// The providers whose groups need special handling.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum ProviderKind {
+    /// Microsoft Entra ID.
+    Azure,
+    /// Google Workspace.
+    Gsuite,
+    /// IBM Security Access Manager, which separates groups by spaces.
+    Ibmisam,
+    /// SecureAuth, which separates groups by commas.
+    Secureauth,
+}
+
 #[derive(Default, Request)]
 struct Settings {
-    provider: String,
+    provider: OneOf<ProviderKind>,
     fetch_groups: bool,
     /// In place of Microsoft Graph or of Google's Admin SDK.
     api_url: String,
@@ -66,10 +79,12 @@ impl ProviderConfig {
         if serde_json::json!(self).to_string().len() > BYTES_MAX {
             return Err(Error::invalid(format!("it has at most {BYTES_MAX} bytes")));
         }
-        match settings.provider.as_str() {
-            "gsuite" if settings.fetch_groups || settings.fetch_user_info => google::check(&settings)?,
-            "gsuite" | "azure" | "secureauth" | "ibmisam" => {}
-            _ => return Err(Error::invalid("provider must be azure, gsuite, ibmisam or secureauth")),
+        match settings.provider.known() {
+            Some(ProviderKind::Gsuite) if settings.fetch_groups || settings.fetch_user_info => {
+                google::check(&settings)?
+            }
+            Some(_) => {}
+            None => return Err(Error::invalid("provider must be azure, gsuite, ibmisam or secureauth")),
         }
 
         let is_known = |name: &str| Settings::FIELDS.iter().any(|field| field.name == name);
@@ -121,7 +136,7 @@ impl ProviderConfig {
         claims: &mut Value,
     ) -> Result<(), Halt> {
         let settings = self.settings()?;
-        if settings.provider == "gsuite"
+        if settings.provider == ProviderKind::Gsuite
             && settings.fetch_user_info
             && !settings.user_custom_schemas.is_empty()
         {
@@ -154,15 +169,15 @@ impl ProviderConfig {
             )
         };
 
-        match settings.provider.as_str() {
+        match settings.provider.known() {
             _ if claim.is_empty() => Ok(None),
-            "gsuite" if settings.fetch_groups => {
+            Some(ProviderKind::Gsuite) if settings.fetch_groups => {
                 google::Directory::open(ctx, &settings, subject)?.groups().map(Some)
             }
-            "azure" => entra::groups(&settings, subject, claims, claim),
-            "secureauth" => Ok(split(',')),
-            "ibmisam" => Ok(split(' ')),
-            _ => Ok(None),
+            Some(ProviderKind::Azure) => entra::groups(&settings, subject, claims, claim),
+            Some(ProviderKind::Secureauth) => Ok(split(',')),
+            Some(ProviderKind::Ibmisam) => Ok(split(' ')),
+            Some(ProviderKind::Gsuite) | None => Ok(None),
         }
     }
 }
