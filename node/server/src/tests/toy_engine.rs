@@ -3,12 +3,13 @@
 //! It stores a certificate in DER, serves it to all, and fetches a challenge from another server.
 
 use conclave_kernel::Operation::{Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::{Class, Endpoint, Engine, RecordType};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_call::{ExternalRequest, Halt};
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, stored};
+use conclave_schema::Payload;
 use serde_json::json;
 
 pub struct Toy;
@@ -23,17 +24,12 @@ struct FetchRequest {
 const DER: &str = "application/pkix-cert";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new("import", "Store a certificate.", &[legacy_on(Write, import)])
+    Endpoint::new("import", "Store a certificate.", &[on(Write, &import)])
         .raw_body(DER)
         .headers(&["x-label"])
         .at_leader(),
-    Endpoint::new("ca", "Read the certificate.", &[legacy_on(Read, read)]).open().raw_answer(),
-    Endpoint::new(
-        "challenge",
-        "Fetch a challenge.",
-        &[with_effects(Write, |_, _, request| PlanOutcome::of(challenge(request)))],
-    )
-    .fields(&[FetchRequest::FIELDS]),
+    Endpoint::new("ca", "Read the certificate.", &[on(Read, &read)]).open().raw_answer(),
+    Endpoint::new("challenge", "Fetch a challenge.", &[with_payload(Write, &challenge)]),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[CA_RECORDS];
@@ -70,14 +66,23 @@ fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
     Ok(Plan { txn, reply: Reply::raw(DER, request.raw_body.to_vec()).with_header("x-label", label) })
 }
 
-fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
+fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
     let key = CA_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let der = stored::load::<Vec<u8>>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.ok_or(Error::NotFound)?;
-    Ok(Reply::raw(DER, der.value).with_header("replay-nonce", "n-1").into())
+    Ok(Reply::raw(DER, der.value).with_header("replay-nonce", "n-1"))
 }
 
-fn challenge(request: &Request<'_>) -> Result<Plan, Halt> {
-    let url = FetchRequest::parse(request.body)?.url.ok_or_else(|| Error::invalid("missing url"))?;
+fn challenge(
+    _: &mut Context<'_>,
+    _: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, FetchRequest>,
+) -> Result<PlanOutcome, Error> {
+    PlanOutcome::of(fetch_challenge(request, payload))
+}
+
+fn fetch_challenge(request: &Request<'_>, payload: Payload<'_, FetchRequest>) -> Result<Plan, Halt> {
+    let url = payload.parse()?.url.ok_or_else(|| Error::invalid("missing url"))?;
     // The first decision ends here. The server fetches the document, and decides again.
     let response = request.responses().outcome(ExternalRequest::document(&url, "", true))?;
     let response = response.as_ref().map_err(|message| Error::Upstream(message.clone()))?;
