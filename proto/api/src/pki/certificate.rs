@@ -1,6 +1,6 @@
 //! What the requests for X.509 certificates share, and the responses about one certificate.
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -115,12 +115,19 @@ pub struct IssuerReference {
     pub issuer_ref: Deferred<String>,
 }
 
+/// The values of the field `key_type`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum KeyAlgorithm {
+    Rsa,
+    Ec,
+    Ed25519,
+}
+
 #[derive(Default, Request)]
 #[api(client)]
 pub struct NewKey {
     /// Type of a new key. Default: `rsa`.
-    #[api(choice = "rsa ec ed25519")]
-    pub key_type: Deferred<Option<String>>,
+    pub key_type: Deferred<Option<OneOf<KeyAlgorithm>>>,
     /// For RSA 2048 (default), 3072 or 4096; for EC 256 (default), 384 or 521.
     pub key_bits: Deferred<Option<u64>>,
 }
@@ -139,12 +146,20 @@ pub struct KeyName {
     pub key_name: Deferred<String>,
 }
 
+/// How a response encodes certificates and keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum CertificateFormat {
+    Pem,
+    Der,
+    /// PEM, with the private key and the chain in the same text as the certificate.
+    PemBundle,
+}
+
 #[derive(Default, Request)]
 #[api(client)]
 pub struct Encoding {
     /// Encoding of the answer; `der` is in base64. Default: `pem`.
-    #[api(choice = "pem der pem_bundle")]
-    pub format: String,
+    pub format: OneOf<CertificateFormat>,
 }
 
 /// For a response that may have a private key.

@@ -1,8 +1,20 @@
 //! The issuers of a PKI mount, and their URLs.
 
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Request, Response};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
+
+/// What happens to a certificate that would outlast its issuer. Issuers store it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Choice)]
+#[serde(rename_all = "snake_case")]
+pub enum NotAfterBehavior {
+    #[default]
+    Err,
+    Truncate,
+    Permit,
+    /// Like `Err`, but also applies to the certificates of intermediate CAs.
+    AlwaysEnforceErr,
+}
 
 /// What anybody may read.
 #[derive(Response)]
@@ -21,7 +33,7 @@ pub struct PkiIssuer {
     pub key_id: String,
     /// Null: the chain is found automatically.
     pub manual_chain: Option<Vec<String>>,
-    pub leaf_not_after_behavior: String,
+    pub leaf_not_after_behavior: OneOf<NotAfterBehavior>,
     /// Separated by commas.
     pub usage: String,
     pub revocation_signature_algorithm: String,

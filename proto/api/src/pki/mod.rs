@@ -11,16 +11,18 @@ pub use self::authority::{
     RootRequest, SignIntermediateRequest,
 };
 pub use self::certificate::{
-    CsrFields, Encoding, ExportedKey, IssuerReference, KeyEncoding, KeyName, NameFields, NewKey,
-    Organization, OtherNames, PkiCertificate, PkiLeaf, SignedCertificate, UsageFields, ValidityFields,
+    CertificateFormat, CsrFields, Encoding, ExportedKey, IssuerReference, KeyAlgorithm, KeyEncoding, KeyName,
+    NameFields, NewKey, Organization, OtherNames, PkiCertificate, PkiLeaf, SignedCertificate, UsageFields,
+    ValidityFields,
 };
 pub use self::expiring::{
     ExpiringRequest, PkiExpiring, PkiExpiringCertificate, PkiExpiringIssuer, PkiFailingRole,
 };
 pub use self::issuer::{
-    ImportIssuersRequest, PkiCluster, PkiDefaultIssuer, PkiIssuer, PkiIssuerInfo, PkiPublicIssuer, PkiUrls,
-    UrlLists,
+    ImportIssuersRequest, NotAfterBehavior, PkiCluster, PkiDefaultIssuer, PkiIssuer, PkiIssuerInfo,
+    PkiPublicIssuer, PkiUrls, UrlLists,
 };
 pub use self::ssh::{
-    SshCertificateFields, SshHost, SshIssuer, SshOtp, SshOtpRequest, SshSignRequest, SshSignedKey,
+    SshCertificateFields, SshCertificateType, SshHost, SshIssuer, SshOtp, SshOtpRequest, SshSignRequest,
+    SshSignedKey,
 };

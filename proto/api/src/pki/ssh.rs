@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use zeroize::Zeroizing;
 
 use super::certificate::ExportedKey;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum SshCertificateType {
+    User,
+    Host,
+}
 
 #[derive(Default, Request)]
 #[api(client)]
 pub struct SshCertificateFields {
     /// Whose certificate it is. Default: `user`.
-    #[api(choice = "user host")]
-    pub cert_type: String,
+    pub cert_type: OneOf<SshCertificateType>,
     /// User or host names. Default for users: `default_user` of the role.
     #[api(drop_blanks)]
     pub valid_principals: Deferred<Option<Vec<String>>>,

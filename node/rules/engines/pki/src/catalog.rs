@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use conclave_api::pki::{PkiCluster, PkiUrls};
+use conclave_api::pki::{NotAfterBehavior, PkiCluster, PkiUrls};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::reference::Reference;
 use conclave_kernel::{Context, Error, Mount, fields, format, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Choice;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 
@@ -62,25 +63,18 @@ impl Key {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "kebab-case")]
 pub enum Usage {
+    #[api(rename = "crl-signing")]
     CrlSigning,
+    #[api(rename = "issuing-certificates")]
     IssuingCertificates,
+    #[api(rename = "ocsp-signing")]
     OcspSigning,
 }
 
 impl Usage {
-    pub const ALL: [Self; 3] = [Self::CrlSigning, Self::IssuingCertificates, Self::OcspSigning];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::CrlSigning => "crl-signing",
-            Self::IssuingCertificates => "issuing-certificates",
-            Self::OcspSigning => "ocsp-signing",
-        }
-    }
-
     /// Returns the usages that the certificate's key usage extension permits. Verifiers accept no others.
     pub fn possible(certificate: &Certificate) -> Vec<Self> {
         let fits = |usage: &Self| match (usage, certificate.key_usage()) {
@@ -88,20 +82,8 @@ impl Usage {
             (Self::IssuingCertificates, Some(bits)) => bits.signs_certificates(),
             _ => true,
         };
-        Self::ALL.into_iter().filter(fits).collect()
+        Self::ALL.iter().copied().filter(fits).collect()
     }
-}
-
-/// What happens to a certificate that would outlast its issuer.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NotAfterBehavior {
-    #[default]
-    Err,
-    /// Like `Err`, but also applies to the certificates of intermediate CAs.
-    AlwaysEnforceErr,
-    Truncate,
-    Permit,
 }
 
 /// The position of an issuer in its lineage.

@@ -8,14 +8,14 @@
 //! requests on different nodes never conflict.
 
 use conclave_access::identity::ResolvedEntity;
-use conclave_api::pki::UrlLists;
+use conclave_api::pki::{NotAfterBehavior, UrlLists};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::{Context, Error, Mount};
 use conclave_keys::key_type::Family;
 use conclave_proto::log::Txn;
 
-use crate::catalog::{Authority, Issuer, NotAfterBehavior, Usage};
+use crate::catalog::{Authority, Issuer, Usage};
 use crate::inventory::Issued;
 use crate::policy::Policy;
 use crate::records::now_s;

@@ -6,7 +6,7 @@ use conclave_api::pki::{NameFields, OtherNames};
 use conclave_kernel::Error;
 use conclave_schema::Request;
 
-use crate::role::Role;
+use crate::role::{Role, SerialNumberSource};
 use crate::x509::csr::Csr;
 use crate::x509::der::{self, SEQUENCE};
 use crate::x509::name::{COMMON_NAME, GeneralName, SERIAL_NUMBER, USER_ID, host_name};
@@ -75,7 +75,7 @@ impl Names {
             if role.use_csr_common_name && !csr.common_name.is_empty() {
                 names.common_name.clone_from(&csr.common_name);
             }
-            if names.serial_number.is_empty() && role.serial_number_source != "json" {
+            if names.serial_number.is_empty() && role.serial_number_source != SerialNumberSource::Json {
                 names.serial_number.clone_from(&csr.serial_number);
             }
             if names.user_ids.is_empty() {

@@ -1,14 +1,15 @@
 //! Predicts when each role will begin to fail because its issuer expires, for `sys/doctor` and for the alert.
 
+use conclave_api::pki::NotAfterBehavior;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 
-use crate::catalog::{Authority, DEFAULT, Issuer, NotAfterBehavior, Stage};
+use crate::catalog::{Authority, DEFAULT, Issuer, Stage};
 use crate::records::{DAY_S, ENGINE, now_s};
 use crate::role::Role;
 use crate::x509::der::{time_of_field, time_text};
-use crate::x509::signature::family_name;
+use crate::x509::signature::key_algorithm;
 use crate::{renewal, revocation};
 
 /// How long in advance a failing role is reported. A parent outside the cluster may need a ceremony to sign.
@@ -218,7 +219,7 @@ pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<
             ),
         };
         let (path, key_type) =
-            (quoted(&format!("{path}{endpoint}")), family_name(issuer.certificate.public_key.family()));
+            (quoted(&format!("{path}{endpoint}")), key_algorithm(issuer.certificate.public_key.family()));
         let command = format!("conclave write {path} common_name=NAME key_type={key_type}{ttl}");
         let finding = Finding::new("pki-issuer", problem, remedy).with_command(command).about(format!(
             "{}issuer/{}",

@@ -10,13 +10,14 @@
 //! which is noted in the certificate's record, and withdraws by revoking it. The issuer's mount agrees by
 //! importing the certificate, and can switch renewal off.
 
+use conclave_api::pki::NotAfterBehavior;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::event::Announcement;
 use conclave_kernel::reference::Reference;
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 
-use crate::catalog::{Authority, Catalog, Issuer, NotAfterBehavior, Stage, Usage};
+use crate::catalog::{Authority, Catalog, Issuer, Stage, Usage};
 use crate::inventory::{self, Issued};
 use crate::issuance::Issuing;
 use crate::records::{self, DAY_S, ENGINE, after_s, now_s};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use conclave_api::pki::{Organization, UsageFields};
+use conclave_api::pki::{KeyAlgorithm, Organization, UsageFields};
 use conclave_kernel::{Context, Error, Mount, Stored, stored};
 use conclave_keys::key_type::{Family, KeyType};
-use conclave_schema::{Invalid, Object, Request, Response, Value, lenient};
+use conclave_schema::{Choice, Invalid, Object, OneOf, Request, Response, Value, lenient};
 use serde::{Deserialize, Serialize};
 
 use crate::ROLE_RECORDS;
@@ -13,12 +13,39 @@ use crate::catalog::DEFAULT;
 use crate::x509::der;
 use crate::x509::extension::{self, Extension, KeyUsage, Policy};
 use crate::x509::name::{self, GeneralName};
-use crate::x509::signature::{PublicKey, family_name};
+use crate::x509::signature::{PublicKey, key_algorithm};
 
-pub const ANY: &str = "any";
-pub const PERMIT: &str = "permit";
+const PERMIT: &str = "permit";
 /// How far certificates are backdated by default, for verifiers whose clocks are behind.
 pub const BACKDATING_S: u64 = 30;
+
+/// The type of key that a role accepts.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum RoleKeyType {
+    Rsa,
+    Ec,
+    Ed25519,
+    Any,
+}
+
+/// Where the attribute `serialNumber` of a subject may come from.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum SerialNumberSource {
+    /// The request's field, or else the CSR.
+    #[api(rename = "json-csr")]
+    JsonOrCsr,
+    /// Only the request's field.
+    Json,
+}
+
+/// Whether a request may choose when its certificate becomes valid.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum NotBeforeBound {
+    Permit,
+    Forbid,
+    /// The chosen time must not be further back than the role's `not_before_duration`.
+    Duration,
+}
 
 /// Its fields have the names and types that the API has. Durations are seconds.
 ///
@@ -83,11 +110,10 @@ pub struct Role {
     /// With `json`, `serialNumber` never comes from a CSR.
     ///
     /// Only Vault has it, so it is shown only if it is set.
-    #[api(choice = "json-csr json", omit_empty)]
-    pub serial_number_source: String,
+    #[api(omit_empty)]
+    pub serial_number_source: OneOf<SerialNumberSource>,
     /// Type of the certificates' keys. Default: `rsa`.
-    #[api(choice = "rsa ec ed25519 any")]
-    pub key_type: String,
+    pub key_type: OneOf<RoleKeyType>,
     /// Size of new keys, and the least in a CSR. Default: 2048 for RSA, 256 for EC.
     #[api(null_is_default, duration, kind = Integer)]
     pub key_bits: u64,
@@ -110,8 +136,7 @@ pub struct Role {
     #[api(kind = Time)]
     pub not_before: String,
     /// Whether requests may set `not_before`; `duration`: within the backdating. Default: `permit`.
-    #[api(choice = "permit forbid duration")]
-    pub not_before_bound: String,
+    pub not_before_bound: OneOf<NotBeforeBound>,
     /// A fixed expiry for all certificates.
     #[api(kind = Time)]
     pub not_after: String,
@@ -156,7 +181,7 @@ impl Default for Role {
             ttl: 0,
             max_ttl: 0,
             not_before: String::new(),
-            not_before_bound: PERMIT.to_owned(),
+            not_before_bound: NotBeforeBound::Permit.into(),
             not_before_duration: BACKDATING_S,
             not_after: String::new(),
             not_after_bound: PERMIT.to_owned(),
@@ -181,8 +206,8 @@ impl Default for Role {
             require_cn: true,
             use_csr_common_name: true,
             use_csr_sans: true,
-            serial_number_source: String::new(),
-            key_type: "rsa".to_owned(),
+            serial_number_source: OneOf::default(),
+            key_type: RoleKeyType::Rsa.into(),
             key_bits: 0,
             usage: UsageFields::of_leaf(),
             server_flag: true,
@@ -204,7 +229,7 @@ impl Role {
     /// the request does not ask for.
     pub fn unrestricted() -> Self {
         Self {
-            key_type: ANY.to_owned(),
+            key_type: RoleKeyType::Any.into(),
             server_flag: false,
             client_flag: false,
             require_cn: false,
@@ -226,23 +251,21 @@ impl Role {
             return Err(Error::invalid("\"ttl\" value must be less than \"max_ttl\" value"));
         }
 
-        if self.key_type != ANY {
-            self.key_bits = key_bits(&self.key_type, self.key_bits)?;
+        if self.key_type != RoleKeyType::Any {
+            self.key_bits = key_bits(self.key_algorithm(), self.key_bits)?;
         }
-        for (field, default) in [
-            (&mut self.issuer_ref, DEFAULT),
-            (&mut self.not_before_bound, PERMIT),
-            (&mut self.not_after_bound, PERMIT),
-        ] {
-            if field.is_empty() {
-                default.clone_into(field);
-            }
+        if self.issuer_ref.is_empty() {
+            DEFAULT.clone_into(&mut self.issuer_ref);
+        }
+        if self.not_after_bound.is_empty() {
+            PERMIT.clone_into(&mut self.not_after_bound);
         }
 
-        if ![PERMIT, "forbid", "duration"].contains(&self.not_before_bound.as_str()) {
+        let Some(not_before_bound) = self.not_before_bound.known_or(NotBeforeBound::Permit) else {
             return Err(Error::invalid("not_before_bound must be permit, forbid or duration"));
-        }
-        if !["", "json", "json-csr"].contains(&self.serial_number_source.as_str()) {
+        };
+        self.not_before_bound = not_before_bound.into();
+        if self.serial_number_source.known_or(SerialNumberSource::JsonOrCsr).is_none() {
             return Err(Error::invalid("serial_number_source must be json or json-csr"));
         }
         self.latest_end_s()?;
@@ -333,18 +356,32 @@ impl Role {
         if self.max_ttl > 0 { self.max_ttl } else { mount.effective_max_lease_s() }
     }
 
+    /// Returns the algorithm that `key_type` names, or `None` if it is `any` or unknown.
+    pub fn key_algorithm(&self) -> Option<KeyAlgorithm> {
+        match self.key_type.known()? {
+            RoleKeyType::Rsa => Some(KeyAlgorithm::Rsa),
+            RoleKeyType::Ec => Some(KeyAlgorithm::Ec),
+            RoleKeyType::Ed25519 => Some(KeyAlgorithm::Ed25519),
+            RoleKeyType::Any => None,
+        }
+    }
+
+    /// Refuses the key of a CSR if its type differs from the role's, or if it is too small.
     pub fn check_key(&self, key: &PublicKey) -> Result<(), Error> {
-        match self.key_type.as_str() {
-            ANY => Ok(()),
-            wanted if wanted != family_name(key.family()) => {
-                Err(Error::invalid(format!("role requires keys of type {wanted}")))
-            }
-            _ if key.family() != Family::Ed25519 && key.bits < self.key_bits => Err(Error::invalid(format!(
+        if self.key_type == RoleKeyType::Any {
+            return Ok(());
+        }
+
+        if self.key_algorithm() != Some(key_algorithm(key.family())) {
+            return Err(Error::invalid(format!("role requires keys of type {}", self.key_type)));
+        }
+        if key.family() != Family::Ed25519 && key.bits < self.key_bits {
+            return Err(Error::invalid(format!(
                 "role requires a minimum of a {}-bit key, but CSR's key is {} bits",
                 self.key_bits, key.bits
-            ))),
-            _ => Ok(()),
+            )));
         }
+        Ok(())
     }
 
     /// Builds the extended key usage extension from the role's flags and lists.
@@ -376,24 +413,30 @@ pub fn record_key(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Vec<u8> {
     ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name])
 }
 
-/// Validates a key size for `key_type` and returns it. The size 0 selects the type's default.
-fn key_bits(key_type: &str, bits: u64) -> Result<u64, Error> {
-    match (key_type, bits) {
-        ("rsa", 0) => Ok(2_048),
-        ("ec", 0) => Ok(256),
-        ("rsa", 2_048 | 3_072 | 4_096 | 8_192) | ("ec", 224 | 256 | 384 | 521) | ("ed25519", _) => Ok(bits),
-        ("rsa", ..2_048) => Err(Error::invalid("RSA keys < 2048 bits are unsafe and not supported")),
-        ("rsa" | "ec", _) => Err(Error::invalid(
+/// Validates a key size and returns it. The size 0 selects the algorithm's default. `algorithm` is `None` if
+/// the client has named an unknown one, which is refused.
+fn key_bits(algorithm: Option<KeyAlgorithm>, bits: u64) -> Result<u64, Error> {
+    use KeyAlgorithm::{Ec, Ed25519, Rsa};
+
+    let Some(algorithm) = algorithm else {
+        return Err(Error::invalid("unknown key type: key_type must be rsa, ec or ed25519"));
+    };
+    match (algorithm, bits) {
+        (Rsa, 0) => Ok(2_048),
+        (Ec, 0) => Ok(256),
+        (Rsa, 2_048 | 3_072 | 4_096 | 8_192) | (Ec, 224 | 256 | 384 | 521) | (Ed25519, _) => Ok(bits),
+        (Rsa, ..2_048) => Err(Error::invalid("RSA keys < 2048 bits are unsafe and not supported")),
+        (Rsa | Ec, _) => Err(Error::invalid(
             "unsupported bit length: key_bits is 2048, 3072 or 4096 for rsa, and 256, 384 or 521 for ec",
         )),
-        _ => Err(Error::invalid("unknown key type: key_type must be rsa, ec or ed25519")),
     }
 }
 
-/// Returns the type of key to generate for the fields `key_type` and `key_bits`.
-pub fn generated_type(key_type: &str, bits: u64) -> Result<KeyType, Error> {
-    match (key_type, key_bits(key_type, bits)?) {
-        ("ed25519", _) => Ok(KeyType::Ed25519),
+/// Returns the type of key to generate for the fields `key_type` and `key_bits`. `algorithm` is `None` if
+/// `key_type` is unknown, which is refused.
+pub fn generated_type(algorithm: Option<KeyAlgorithm>, bits: u64) -> Result<KeyType, Error> {
+    match (algorithm, key_bits(algorithm, bits)?) {
+        (Some(KeyAlgorithm::Ed25519), _) => Ok(KeyType::Ed25519),
         (_, 256) => Ok(KeyType::EcdsaP256),
         (_, 384) => Ok(KeyType::EcdsaP384),
         (_, 521) => Ok(KeyType::EcdsaP521),

@@ -5,7 +5,7 @@ use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::duration::format_s;
 
 use crate::records::{after_s, now_s};
-use crate::role::{BACKDATING_S, Role};
+use crate::role::{BACKDATING_S, NotBeforeBound, Role};
 use crate::x509::der::time_of_field;
 use crate::x509::template::Validity;
 
@@ -42,16 +42,16 @@ impl Wanted {
         let not_before_s = match (
             time_of_field("not_before", &role.not_before)?,
             self.not_before_s,
-            role.not_before_bound.as_str(),
+            role.not_before_bound.known(),
         ) {
             (Some(fixed_s), ..) => fixed_s,
             (None, None, _) => backdated_s,
-            (None, Some(_), "forbid") => {
+            (None, Some(_), Some(NotBeforeBound::Forbid)) => {
                 return Err(Error::invalid(
                     "not_before_bound is set to forbid. not_before cannot be provided.",
                 ));
             }
-            (None, Some(wanted_s), "duration") if wanted_s < backdated_s => {
+            (None, Some(wanted_s), Some(NotBeforeBound::Duration)) if wanted_s < backdated_s => {
                 return Err(Error::invalid(
                     "not_before_bound is set to duration, and not_before is older than not_before_duration allows",
                 ));

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::{Subject, template};
-use conclave_api::pki::{ExportedKey, SshCertificateFields, SshSignRequest, SshSignedKey};
+use conclave_api::pki::{
+    ExportedKey, SshCertificateFields, SshCertificateType, SshSignRequest, SshSignedKey,
+};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, stored};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_proto::log::Txn;
-use conclave_schema::Request;
+use conclave_schema::{Payload, Request};
 use ssh_key::certificate::{Builder, CertType};
 use ssh_key::public::KeyData;
 use ssh_key::{HashAlg, PublicKey};
@@ -17,7 +19,7 @@ use crate::issuer::{self, Issuer};
 use crate::key::{self, NewKey};
 use crate::records::items;
 use crate::revocation::Issued;
-use crate::role::{self, CaRole, Role};
+use crate::role::{self, CaRole, Role, RsaAlgorithm};
 
 /// OpenSSH's limit for the number of principals in a certificate.
 const PRINCIPALS_MAX: usize = 256;
@@ -72,11 +74,11 @@ impl Rules<'_> {
     }
 
     fn cert_type(&self) -> Result<CertType, Error> {
-        match self.given.cert_type.as_str() {
-            "" | "user" if self.role.allow_user_certificates => Ok(CertType::User),
-            "host" if self.role.allow_host_certificates => Ok(CertType::Host),
-            "" | "user" | "host" => Err(Error::invalid("this cert_type is not allowed by role")),
-            _ => Err(Error::invalid("cert_type must be either 'user' or 'host'")),
+        match self.given.cert_type.known_or(SshCertificateType::User) {
+            Some(SshCertificateType::User) if self.role.allow_user_certificates => Ok(CertType::User),
+            Some(SshCertificateType::Host) if self.role.allow_host_certificates => Ok(CertType::Host),
+            Some(_) => Err(Error::invalid("this cert_type is not allowed by role")),
+            None => Err(Error::invalid("cert_type must be either 'user' or 'host'")),
         }
     }
 
@@ -331,13 +333,13 @@ impl<'a> Draft<'a> {
         (mount, issuer): (&Mount, &Issuer),
         key: &PublicKey,
         private: Option<ExportedKey>,
-    ) -> Result<Plan, Error> {
+    ) -> Result<Plan<SshSignedKey>, Error> {
         self.rules.check_key(key)?;
         let key_id = self.key_id.clone().map_or_else(|| self.rules.key_id(key), Ok)?;
         let content = self
             .content(ctx, key, key_id)
             .map_err(|_| Error::invalid("the certificate would last too long, or is too large"))?;
-        let hash = if self.rules.role.algorithm_signer == "rsa-sha2-512" {
+        let hash = if self.rules.role.algorithm_signer == RsaAlgorithm::Sha512 {
             HashAlg::Sha512
         } else {
             HashAlg::Sha256
@@ -363,7 +365,7 @@ impl<'a> Draft<'a> {
             issuer_id: issuer.id.clone(),
             key: private,
         };
-        Ok(Plan { txn, reply: Reply { warnings: self.warnings, ..Reply::legacy(&data) } })
+        Ok(Plan { txn, reply: Reply { warnings: self.warnings, ..Reply::of(&data) } })
     }
 }
 
@@ -374,23 +376,33 @@ fn ca_role(role: &Role) -> Result<&CaRole, Error> {
     }
 }
 
-pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+pub fn sign(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SshSignRequest>,
+) -> Result<Plan<SshSignedKey>, Error> {
     let (issuers, mut txn) = issuer::load(ctx, mount)?;
     let role = role::of_request(ctx, &mut txn, mount, request)?;
     let role = ca_role(&role)?;
-    let given = SshSignRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let draft = Draft::of(ctx, mount, request, &given.certificate, role)?;
     let issuer = issuers.find(&role.issuer_ref)?;
     let key = key::parse_public(&given.public_key)?;
-    draft.sign(ctx, txn, (mount, issuer), &key, None).map(PlanOutcome::Ready)
+    draft.sign(ctx, txn, (mount, issuer), &key, None)
 }
 
 /// Like `sign`, but also generates the key.
-pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+pub fn issue(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, IssueRequest>,
+) -> Result<PlanOutcome<SshSignedKey>, Error> {
     let (issuers, mut txn) = issuer::load(ctx, mount)?;
     let role = role::of_request(ctx, &mut txn, mount, request)?;
     let role = ca_role(&role)?;
-    let given = IssueRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let draft = Draft::of(ctx, mount, request, &given.certificate, role)?;
     let issuer = issuers.find(&role.issuer_ref)?;
 

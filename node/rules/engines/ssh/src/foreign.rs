@@ -1,7 +1,7 @@
 //! Imports the issuers of another server, under their original IDs.
 
 use conclave_kernel::backend::importable::Importable;
-use conclave_kernel::{Context, Error, Mount, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_schema::{Request, lenient};
 use serde_json::{Map, Value, json};
@@ -32,7 +32,7 @@ fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Val
     let given = ForeignIssuer::parse(body)?;
     let key = PrivateKey::parse(ctx, &given.private_key)?;
     let new = Issuer::new(ctx, id.to_owned(), String::new(), key, &given.public_key)?;
-    let plan = change(ctx, mount, "issuers/import", |issuers| {
+    let plan: Plan = change(ctx, mount, "issuers/import", |issuers| {
         if issuers.twin_of(&new).is_none() && issuers.check_name(id, "").is_err() {
             return Err(Error::invalid("its ID is malformed, or another issuer has it here"));
         }
@@ -47,15 +47,15 @@ fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Val
                 "it has the ID {here} here: delete that issuer, and import again"
             ))),
         }
-    });
-    Ok(plan?.txn)
+    })?;
+    Ok(plan.txn)
 }
 
 /// Sets the names of all imported issuers, which `body` lists by ID. They are set at once, because two
 /// issuers may have swapped names. Also sets the default issuer, unless the present default was made in this
 /// cluster.
 fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let plan = change(ctx, mount, "issuers", |issuers| {
+    let plan: Plan = change(ctx, mount, "issuers", |issuers| {
         for issuer in &mut issuers.all {
             if let Some(name) = lenient::text(body, &issuer.id)? {
                 issuer.name = name;
@@ -70,6 +70,6 @@ fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value
 
         issuers.all.iter().try_for_each(|issuer| issuers.check_name(&issuer.name, &issuer.id))?;
         Ok(Reply::no_content())
-    });
-    Ok(plan?.txn)
+    })?;
+    Ok(plan.txn)
 }

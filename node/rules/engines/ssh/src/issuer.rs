@@ -11,7 +11,7 @@ use conclave_kernel::{
 };
 use conclave_proto::log::Txn;
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Deferred, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -197,12 +197,12 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Arc<Issuers>, Txn), Err
 }
 
 /// Plans a change of the issuers. `edit` makes the change and returns the response.
-pub fn change(
+pub fn change<T>(
     ctx: &mut Context<'_>,
     mount: &Mount,
     path: &str,
-    edit: impl FnOnce(&mut Issuers) -> Result<Reply, Error>,
-) -> Result<Plan, Error> {
+    edit: impl FnOnce(&mut Issuers) -> Result<Reply<T>, Error>,
+) -> Result<Plan<T>, Error> {
     let (issuers, mut txn) = load(ctx, mount)?;
     let key = ISSUER_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let mut issuers = Arc::unwrap_or_clone(issuers);
@@ -214,8 +214,13 @@ pub fn change(
 
 /// Creates an issuer by generating or importing a key. An issuer created at `config/ca` always becomes the
 /// default.
-pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let given = CreateRequest::parse(request.body)?;
+pub fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, CreateRequest>,
+) -> Result<PlanOutcome<SshIssuer>, Error> {
+    let given = payload.parse()?;
     let name = match request.param("issuer_name") {
         "" => given.name.issuer_name.get()?,
         name => name.to_owned(),
@@ -231,7 +236,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             if is_default {
                 issuers.default.clone_from(&issuer.id);
             }
-            Ok(Reply::legacy(&issuer.described()))
+            Ok(Reply::of(&issuer.described()))
         })
     };
 
@@ -248,20 +253,35 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
 }
 
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+/// Responds with the issuer that the path names, or else with the default issuer.
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<SshIssuer>, Error> {
     let (issuers, _) = load(ctx, mount)?;
     let issuer = issuers.find(request.param("issuer_ref"))?;
-    Ok(match request.pattern {
-        "config/issuers" => Reply::legacy(&DefaultIssuer { default: issuer.id.clone() }),
-        pattern if pattern.ends_with("public_key") => {
-            Reply::raw("text/plain", issuer.line().to_owned().into())
-        }
-        _ => Reply::legacy(&issuer.described()),
-    }
-    .into())
+    Ok(Reply::of(&issuer.described()))
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+/// Like [`read`], but responds with only the public key, as a line of text.
+pub fn read_public_key(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let (issuers, _) = load(ctx, mount)?;
+    let issuer = issuers.find(request.param("issuer_ref"))?;
+    Ok(Reply::raw("text/plain", issuer.line().to_owned().into()))
+}
+
+pub fn read_default(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<DefaultIssuer>, Error> {
+    let (issuers, _) = load(ctx, mount)?;
+    let issuer = issuers.find(DEFAULT)?;
+    Ok(Reply::of(&DefaultIssuer { default: issuer.id.clone() }))
+}
+
+pub fn list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeysWithInfo<IssuerInfo>>, Error> {
     let (issuers, _) = load(ctx, mount)?;
     let ids = BTreeMap::from_iter(issuers.all.iter().map(|issuer| (issuer.id.clone(), issuer)));
     let page = paging::page(ids.keys().cloned().collect(), request.query)?;
@@ -274,13 +294,18 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         };
         (id, info)
     });
-    Ok(Reply::legacy(&KeysWithInfo::from_iter(entries)).into())
+    Ok(Reply::of(&KeysWithInfo::from_iter(entries)))
 }
 
-pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn rename(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, IssuerName>,
+) -> Result<Plan<SshIssuer>, Error> {
     change(ctx, mount, request.path, |issuers| {
         let renamed = Issuer {
-            name: IssuerName::parse(request.body)?.issuer_name.get()?,
+            name: payload.parse()?.issuer_name.get()?,
             ..issuers.find(request.param("issuer_ref"))?.clone()
         };
         issuers.check_name(&renamed.name, &renamed.id)?;
@@ -289,16 +314,21 @@ pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             .iter_mut()
             .filter(|issuer| issuer.id == renamed.id)
             .for_each(|issuer| issuer.name.clone_from(&renamed.name));
-        Ok(Reply::legacy(&renamed.described()))
+        Ok(Reply::of(&renamed.described()))
     })
 }
 
-pub fn set_default(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    change(ctx, mount, request.path, |issuers| match DefaultIssuer::parse(request.body)?.default.as_str() {
+pub fn set_default(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, DefaultIssuer>,
+) -> Result<Plan<DefaultIssuer>, Error> {
+    change(ctx, mount, request.path, |issuers| match payload.parse()?.default.as_str() {
         "" | DEFAULT => Err(Error::invalid("default must be the name or the id of an issuer")),
         reference => {
             issuers.default = issuers.find(reference)?.id.clone();
-            Ok(Reply::legacy(&DefaultIssuer { default: issuers.default.clone() }))
+            Ok(Reply::of(&DefaultIssuer { default: issuers.default.clone() }))
         }
     })
 }

@@ -67,12 +67,12 @@ fn split_mpint(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Calls `then` with a new key of the type that the request names. For RSA, it first asks the server to generate one.
-pub fn with_new(
+pub fn with_new<T>(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
     given: &NewKey,
-    then: impl FnOnce(&mut Context<'_>, PrivateKey) -> Result<Plan, Error>,
-) -> Result<PlanOutcome, Error> {
+    then: impl FnOnce(&mut Context<'_>, PrivateKey) -> Result<Plan<T>, Error>,
+) -> Result<PlanOutcome<T>, Error> {
     let key_type = match (given.key_type.get()?.as_str(), given.key_bits.get()?) {
         ("" | "rsa" | "ssh-rsa", 0 | 4_096) => KeyType::Rsa4096,
         ("" | "rsa" | "ssh-rsa", 3_072) => KeyType::Rsa3072,

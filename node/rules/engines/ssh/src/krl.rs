@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, stored};
+use conclave_kernel::{Context, Error, Mount, Reply, Request, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::Response;
 use serde::{Deserialize, Serialize};
@@ -94,14 +94,14 @@ fn current(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
     Ok(krl.clone())
 }
 
-/// Handles `krl`, which responds with the file, and `trust`, which responds with the file in base64 and the
-/// keys of all issuers. `trust` gives the agent's templates everything that a host needs.
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
+    Ok(Reply::raw("application/octet-stream", current(ctx, mount.uuid())?))
+}
+
+/// Responds with everything that the agent's templates need for a host: the KRL, and the keys of all issuers.
+pub fn read_trust(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<Trust>, Error> {
     let krl = current(ctx, mount.uuid())?;
-    if request.pattern == KRL {
-        return Ok(Reply::raw("application/octet-stream", krl).into());
-    }
-    let public_keys: String =
-        issuer::load(ctx, mount)?.0.all.iter().map(|issuer| issuer.public_key.as_str()).collect();
-    Ok(Reply::legacy(&Trust { public_keys, krl: BASE64.encode(krl) }).into())
+    let (issuers, _) = issuer::load(ctx, mount)?;
+    let public_keys: String = issuers.all.iter().map(|issuer| issuer.public_key.as_str()).collect();
+    Ok(Reply::of(&Trust { public_keys, krl: BASE64.encode(krl) }))
 }

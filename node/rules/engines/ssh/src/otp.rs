@@ -9,7 +9,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Either, Payload, Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -94,20 +94,25 @@ fn put_unbound_roles(
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-pub fn read_zero_address(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
+pub fn read_zero_address(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<RoleNames>, Error> {
     let names = unbound_roles(ctx, &mut Txn::default(), mount)?;
     if names.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::legacy(&RoleNames { roles: Some(names) }).into())
+    Ok(Reply::of(&RoleNames { roles: Some(names) }))
 }
 
 pub fn write_zero_address(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    request: &Request<'_>,
+    _: &Request<'_>,
+    payload: Payload<'_, ZeroAddressRequest>,
 ) -> Result<Plan, Error> {
-    let names = ZeroAddressRequest::parse(request.body)?.roles;
+    let names = payload.parse()?.roles;
     if names.is_empty() {
         return Err(Error::invalid("Missing roles"));
     }
@@ -148,8 +153,13 @@ fn covers(role: &OtpRole, address: IpAddr) -> bool {
     is_in(&role.cidr_list) && !is_in(&role.exclude_cidr_list)
 }
 
-pub fn lookup(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let address = address_of(&SshHost::parse(request.body)?)?;
+pub fn lookup(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, SshHost>,
+) -> Result<Reply<RoleNames>, Error> {
+    let address = address_of(&payload.parse()?)?;
     let unbound = unbound_roles(ctx, &mut Txn::default(), mount)?;
     let mut names = Vec::new();
     for name in role::names(ctx, mount)? {
@@ -159,11 +169,16 @@ pub fn lookup(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             names.push(name);
         }
     }
-    Ok(Reply::legacy(&RoleNames { roles: Some(names).filter(|names| !names.is_empty()) }).into())
+    Ok(Reply::of(&RoleNames { roles: Some(names).filter(|names| !names.is_empty()) }))
 }
 
-pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let given = SshOtpRequest::parse(request.body)?;
+pub fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SshOtpRequest>,
+) -> Result<Plan<SshOtp>, Error> {
+    let given = payload.parse()?;
     let role_name = request.param("role").to_owned();
     let ip = address_of(&given.host)?;
     let mut txn = mount.guarded_txn(ctx);
@@ -199,7 +214,7 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     };
     let lease = secret::grant(ctx, &mut txn, mount, &request.requester, new)?;
 
-    let reply = Reply::legacy(&SshOtp {
+    let reply = Reply::of(&SshOtp {
         key: password,
         key_type: OTP.to_owned(),
         username: username.clone(),
@@ -212,10 +227,16 @@ pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 }
 
 /// Verifies a password and uses it up. The request needs no token, and a wrong password writes nothing.
-pub fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let password = VerifyRequest::parse(request.body)?.otp;
+pub fn verify(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, VerifyRequest>,
+) -> Result<Plan<Either<VerifiedOtp, Echo>>, Error> {
+    let password = payload.parse()?.otp;
     if password.as_str() == "verify-echo-request" {
-        return Ok(Reply::legacy(&Echo { message: "verify-echo-response".to_owned() }).into());
+        let echo = Echo { message: "verify-echo-response".to_owned() };
+        return Ok(Reply::of(&Either::Right(echo)).into());
     }
 
     let key = record_key(ctx, mount, &password);
@@ -227,7 +248,8 @@ pub fn verify(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     txn.delete(key);
 
     let Grant { username, ip, role_name } = found.value;
-    Ok(Plan { txn, reply: Reply::legacy(&VerifiedOtp { username, ip: ip.to_string(), role_name }) })
+    let verified = VerifiedOtp { username, ip: ip.to_string(), role_name };
+    Ok(Plan { txn, reply: Reply::of(&Either::Left(verified)) })
 }
 
 pub fn revoke(txn: &mut Txn, lease: &SecretLease) -> Result<(), Error> {

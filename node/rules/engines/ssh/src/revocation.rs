@@ -10,7 +10,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, paging, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use ssh_key::{Certificate, PublicKey};
 
@@ -170,17 +170,21 @@ impl Issued {
     }
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
     let names = stored::names_below(
         ctx.view,
         ctx.barrier,
         &CERTIFICATE_RECORDS.key(ctx.barrier, mount.uuid(), &[]),
         ctx.now_ms,
     )?;
-    Ok(Reply::legacy(&Keys { keys: paging::page(names, request.query)? }).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
 }
 
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<CertificateDetails>, Error> {
     let issued = Issued::find(ctx, mount.uuid(), request.param("serial"))?.ok_or(Error::NotFound)?;
     let revoked_ms = issued.revoked_ms(ctx, mount.uuid())?.unwrap_or(0);
     let data = CertificateDetails {
@@ -192,7 +196,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         valid_before: time_text(issued.valid_before_s.saturating_mul(1_000)),
         revocation_time: revoked_ms / 1_000,
     };
-    Ok(Reply::legacy(&data).into())
+    Ok(Reply::of(&data))
 }
 
 /// Parses a certificate that a client has sent, and checks that one of the mount's keys has signed it. The
@@ -231,9 +235,14 @@ fn holders(ctx: &Context<'_>, mount_uuid: &str, entity: &str) -> Result<Vec<Stri
     Ok(ids)
 }
 
-pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn revoke(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, RevokeRequest>,
+) -> Result<Plan<Revoked>, Error> {
     let mut txn = mount.guarded_txn(ctx);
-    let given = RevokeRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let issued = match (given.serial_number.as_str(), given.signed_key.as_str(), given.entity_id.as_str()) {
         (serial, "", "") if !serial.is_empty() => Issued::find(ctx, mount.uuid(), serial)?
             .ok_or_else(|| Error::invalid("no certificate has this serial_number, in hex or decimal"))?,
@@ -251,7 +260,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     krl::note_change(ctx, &mut txn, mount.uuid())?;
     Ok(Plan {
         txn,
-        reply: Reply::legacy(&Revoked { state: "revoked".to_owned(), revocation_time: revoked_ms / 1_000 }),
+        reply: Reply::of(&Revoked { state: "revoked".to_owned(), revocation_time: revoked_ms / 1_000 }),
     })
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields, paging, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Either, Invalid, Object, Request, Response, Value, lenient};
+use conclave_schema::{Choice, Either, Invalid, Object, OneOf, Payload, Request, Response, Value, lenient};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -23,12 +23,30 @@ pub enum Role {
     Otp(OtpRole),
 }
 
-/// It says whether the other fields of the request are those of a [`CaRole`] or of an [`OtpRole`].
+/// The values of a role's `key_type`.
+#[derive(Clone, Copy, Choice)]
+enum RoleKind {
+    Ca,
+    Otp,
+}
+
+/// The signature algorithm of an RSA issuer.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum RsaAlgorithm {
+    /// The same as `Sha256`.
+    Default,
+    #[api(rename = "rsa-sha2-256")]
+    Sha256,
+    #[api(rename = "rsa-sha2-512")]
+    Sha512,
+}
+
+/// The field that says whether the rest of a request describes a [`CaRole`] or an [`OtpRole`].
 #[derive(Request)]
 pub struct RoleType {
     /// For certificates, or for one-time passwords.
-    #[api(required, choice = "ca otp")]
-    key_type: String,
+    #[api(required)]
+    key_type: OneOf<RoleKind>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
@@ -42,8 +60,7 @@ pub struct CaRole {
     /// The issuer that signs. Default: `default`.
     pub issuer_ref: String,
     /// How an RSA issuer signs.
-    #[api(choice = "default rsa-sha2-256 rsa-sha2-512")]
-    pub algorithm_signer: String,
+    pub algorithm_signer: OneOf<RsaAlgorithm>,
     /// Lifetime of a certificate whose request names none. Default: the mount's.
     #[api(duration)]
     pub ttl: u64,
@@ -112,14 +129,14 @@ pub struct OtpRole {
 
 #[derive(Response)]
 pub struct RoleDetails {
-    key_type: String,
+    key_type: OneOf<RoleKind>,
     #[api(flatten)]
     settings: Either<OtpRole, CaRole>,
 }
 
 #[derive(Response)]
 pub struct RoleInfo {
-    key_type: String,
+    key_type: OneOf<RoleKind>,
     /// Only for the type `ca`.
     #[api(omit_empty)]
     issuer_ref: Option<String>,
@@ -154,7 +171,7 @@ impl Role {
             Self::Otp(role) => Either::Left(role.clone()),
             Self::Ca(role) => Either::Right(CaRole::clone(role)),
         };
-        RoleDetails { key_type: self.key_type().to_owned(), settings }
+        RoleDetails { key_type: self.kind().into(), settings }
     }
 
     fn info(&self) -> RoleInfo {
@@ -162,11 +179,14 @@ impl Role {
             Self::Otp(_) => None,
             Self::Ca(role) => Some(role.issuer_ref.clone()),
         };
-        RoleInfo { key_type: self.key_type().to_owned(), issuer_ref }
+        RoleInfo { key_type: self.kind().into(), issuer_ref }
     }
 
-    fn key_type(&self) -> &'static str {
-        if matches!(self, Self::Ca(_)) { "ca" } else { "otp" }
+    fn kind(&self) -> RoleKind {
+        match self {
+            Self::Ca(_) => RoleKind::Ca,
+            Self::Otp(_) => RoleKind::Otp,
+        }
     }
 }
 
@@ -194,26 +214,35 @@ pub fn names(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
     stored::names_below(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]), 0)
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeysWithInfo<RoleInfo>>, Error> {
     let keys = paging::page(names(ctx, mount)?, request.query)?;
     let mut key_info = BTreeMap::new();
     for name in &keys {
         key_info.extend(find(ctx, mount, name)?.map(|found| (name.clone(), found.value.info())));
     }
-    Ok(Reply::legacy(&KeysWithInfo { keys, key_info }).into())
+    Ok(Reply::of(&KeysWithInfo { keys, key_info }))
 }
 
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<RoleDetails>, Error> {
     let role = find(ctx, mount, request.param("role"))?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::legacy(&role.described()).into())
+    Ok(Reply::of(&role.described()))
 }
 
-fn ca_role(request: &Request<'_>) -> Result<CaRole, Error> {
-    let mut role = CaRole::parse(request.body)?;
-    for field in
-        [&mut role.issuer_ref, &mut role.algorithm_signer].into_iter().filter(|field| field.is_empty())
-    {
-        DEFAULT.clone_into(field);
+fn ca_role(payload: Payload<'_, CaRole>) -> Result<CaRole, Error> {
+    let mut role = payload.parse()?;
+    if role.issuer_ref.is_empty() {
+        DEFAULT.clone_into(&mut role.issuer_ref);
+    }
+    if role.algorithm_signer.is_empty() {
+        role.algorithm_signer = RsaAlgorithm::Default.into();
     }
 
     Err(Error::invalid(match &role {
@@ -223,15 +252,15 @@ fn ca_role(request: &Request<'_>) -> Result<CaRole, Error> {
         _ if role.max_ttl > 0 && role.ttl > role.max_ttl => {
             "\"ttl\" value must be less than \"max_ttl\" when both are specified"
         }
-        _ if ![DEFAULT, "rsa-sha2-256", "rsa-sha2-512"].contains(&role.algorithm_signer.as_str()) => {
+        _ if role.algorithm_signer.known().is_none() => {
             "algorithm_signer must be default, rsa-sha2-256 or rsa-sha2-512: OpenSSH refuses ssh-rsa since 8.2"
         }
         _ => return Ok(role),
     }))
 }
 
-fn otp_role(request: &Request<'_>) -> Result<OtpRole, Error> {
-    let mut role = OtpRole::parse(request.body)?;
+fn otp_role(payload: Payload<'_, OtpRole>) -> Result<OtpRole, Error> {
+    let mut role = payload.parse()?;
     if role.default_user.is_empty() {
         return Err(Error::invalid("missing default user"));
     }
@@ -245,16 +274,23 @@ fn otp_role(request: &Request<'_>) -> Result<OtpRole, Error> {
     Ok(role)
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, (RoleType, OtpRole, CaRole)>,
+) -> Result<Plan, Error> {
     let name = request.param("role");
     let mut txn = mount.guarded_txn(ctx);
     if !fields::is_name(&name.replace('@', "-")) {
         return Err(Error::invalid("the name of a role has letters, digits, '_', '-', '.' and '@'"));
     }
-    let role = match RoleType::parse(request.body)?.key_type.to_ascii_lowercase().as_str() {
-        "ca" => Role::Ca(Box::new(ca_role(request)?)),
-        "otp" => Role::Otp(otp_role(request)?),
-        _ => return Err(Error::invalid("missing key type: key_type must be ca or otp")),
+
+    let (role_type, otp, ca) = payload.split();
+    let role = match role_type.parse()?.key_type.known_ignoring_case() {
+        Some(RoleKind::Ca) => Role::Ca(Box::new(ca_role(ca)?)),
+        Some(RoleKind::Otp) => Role::Otp(otp_role(otp)?),
+        None => return Err(Error::invalid("missing key type: key_type must be ca or otp")),
     };
 
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);

@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use conclave_api::pki::{
-    AuthorityKey, ExpiringRequest, ImportIssuersRequest, NameFields, NewCsrRequest, NewKey, PkiCluster,
-    PkiCsr, PkiDefaultIssuer, PkiExpiringCertificate, PkiExpiringIssuer, PkiFailingRole, PkiIntermediate,
-    PkiIssuer, PkiRoot, PkiUrls, RootRequest, SignIntermediateRequest, UrlLists,
+    AuthorityKey, CertificateFormat, ExpiringRequest, ImportIssuersRequest, NameFields, NewCsrRequest,
+    NewKey, PkiCluster, PkiCsr, PkiDefaultIssuer, PkiExpiringCertificate, PkiExpiringIssuer, PkiFailingRole,
+    PkiIntermediate, PkiIssuer, PkiRoot, PkiUrls, RootRequest, SignIntermediateRequest, UrlLists,
 };
 use conclave_api::system::{MountConfigRequest, MountRequest, MountSettings, Mounts, TuneRequest};
 use conclave_client::{Client, Method, Request};
 use conclave_proto::duration;
-use conclave_schema::{Deferred, Response};
+use conclave_schema::{Deferred, OneOf, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use url::Url;
@@ -242,7 +242,7 @@ impl Setup<'_> {
 
         let mut request = SignIntermediateRequest { auto_renew: true, ..Default::default() };
         request.input.csr = PkiCsr::from_json(&made)?.csr.to_string();
-        request.encoding.format = "pem_bundle".to_owned();
+        request.encoding.format = CertificateFormat::PemBundle.into();
         request.validity.period.ttl = Deferred::from_flag(Some(self.args.intermediate_ttl.clone()));
         request.constraints.max_path_length = Some(0);
         if self.args.constrain {
@@ -264,7 +264,8 @@ impl Setup<'_> {
     }
 
     fn key(&self) -> AuthorityKey {
-        let new = NewKey { key_type: Some(self.args.key_type.clone()).into(), ..Default::default() };
+        let key_type = OneOf::from_text(&self.args.key_type);
+        let new = NewKey { key_type: Some(key_type).into(), ..Default::default() };
         AuthorityKey { new, ..Default::default() }
     }
 

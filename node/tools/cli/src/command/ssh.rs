@@ -8,7 +8,8 @@ use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
 use conclave_api::pki::{
-    SshCertificateFields, SshHost, SshIssuer, SshOtp, SshOtpRequest, SshSignRequest, SshSignedKey,
+    SshCertificateFields, SshCertificateType, SshHost, SshIssuer, SshOtp, SshOtpRequest, SshSignRequest,
+    SshSignedKey,
 };
 use conclave_api::system::LeaseIdRequest;
 use conclave_api::token::Envelope;
@@ -109,7 +110,7 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             let (private, public) = key_paths(&args)?;
             let principals = args.valid_principals.clone().unwrap_or(destination.user);
             let certificate = SshCertificateFields {
-                cert_type: "user".to_owned(),
+                cert_type: SshCertificateType::User.into(),
                 valid_principals: Deferred::from_flag(Some(principals)),
                 extensions: EXTENSIONS.map(|name| (name.to_owned(), String::new())).into(),
                 ..Default::default()

@@ -5,16 +5,16 @@ use conclave_kernel::backend::RecordType;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::paging::page;
 use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, stored};
 use conclave_schema::list::{Keys, KeysWithInfo};
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use zeroize::Zeroizing;
 
 use super::directory;
 use super::identifier::Identifier;
 use super::model::{Account, Binding, Status, random_text, time_or_empty};
 use super::record_types::{ACCOUNTS, BINDINGS, SETTINGS};
-use super::settings::{NOT_REQUIRED, SIGN_VERBATIM, Settings};
+use super::settings::{EabPolicy, SIGN_VERBATIM, Settings};
 use super::store::Store;
 use crate::catalog::Authority;
 use crate::x509::der::time_text;
@@ -49,17 +49,24 @@ pub struct AcmeNewBinding {
     binding: AcmeBinding,
 }
 
+/// The statuses that an operator can give an account.
+#[derive(Clone, Copy, Choice)]
+enum NewStatus {
+    Valid,
+    Revoked,
+}
+
 #[derive(Request)]
 pub struct AccountRequest {
     /// The new status of the account.
-    #[api(required, choice = "valid revoked")]
-    status: String,
+    #[api(required)]
+    status: OneOf<NewStatus>,
 }
 
 #[derive(Response)]
 pub struct AcmeAccount {
     key_id: String,
-    status: String,
+    status: OneOf<Status>,
     contacts: Vec<String>,
     directory: String,
     created_time: String,
@@ -90,7 +97,7 @@ struct UsedBinding {
 #[derive(Response)]
 struct AcmeOrder {
     order_id: String,
-    status: String,
+    status: OneOf<Status>,
     identifiers: Vec<String>,
     /// Empty: it has no certificate.
     cert_serial_number: String,
@@ -102,22 +109,31 @@ pub fn store_of<'m>(ctx: &Context<'_>, mount: &'m Mount) -> Store<'m> {
     Store { mount_uuid: mount.uuid(), txn: mount.guarded_txn(ctx) }
 }
 
-fn describe_settings(settings: &Settings) -> Reply {
+fn describe_settings(settings: &Settings) -> Reply<AcmeSettings> {
     let listed = |ranges: &[String]| (!ranges.is_empty()).then(|| ranges.to_vec());
-    Reply::legacy(&AcmeSettings {
+    Reply::of(&AcmeSettings {
         challenge_permitted_ip_ranges: listed(&settings.challenge_permitted_ip_ranges),
         challenge_excluded_ip_ranges: listed(&settings.challenge_excluded_ip_ranges),
         settings: settings.clone(),
     })
 }
 
-pub fn read_settings(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
-    Ok(describe_settings(&*Settings::load(ctx, &mut store_of(ctx, mount))?).into())
+pub fn read_settings(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<AcmeSettings>, Error> {
+    Ok(describe_settings(&*Settings::load(ctx, &mut store_of(ctx, mount))?))
 }
 
-pub fn write_settings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn write_settings(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, Settings>,
+) -> Result<Plan<AcmeSettings>, Error> {
     let mut store = store_of(ctx, mount);
-    let settings = Settings::clone(&*Settings::load(ctx, &mut store)?).updated(request.body)?;
+    let settings = payload.update(Settings::clone(&*Settings::load(ctx, &mut store)?))?;
     settings.check(&Authority::load(ctx, mount.uuid())?)?;
     // A role that was deleted must not keep ACME from being turned off.
     if settings.enabled {
@@ -128,7 +144,7 @@ pub fn write_settings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
     let mut reply = describe_settings(&settings);
     if settings.enabled
         && settings.default_directory_policy == SIGN_VERBATIM
-        && settings.eab_policy == NOT_REQUIRED
+        && settings.eab_policy == EabPolicy::Never
     {
         reply.warnings.push(
             "Anybody who reaches this mount gets certificates for any name that they control. To limit that, set \
@@ -147,7 +163,11 @@ fn describe_binding(ctx: &Context<'_>, binding: &Binding) -> AcmeBinding {
     }
 }
 
-pub fn create_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn create_binding(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan<AcmeNewBinding>, Error> {
     let mut store = store_of(ctx, mount);
     let id = new_uuid(ctx);
     let key = [KEY_PREFIX, &random_text(ctx)].concat().into();
@@ -159,7 +179,7 @@ pub fn create_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
     };
     store.put(ctx, &BINDINGS, &[&id], &binding, 0)?;
     let data = AcmeNewBinding { id, binding: describe_binding(ctx, &binding), key: binding.key };
-    Ok(Plan { txn: store.txn, reply: Reply::legacy(&data) })
+    Ok(Plan { txn: store.txn, reply: Reply::of(&data) })
 }
 
 fn listed(
@@ -171,14 +191,18 @@ fn listed(
     page(stored::names_below(ctx.view, ctx.barrier, &store.key(ctx, row, &[]), ctx.now_ms)?, request.query)
 }
 
-pub fn list_bindings(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn list_bindings(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeysWithInfo<AcmeBinding>>, Error> {
     let mut store = store_of(ctx, mount);
     let mut entries = Vec::new();
     for id in listed(ctx, &store, &BINDINGS, request)? {
         let binding = store.get(ctx, &BINDINGS, &[&id])?.ok_or_else(stored::unknown)?;
         entries.push((id, describe_binding(ctx, &binding)));
     }
-    Ok(Reply::legacy(&KeysWithInfo::from_iter(entries)).into())
+    Ok(Reply::of(&KeysWithInfo::from_iter(entries)))
 }
 
 pub fn delete_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -192,8 +216,12 @@ pub fn delete_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_
     Ok(Plan { txn: store.txn, reply: Reply::no_content() })
 }
 
-pub fn list_accounts(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&Keys { keys: listed(ctx, &store_of(ctx, mount), &ACCOUNTS, request)? }).into())
+pub fn list_accounts(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<Keys>, Error> {
+    Ok(Reply::of(&Keys { keys: listed(ctx, &store_of(ctx, mount), &ACCOUNTS, request)? }))
 }
 
 fn describe_orders(
@@ -205,7 +233,7 @@ fn describe_orders(
         let outcome = order.outcome.as_ref();
         AcmeOrder {
             order_id: order.id,
-            status: status.name().to_owned(),
+            status: status.into(),
             identifiers: order.identifiers.iter().map(Identifier::text).collect(),
             cert_serial_number: outcome.map(|outcome| outcome.serial.text()).unwrap_or_default(),
             cert_expiry: outcome.map(|outcome| time_text(outcome.not_after_s)).unwrap_or_default(),
@@ -215,42 +243,65 @@ fn describe_orders(
     Ok(described.collect())
 }
 
-/// Reads an account with its orders, or sets its status.
-pub fn account(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let mut store = store_of(ctx, mount);
-    let mut account: Account =
-        store.get(ctx, &ACCOUNTS, &[request.param("keyid")])?.ok_or(Error::NotFound)?;
+/// Loads the account that the request's path names.
+fn find_account(ctx: &Context<'_>, store: &mut Store<'_>, request: &Request<'_>) -> Result<Account, Error> {
+    store.get(ctx, &ACCOUNTS, &[request.param("keyid")])?.ok_or(Error::NotFound)
+}
 
-    let mut orders = None;
-    if request.operation == Operation::Write {
-        let wanted = AccountRequest::parse(request.body)?.status;
-        (account.status, account.revoked_ms) = match wanted.trim().to_ascii_lowercase().as_str() {
-            "valid" => (Status::Valid, 0),
-            "revoked" => {
-                (Status::Revoked, if account.revoked_ms == 0 { ctx.now_ms } else { account.revoked_ms })
+pub fn read_account(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan<AcmeAccount>, Error> {
+    let mut store = store_of(ctx, mount);
+    let account = find_account(ctx, &mut store, request)?;
+    let orders = describe_orders(ctx, &mut store, &account)?;
+    Ok(Plan { txn: store.txn, reply: Reply::of(&describe_account(ctx, account, Some(orders))) })
+}
+
+/// Revokes an account, or makes it valid again.
+pub fn write_account(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, AccountRequest>,
+) -> Result<Plan<AcmeAccount>, Error> {
+    let mut store = store_of(ctx, mount);
+    let mut account = find_account(ctx, &mut store, request)?;
+
+    match NewStatus::from_name_ignoring_case(payload.parse()?.status.as_str().trim()) {
+        Some(NewStatus::Valid) => {
+            account.status = Status::Valid;
+            account.revoked_ms = 0;
+        }
+        Some(NewStatus::Revoked) => {
+            account.status = Status::Revoked;
+            if account.revoked_ms == 0 {
+                account.revoked_ms = ctx.now_ms;
             }
-            _ => return Err(Error::invalid("status must be valid or revoked")),
-        };
-        account.put(ctx, &mut store)?;
-    } else {
-        orders = Some(describe_orders(ctx, &mut store, &account)?);
+        }
+        None => return Err(Error::invalid("status must be valid or revoked")),
     }
 
+    account.put(ctx, &mut store)?;
+    Ok(Plan { txn: store.txn, reply: Reply::of(&describe_account(ctx, account, None)) })
+}
+
+fn describe_account(ctx: &Context<'_>, account: Account, orders: Option<Vec<AcmeOrder>>) -> AcmeAccount {
     let used = account.binding.map(|(eab_id, created_ms)| UsedBinding {
         eab_id,
         directory: account.directory.clone(),
         created_time: agreed_time_text(ctx, created_ms),
         key_type: KEY_TYPE.to_owned(),
     });
-    let data = AcmeAccount {
+    AcmeAccount {
         key_id: account.id,
-        status: account.status.name().to_owned(),
+        status: account.status.into(),
         contacts: account.contact,
         directory: account.directory,
         created_time: agreed_time_text(ctx, account.created_ms),
         revoked_time: time_or_empty(ctx, account.revoked_ms),
         eab: AcmeAccountBinding { used },
         orders,
-    };
-    Ok(Plan { txn: store.txn, reply: Reply::legacy(&data) })
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::pki::NotAfterBehavior;
 use conclave_kernel::{Context, Error, Reply};
 use conclave_keys::hash::HashAlgorithm::Sha2_256;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use super::problem::{
     UNAUTHORIZED,
 };
 use super::record_types::{AUTHORIZATIONS, HOLDERS, ORDERS, PROVEN};
-use crate::catalog::{Issuer, NotAfterBehavior, Stage};
+use crate::catalog::{Issuer, Stage};
 use crate::inventory::{self, Issued};
 use crate::issuance::{self, Leaf};
 use crate::names::Names;

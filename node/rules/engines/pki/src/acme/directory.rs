@@ -6,7 +6,7 @@ use conclave_kernel::{Context, Error, Reply, Request};
 use serde_json::{Value, json};
 
 use super::problem::{MALFORMED, Refusal, SERVER_INTERNAL, UNAUTHORIZED};
-use super::settings::{FORBID, NOT_REQUIRED, Settings};
+use super::settings::{EabPolicy, FORBID, Settings};
 use super::store::Store;
 use crate::catalog::Authority;
 use crate::issuance::Issuing;
@@ -89,7 +89,7 @@ impl<'m> Directory<'m> {
     }
 
     pub fn requires_binding(&self) -> bool {
-        self.settings.eab_policy != NOT_REQUIRED
+        self.settings.eab_policy != EabPolicy::Never
     }
 
     pub fn reply(&self) -> Reply {

@@ -2,12 +2,10 @@
 //! for each role with each issuer.
 
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{Endpoint, Handler, legacy_on};
+use conclave_kernel::backend::endpoint::{Endpoint, Handler, on, with_payload};
 use conclave_kernel::backend::schema::PAGE;
-use conclave_schema::list::KeysWithInfo;
 
 use super::exchange::{self, HEADERS, serve};
-use super::settings::Settings;
 use super::{accounts, admin, certificates, orders};
 
 /// Declares an endpoint for ACME clients, which have no token. Its requests are decided after a read index,
@@ -26,7 +24,7 @@ macro_rules! row {
         open(
             concat!($prefix, "acme/", $path),
             $summary,
-            &[$(legacy_on($operation, |ctx, mount, request| serve(ctx, mount, request, $handle))),+],
+            &[$(on($operation, &|ctx, mount, request| serve(ctx, mount, request, $handle))),+],
         )
     };
 }
@@ -51,9 +49,8 @@ macro_rules! directory {
             Endpoint::new(
                 concat!($prefix, "acme/new-eab"),
                 "Generate a key with which one ACME account is created in this directory.",
-                &[legacy_on(Write, admin::create_binding).returns::<admin::AcmeNewBinding>()],
+                &[on(Write, &admin::create_binding)],
             )
-            .no_fields()
             .shares_no_record(),
         ]
     };
@@ -64,38 +61,26 @@ pub const TABLES: [&[Endpoint]; 5] = [
         Endpoint::new(
             "config/acme",
             "The settings of the ACME server.",
-            &[
-                legacy_on(Read, admin::read_settings).returns::<admin::AcmeSettings>(),
-                legacy_on(Write, admin::write_settings).returns::<admin::AcmeSettings>(),
-            ],
-        )
-        .fields(&[Settings::FIELDS]),
-        Endpoint::new(
-            "eab",
-            "List the unused keys for ACME accounts.",
-            &[legacy_on(List, admin::list_bindings).returns::<KeysWithInfo<admin::AcmeBinding>>()],
-        )
-        .parameters(&[PAGE]),
+            &[on(Read, &admin::read_settings), with_payload(Write, &admin::write_settings)],
+        ),
+        Endpoint::new("eab", "List the unused keys for ACME accounts.", &[on(List, &admin::list_bindings)])
+            .parameters(&[PAGE]),
         Endpoint::new(
             "eab/{key_id}",
             "Delete an unused key for an ACME account.",
-            &[legacy_on(Delete, admin::delete_binding)],
+            &[on(Delete, &admin::delete_binding)],
         ),
         Endpoint::new(
             "acme/mgmt/account/keyid",
             "List the ACME accounts.",
-            &[legacy_on(List, admin::list_accounts)],
+            &[on(List, &admin::list_accounts)],
         )
         .parameters(&[PAGE]),
         Endpoint::new(
             "acme/mgmt/account/keyid/{keyid}",
             "Read an ACME account with its orders, or revoke it.",
-            &[
-                legacy_on(Read, admin::account).returns::<admin::AcmeAccount>(),
-                legacy_on(Write, admin::account).returns::<admin::AcmeAccount>(),
-            ],
-        )
-        .fields(&[admin::AccountRequest::FIELDS]),
+            &[on(Read, &admin::read_account), with_payload(Write, &admin::write_account)],
+        ),
     ],
     directory!(""),
     directory!("roles/{role}/"),

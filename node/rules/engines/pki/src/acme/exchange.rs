@@ -13,7 +13,7 @@ use super::problem::{
     UNAUTHORIZED,
 };
 use super::record_types::ACCOUNTS;
-use super::settings::ALWAYS_REQUIRED;
+use super::settings::EabPolicy;
 use super::store::Store;
 
 const CONTENT_TYPE: &str = "content-type";
@@ -128,7 +128,7 @@ impl Exchange<'_> {
         if account.status != Status::Valid {
             return Err(DEACTIVATED.because("the account is deactivated or revoked"));
         }
-        if account.binding.is_none() && self.directory.settings.eab_policy == ALWAYS_REQUIRED {
+        if account.binding.is_none() && self.directory.settings.eab_policy == EabPolicy::Always {
             return Err(
                 EXTERNAL_ACCOUNT_REQUIRED.because("accounts need a binding now: register a new key with one")
             );

@@ -7,7 +7,7 @@ use conclave_kernel::backend::importable::{Importable, record_state};
 use conclave_kernel::maker::Maker;
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
-use conclave_schema::Request;
+use conclave_schema::{OneOf, Request};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -60,7 +60,7 @@ struct UsedBinding {
 #[derive(Request)]
 struct AccountState {
     #[api(bytes_max = TEXT_BYTES_MAX)]
-    status: String,
+    status: OneOf<Status>,
     #[api(time)]
     revoked_time: u64,
     contacts: Vec<String>,
@@ -119,10 +119,8 @@ fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
     }
 
     let given = AccountState::parse(body)?;
-    account.status = match given.status.as_str() {
-        "valid" => Status::Valid,
-        "deactivated" => Status::Deactivated,
-        "revoked" => Status::Revoked,
+    account.status = match given.status.known() {
+        Some(status @ (Status::Valid | Status::Deactivated | Status::Revoked)) => status,
         _ => return Err(Error::invalid("status must be valid, deactivated or revoked")),
     };
     account.revoked_ms = given.revoked_time;

@@ -6,6 +6,7 @@ use conclave_kernel::credential::Maker;
 use conclave_kernel::external_call::challenge::ChallengeType;
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Context, Error, stored};
+use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -20,7 +21,7 @@ use crate::x509::serial::Serial;
 /// Maximum number of an account's orders in one response.
 const LISTED_MAX: usize = 1_000;
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
     Pending,
@@ -30,20 +31,6 @@ pub enum Status {
     Invalid,
     Deactivated,
     Revoked,
-}
-
-impl Status {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Ready => "ready",
-            Self::Processing => "processing",
-            Self::Valid => "valid",
-            Self::Invalid => "invalid",
-            Self::Deactivated => "deactivated",
-            Self::Revoked => "revoked",
-        }
-    }
 }
 
 /// 32 random bytes in base64url.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use conclave_kernel::external_call::challenge::{ChallengeType, Probe};
 use conclave_kernel::{Context, Error, stored};
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +17,21 @@ use crate::role::{self, Role};
 
 pub const SIGN_VERBATIM: &str = "sign-verbatim";
 pub const FORBID: &str = "forbid";
-pub const NOT_REQUIRED: &str = "not-required";
-pub const ALWAYS_REQUIRED: &str = "always-required";
 pub const ALL: &str = "*";
 /// Maximum number of entries in each list.
 const LISTED_MAX: usize = 256;
+
+/// Which accounts need a key for external account binding.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum EabPolicy {
+    #[api(rename = "not-required")]
+    Never,
+    /// New accounts need a binding, and existing accounts without one keep working.
+    #[api(rename = "new-account-required")]
+    NewAccounts,
+    #[api(rename = "always-required")]
+    Always,
+}
 
 #[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
@@ -38,8 +48,7 @@ pub struct Settings {
     /// Without a role: `sign-verbatim` (default), `forbid` or `role:NAME`.
     pub default_directory_policy: String,
     /// Which accounts need a key from `new-eab`. Default: `not-required`.
-    #[api(choice = "not-required new-account-required always-required")]
-    pub eab_policy: String,
+    pub eab_policy: OneOf<EabPolicy>,
     /// Limit of a certificate's lifetime. Default: 90 days.
     #[api(duration)]
     pub max_ttl: u64,
@@ -60,7 +69,7 @@ impl Default for Settings {
             allow_role_ext_key_usage: false,
             default_directory_policy: SIGN_VERBATIM.to_owned(),
             dns_resolver: String::new(),
-            eab_policy: NOT_REQUIRED.to_owned(),
+            eab_policy: EabPolicy::Never.into(),
             max_ttl: 90 * DAY_S.cast_unsigned(),
             challenge_permitted_ip_ranges: Vec::new(),
             challenge_excluded_ip_ranges: Vec::new(),
@@ -140,8 +149,7 @@ impl Settings {
             "allowed_roles and allowed_issuers must have names, or '*' alone"
         } else if !is_policy && self.default_role().is_none() {
             "default_directory_policy must be sign-verbatim, forbid or role:NAME"
-        } else if ![NOT_REQUIRED, "new-account-required", ALWAYS_REQUIRED].contains(&self.eab_policy.as_str())
-        {
+        } else if self.eab_policy.known().is_none() {
             "eab_policy must be not-required, new-account-required or always-required"
         } else if self.max_ttl == 0 {
             "max_ttl must be greater than 0"

@@ -1,16 +1,16 @@
 //! Creates CA certificates: generates roots and CSRs for intermediates, and signs intermediates.
 
 use conclave_api::pki::{
-    AuthorityKey, Constraints, IssuerReference, NameFields, NewCsrRequest, Organization, PkiCsr,
-    PkiIntermediate, PkiRoot, RootRequest, SignIntermediateRequest, UsageFields,
+    AuthorityKey, Constraints, IssuerReference, NameFields, NewCsrRequest, NotAfterBehavior, Organization,
+    PkiCsr, PkiIntermediate, PkiRoot, RootRequest, SignIntermediateRequest, UsageFields,
 };
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, stored};
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, Object, Payload, Request, Response};
 
 use super::output::{NO_URLS, Output};
 use super::request::{answer, as_invalid, issuer_reference, key_type, save, with_new_key};
-use crate::catalog::{Authority, Catalog, NotAfterBehavior};
+use crate::catalog::{Authority, Catalog};
 use crate::inventory::Issued;
 use crate::issuance::{Issuing, requested_extensions};
 use crate::names::{self, Names, UserIds};
@@ -24,6 +24,17 @@ use crate::x509::template::{Identity, Signer, Template, Validity};
 use crate::x509::{constraints, extension, name};
 
 const NO_INTERMEDIATES: &str = "Max path length of the certificate is zero. This certificate cannot be used to issue intermediate CA certificates.";
+
+/// Where the key of a new CA comes from. The last segment of the request's path names it.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum KeySource {
+    /// A new key, which stays in the mount.
+    Internal,
+    /// A new key, which the response also contains.
+    Exported,
+    /// A key that the mount already has.
+    Existing,
+}
 
 #[derive(Request)]
 pub struct SelfIssuedRequest {
@@ -62,14 +73,14 @@ fn role_of(
 }
 
 fn identity_of(
-    request: &Request<'_>,
+    body: &Object,
     given: &NameFields,
     role: &Role,
     csr: Option<&Csr>,
     warnings: &mut Vec<String>,
 ) -> Result<Identity, Error> {
     // A CA gets no user IDs, but malformed ones are still refused.
-    let user_ids = UserIds::parse(request.body)?;
+    let user_ids = UserIds::parse(body)?;
     let names = Names { user_ids: Vec::new(), ..Names::of_request(role, given, &user_ids, csr, warnings)? };
     names.without_title().into_identity(role, warnings)
 }
@@ -102,24 +113,24 @@ fn path_length(given: &Constraints) -> Option<Option<u64>> {
 }
 
 /// Finds or generates the key that `source` asks for. Calls `then` with a catalog that contains the key, the
-/// key's ID, and the key.
-fn with_key(
+/// key's ID, and the key. `source` is `None` if the path names an unknown source, which is refused.
+fn with_key<T>(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
     authority: &Authority<'_>,
-    source: &str,
+    source: Option<KeySource>,
     given: &AuthorityKey,
-    then: impl FnOnce(&mut Context<'_>, Catalog, String, &PrivateKey) -> Result<Plan, Error>,
-) -> Result<PlanOutcome, Error> {
+    then: impl FnOnce(&mut Context<'_>, Catalog, String, &PrivateKey) -> Result<Plan<T>, Error>,
+) -> Result<PlanOutcome<T>, Error> {
     match source {
-        "existing" if given.new.is_given() => Err(Error::invalid(
+        Some(KeySource::Existing) if given.new.is_given() => Err(Error::invalid(
             "invalid parameter for the kms/existing path parameter, key_type nor key_bits arguments can be set in this mode",
         )),
-        "existing" => {
+        Some(KeySource::Existing) => {
             let key = authority.key(&given.key_ref.get()?).map_err(as_invalid)?;
             then(ctx, authority.edit(), key.id.clone(), &key.private).map(PlanOutcome::Ready)
         }
-        "internal" | "exported" => {
+        Some(KeySource::Internal | KeySource::Exported) => {
             let name = given.name.key_name.get()?;
             authority.check_key_name(&name, "")?;
             with_new_key(ctx, request, key_type(&given.new)?, |ctx, key| {
@@ -128,7 +139,7 @@ fn with_key(
                 then(ctx, catalog, id, &key)
             })
         }
-        _ => Err(Error::invalid(
+        None => Err(Error::invalid(
             "the path must end in internal, exported or existing: keys in a KMS are not supported",
         )),
     }
@@ -138,12 +149,13 @@ pub fn generate_root(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
+    payload: Payload<'_, RootRequest>,
+) -> Result<PlanOutcome<PkiRoot>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let given = RootRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let role = role_of(&given.names, given.subject, given.usage, given.validity.not_before_duration)?;
     let output = Output::with_key(&given.encoding)?;
-    let source = request.param("exported");
+    let source = KeySource::from_name(request.param("exported"));
     let mut warnings = Vec::new();
 
     let mut issuer_name = given.issuer_name;
@@ -154,7 +166,7 @@ pub fn generate_root(
     authority.check_issuer_name(&issuer_name, "")?;
 
     // Prepare everything that needs no key first, so that these checks fail before a key is generated.
-    let identity = identity_of(request, &given.names, &role, None, &mut warnings)?;
+    let identity = identity_of(payload.json(), &given.names, &role, None, &mut warnings)?;
     check_subject(&identity)?;
     let validity = Wanted::of_request(&given.validity.period)?.granted(ctx, mount, &role, &mut warnings)?;
     let mut template = Template::new(identity, validity);
@@ -170,7 +182,7 @@ pub fn generate_root(
     warnings.extend((path_length == Some(0)).then(|| NO_INTERMEDIATES.to_owned()));
 
     with_key(ctx, request, &authority, source, &given.key, |ctx, mut catalog, key_id, key| {
-        if source == "existing" {
+        if source == Some(KeySource::Existing) {
             template.identity = identity_of_existing(&catalog, &key_id, &template.identity)?;
         }
         template.offer(role.extensions(key.key_type.family(), true)?);
@@ -184,7 +196,7 @@ pub fn generate_root(
             catalog.default_issuer.clone_from(&issuer_id);
         }
 
-        let exported = (source == "exported").then(|| output.exported(key)).transpose()?;
+        let exported = (source == Some(KeySource::Exported)).then(|| output.exported(key)).transpose()?;
         let root = PkiRoot {
             signed: output.signed(&certificate, &certificate, &[], exported.as_ref()),
             issuer_id,
@@ -209,15 +221,19 @@ pub fn generate_intermediate(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
+    payload: Payload<'_, NewCsrRequest>,
+) -> Result<PlanOutcome<PkiCsr>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let given = NewCsrRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let role = role_of(&given.names, given.subject, given.usage, given.not_before_duration)?;
     let output = Output::with_key(&given.encoding)?;
-    let source = Some(request.param("exported")).filter(|source| !source.is_empty()).unwrap_or("existing");
+    let source = match request.param("exported") {
+        "" => Some(KeySource::Existing),
+        name => KeySource::from_name(name),
+    };
 
     let mut warnings = Vec::from_iter(authority.urls.is_empty().then(|| NO_URLS.to_owned()));
-    let identity = identity_of(request, &given.names, &role, None, &mut warnings)?;
+    let identity = identity_of(payload.json(), &given.names, &role, None, &mut warnings)?;
     let mut extensions = Vec::from_iter(identity.extension());
     extensions.extend(given.add_basic_constraints.then(|| extension::authority_constraints(None)));
 
@@ -226,14 +242,17 @@ pub fn generate_intermediate(
             extensions.extend(role.extensions(key.key_type.family(), true)?);
         }
         let algorithm = Algorithm::of_key(key.key_type, role.usage.signature_bits, role.usage.use_pss);
-        let identity =
-            if source == "existing" { identity_of_existing(&catalog, &key_id, &identity)? } else { identity };
+        let identity = if source == Some(KeySource::Existing) {
+            identity_of_existing(&catalog, &key_id, &identity)?
+        } else {
+            identity
+        };
         let der = csr::create(ctx, key, algorithm, identity.subject(), &extensions)?;
 
-        let exported = (source == "exported").then(|| output.exported(key)).transpose()?;
+        let exported = (source == Some(KeySource::Exported)).then(|| output.exported(key)).transpose()?;
         let csr = output.document(csr::LABEL, &der, &[], exported.as_ref());
         let reply = answer(&PkiCsr { csr, key_id, key: exported }, warnings);
-        Ok(if source == "existing" {
+        Ok(if source == Some(KeySource::Existing) {
             reply.into()
         } else {
             Plan { txn: save(ctx, mount, &authority, catalog)?, reply }
@@ -263,9 +282,14 @@ fn key_id_of(skid: &str) -> Result<Option<Vec<u8>>, Error> {
         .filter(|id| !id.is_empty()))
 }
 
-pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn sign_intermediate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SignIntermediateRequest>,
+) -> Result<Plan<PkiIntermediate>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let given = SignIntermediateRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let role = role_of(&given.names, given.subject, given.usage, given.validity.not_before_duration)?;
     let output = Output::of(&given.encoding)?;
     let issuing = Issuing::of(ctx, &authority, &issuer_reference(request, &given.signer)?)?;
@@ -277,7 +301,7 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
             csr.subject.clone(),
             [csr.names.clone(), names::other_names(&given.names.other)?].concat(),
         )?,
-        false => identity_of(request, &given.names, &role, Some(&csr), &mut warnings)?,
+        false => identity_of(payload.json(), &given.names, &role, Some(&csr), &mut warnings)?,
     };
     // A CA that comes from Vault keeps Vault's encoding of its name when it is signed again.
     if name::joined(identity.subject()).as_ref() == Some(&csr.subject) {
@@ -336,9 +360,14 @@ pub fn sign_intermediate(ctx: &mut Context<'_>, mount: &Mount, request: &Request
 }
 
 /// Cross-signs another root. The result has a serial number of its own and is stored, so that it can be revoked.
-pub fn sign_self_issued(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn sign_self_issued(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SelfIssuedRequest>,
+) -> Result<Plan<CrossSigned>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let given = SelfIssuedRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let root = Certificate::from_pem(&given.certificate)?;
     if !root.is_authority() {
         return Err(Error::invalid("given certificate is not a CA certificate"));
@@ -363,5 +392,5 @@ pub fn sign_self_issued(ctx: &mut Context<'_>, mount: &Mount, request: &Request<
     let issued = issuing.sign(ctx, &mut txn, template, &root.public_key, issuing.algorithm(0, false))?;
     issued.put(ctx, &mut txn, &authority)?;
     let signed = CrossSigned { certificate: issued.certificate.pem(), issuing_ca: own.pem() };
-    Ok(Plan { txn, reply: Reply::legacy(&signed) })
+    Ok(Plan { txn, reply: Reply::of(&signed) })
 }

@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::pki::PkiCertificate;
+use conclave_api::pki::{KeyAlgorithm, PkiCertificate};
 use conclave_kernel::paging::Page;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
-use conclave_schema::Response;
+use conclave_kernel::{Context, Error, Mount, Reply, Request};
 use conclave_schema::list::{Keys, KeysWithInfo};
+use conclave_schema::{OneOf, Response};
 use x509_parser::prelude::{FromDer as _, X509Name};
 
 use super::request::as_invalid;
 use crate::catalog::{Authority, DEFAULT};
+use crate::inventory::Issued;
 use crate::records::{self, now_s};
 use crate::role::Role;
 use crate::x509::certificate::Certificate;
 use crate::x509::der;
 use crate::x509::name::GeneralName;
 use crate::x509::serial::Serial;
-use crate::x509::signature::family_name;
+use crate::x509::signature::key_algorithm;
 use crate::{CERTIFICATE_RECORDS, REVOCATION_RECORDS, inventory, revocation};
 
 const DER: &str = "application/pkix-cert";
@@ -34,7 +35,7 @@ pub struct CertificateInfo {
     /// The first five; null: it has none.
     dns_names: Option<Vec<String>>,
     issuer: String,
-    key_type: String,
+    key_type: OneOf<KeyAlgorithm>,
     key_bits: u64,
     not_before: String,
     not_after: String,
@@ -54,66 +55,111 @@ pub fn unrevoked(certificate: String) -> PkiCertificate {
     PkiCertificate { certificate, ..PkiCertificate::default() }
 }
 
-/// Responds with the default issuer's certificate or with its chain, depending on the path.
-pub fn read_authority(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+/// Responds with the default issuer's certificate.
+pub fn read_ca(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<PkiCertificate>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let issuer = authority.issuer(DEFAULT).map_err(as_invalid);
-    let own = issuer.clone().map(|issuer| &issuer.certificate);
-    let chain = issuer.map(|issuer| {
-        authority
-            .ca_chain(issuer, now_s(ctx))
-            .iter()
-            .map(|link| link.certificate.pem())
-            .collect::<Vec<_>>()
-            .join("\n")
-    });
-
-    Ok(match request.pattern {
-        "ca" | "cert/ca/raw" => raw(DER, own.ok().map(|own| own.der.clone())),
-        "ca/pem" | "cert/ca/raw/pem" => raw(PEM, own.ok().map(|own| own.pem().into())),
-        "ca_chain" => raw(DER, chain.ok().map(String::into_bytes)),
-        "cert/ca" => Reply::legacy(&unrevoked(own?.pem())),
-        _ => {
-            let chain = chain?;
-            Reply::legacy(&PkiCertificate { ca_chain: Some(chain.clone()), ..unrevoked(chain) })
-        }
-    }
-    .into())
+    let issuer = authority.issuer(DEFAULT).map_err(as_invalid)?;
+    Ok(Reply::of(&unrevoked(issuer.certificate.pem())))
 }
 
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read_ca_der(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(DEFAULT).ok();
+    Ok(raw(DER, issuer.map(|issuer| issuer.certificate.der.clone())))
+}
+
+pub fn read_ca_pem(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(DEFAULT).ok();
+    Ok(raw(PEM, issuer.map(|issuer| issuer.certificate.pem().into())))
+}
+
+/// Returns the default issuer's chain in PEM, or an error if the mount has no default issuer.
+fn default_chain(ctx: &Context<'_>, authority: &Authority<'_>) -> Result<String, Error> {
+    let issuer = authority.issuer(DEFAULT).map_err(as_invalid)?;
+    let chain = authority.ca_chain(issuer, now_s(ctx));
+    let blocks: Vec<String> = chain.iter().map(|link| link.certificate.pem()).collect();
+    Ok(blocks.join("\n"))
+}
+
+pub fn read_ca_chain(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<PkiCertificate>, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let chain = default_chain(ctx, &authority)?;
+    Ok(Reply::of(&PkiCertificate { ca_chain: Some(chain.clone()), ..unrevoked(chain) }))
+}
+
+/// Responds with the default issuer's chain in PEM. The content type is nevertheless the one for DER.
+pub fn read_ca_chain_pem(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let chain = default_chain(ctx, &authority).ok();
+    Ok(raw(DER, chain.map(String::into_bytes)))
+}
+
+/// Loads the certificate whose serial number the path names. A malformed number is an error.
+fn find(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<Issued>, Error> {
     let serial = Serial::parse(request.param("serial")).ok_or(Error::NotFound)?;
-    let found = inventory::find(ctx, mount.uuid(), &serial)?;
-    Ok(match request.pattern.rsplit('/').next() {
-        Some("raw") => raw(DER, found.map(|issued| issued.certificate.der)),
-        Some("pem") => raw(PEM, found.map(|issued| issued.certificate.pem().into())),
-        _ => {
-            let issued = found.ok_or(Error::NotFound)?;
-            let mut data = unrevoked(issued.certificate.pem());
-            if !issued.role.is_empty() {
-                let role = Role::load(ctx, mount.uuid(), &issued.role)?;
-                data.leased = role.is_some_and(|role| role.value.generate_lease);
-            }
-            if let Some(revocation) = revocation::find(ctx, mount.uuid(), &serial)? {
-                data.revocation_time = revocation.revoked_s();
-                data.revocation_time_rfc3339 = time_text(revocation.revoked_ms);
-                let authority = Authority::load(ctx, mount.uuid())?;
-                let issuer = authority.issuers.iter().find(|issuer| issuer.scope == revocation.scope);
-                data.issuer_id = issuer.map(|issuer| issuer.id.clone());
-            }
-            Reply::legacy(&data)
-        }
+    inventory::find(ctx, mount.uuid(), &serial)
+}
+
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<PkiCertificate>, Error> {
+    let issued = find(ctx, mount, request)?.ok_or(Error::NotFound)?;
+    let mut data = unrevoked(issued.certificate.pem());
+    if !issued.role.is_empty() {
+        let role = Role::load(ctx, mount.uuid(), &issued.role)?;
+        data.leased = role.is_some_and(|role| role.value.generate_lease);
     }
-    .into())
+
+    if let Some(revocation) = revocation::find(ctx, mount.uuid(), &issued.certificate.serial)? {
+        data.revocation_time = revocation.revoked_s();
+        data.revocation_time_rfc3339 = time_text(revocation.revoked_ms);
+        let authority = Authority::load(ctx, mount.uuid())?;
+        let issuer = authority.issuers.iter().find(|issuer| issuer.scope == revocation.scope);
+        data.issuer_id = issuer.map(|issuer| issuer.id.clone());
+    }
+    Ok(Reply::of(&data))
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let row = if request.pattern == "certs/revoked" { &REVOCATION_RECORDS } else { &CERTIFICATE_RECORDS };
-    let keys = records::serials(ctx, mount.uuid(), row, &Page::of(request.query)?)?;
-    Ok(Reply::legacy(&Keys { keys }).into())
+pub fn read_der(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let issued = find(ctx, mount, request)?;
+    Ok(raw(DER, issued.map(|issued| issued.certificate.der)))
 }
 
-pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read_pem(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let issued = find(ctx, mount, request)?;
+    Ok(raw(PEM, issued.map(|issued| issued.certificate.pem().into())))
+}
+
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
+    let keys = records::serials(ctx, mount.uuid(), &CERTIFICATE_RECORDS, &Page::of(request.query)?)?;
+    Ok(Reply::of(&Keys { keys }))
+}
+
+pub fn list_revoked(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<Keys>, Error> {
+    let keys = records::serials(ctx, mount.uuid(), &REVOCATION_RECORDS, &Page::of(request.query)?)?;
+    Ok(Reply::of(&Keys { keys }))
+}
+
+pub fn list_detailed(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeysWithInfo<CertificateInfo>>, Error> {
     let page = Page::of(request.query)?;
     let page = Page { limit: Some(page.limit.unwrap_or(usize::MAX).min(DETAILED_MAX + 1)), ..page };
     let serials = records::serials(ctx, mount.uuid(), &CERTIFICATE_RECORDS, &page)?;
@@ -130,7 +176,7 @@ pub fn list_detailed(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
                 .map(|issued| (text.clone(), detailed(&issued.certificate))),
         );
     }
-    Ok(Reply::legacy(&KeysWithInfo { keys: serials, key_info: info }).into())
+    Ok(Reply::of(&KeysWithInfo { keys: serials, key_info: info }))
 }
 
 fn detailed(certificate: &Certificate) -> CertificateInfo {
@@ -143,7 +189,7 @@ fn detailed(certificate: &Certificate) -> CertificateInfo {
         dns_names: Some(hosts).filter(|hosts| !hosts.is_empty()),
         // RFC 4514 lists the attributes in reverse order.
         issuer: issuer.rsplit(", ").collect::<Vec<_>>().join(","),
-        key_type: family_name(certificate.public_key.family()).to_owned(),
+        key_type: key_algorithm(certificate.public_key.family()).into(),
         key_bits: certificate.public_key.bits,
         not_before: der::time_text(certificate.not_before_s),
         not_after: der::time_text(certificate.not_after_s),

@@ -1,14 +1,16 @@
 //! The handlers of `config/` and `tidy`. `tidy` has almost nothing to do, because records expire by
 //! themselves.
 
-use conclave_api::pki::PkiDefaultIssuer;
+use conclave_api::pki::{PkiCluster, PkiDefaultIssuer, PkiUrls};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 
-use super::request::{as_invalid, save, warning};
+use super::request::{answer, as_invalid, save, warning};
 use crate::catalog::{Authority, Catalog, DEFAULT};
-use crate::settings::{TidyRun, TidySettings, check_cluster, check_urls, filled_urls};
+use crate::settings::{
+    CrlSettings, TidyIssuers, TidyRun, TidySettings, check_cluster, check_urls, filled_urls,
+};
 use crate::upkeep;
 
 #[derive(Request)]
@@ -59,97 +61,205 @@ pub struct TidyStatus {
     acme_orders_deleted_count: u64,
 }
 
-fn described(catalog: &Catalog, path: &str) -> Reply {
-    match path {
-        "config/urls" => Reply::legacy(&catalog.urls),
-        "config/cluster" => Reply::legacy(&catalog.cluster),
-        "config/crl" => Reply::legacy(&catalog.crl),
-        "config/auto-tidy" => Reply::legacy(&catalog.tidy),
-        "config/keys" => Reply::legacy(&DefaultKey { default: catalog.default_key.clone() }),
-        _ => Reply::legacy(&PkiDefaultIssuer {
-            default: catalog.default_issuer.clone(),
-            default_follows_latest_issuer: catalog.default_follows_latest_issuer,
-        }),
-    }
-}
-
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+/// Plans a change of the catalog. `edit` makes the change and returns the response.
+fn change<T>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    edit: impl FnOnce(&mut Catalog) -> Result<Reply<T>, Error>,
+) -> Result<Plan<T>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    Ok(described(&authority, request.pattern).into())
+    let mut catalog = authority.edit();
+    let reply = edit(&mut catalog)?;
+    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
-/// Reads the field `default`, which must name an issuer or a key, and not be the keyword `default` itself.
-fn new_default(request: &Request<'_>, kind: &str) -> Result<String, Error> {
-    let name = match request.pattern {
-        "root/replace" => match Replacement::parse(request.body)?.default {
-            name if name.is_empty() => "next".to_owned(),
-            name => name,
-        },
-        _ => NewDefault::parse(request.body)?.default,
-    };
-    if name.is_empty() || name == DEFAULT {
+pub fn read_urls(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<PkiUrls>, Error> {
+    Ok(Reply::of(&Authority::load(ctx, mount.uuid())?.urls))
+}
+
+pub fn write_urls(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, PkiUrls>,
+) -> Result<Plan<PkiUrls>, Error> {
+    change(ctx, mount, |catalog| {
+        catalog.urls = payload.update(catalog.urls.clone())?;
+        check_urls(&catalog.urls)?;
+
+        let mut warnings = Vec::new();
+        if filled_urls(&catalog.urls, &catalog.cluster, "id").is_err() {
+            warnings.push(
+                "Issuance will fail until config/cluster has the paths that these templates name.".to_owned(),
+            );
+        }
+        Ok(answer(&catalog.urls, warnings))
+    })
+}
+
+pub fn read_cluster(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<PkiCluster>, Error> {
+    Ok(Reply::of(&Authority::load(ctx, mount.uuid())?.cluster))
+}
+
+pub fn write_cluster(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, PkiCluster>,
+) -> Result<Plan<PkiCluster>, Error> {
+    change(ctx, mount, |catalog| {
+        catalog.cluster = payload.update(catalog.cluster.clone())?;
+        check_cluster(&catalog.cluster)?;
+        Ok(Reply::of(&catalog.cluster))
+    })
+}
+
+pub fn read_crl(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<CrlSettings>, Error> {
+    Ok(Reply::of(&Authority::load(ctx, mount.uuid())?.crl))
+}
+
+pub fn write_crl(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, CrlSettings>,
+) -> Result<Plan<CrlSettings>, Error> {
+    change(ctx, mount, |catalog| {
+        catalog.crl = payload.update(catalog.crl.clone())?;
+        catalog.crl.check()?;
+        Ok(Reply::of(&catalog.crl))
+    })
+}
+
+pub fn read_auto_tidy(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<TidySettings>, Error> {
+    Ok(Reply::of(&Authority::load(ctx, mount.uuid())?.tidy))
+}
+
+pub fn write_auto_tidy(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, TidySettings>,
+) -> Result<Plan<TidySettings>, Error> {
+    change(ctx, mount, |catalog| {
+        catalog.tidy = payload.update(catalog.tidy.clone())?;
+        catalog.tidy.run.check()?;
+        Ok(Reply::of(&catalog.tidy))
+    })
+}
+
+/// Checks that the field `default` names an issuer or a key, and is not the keyword `default` itself.
+fn check_new_default(reference: &str, kind: &str) -> Result<(), Error> {
+    if reference.is_empty() || reference == DEFAULT {
         return Err(Error::invalid(format!(
             "Invalid {kind} specification; must be non-empty and can't be 'default'."
         )));
     }
-    Ok(name)
+    Ok(())
 }
 
-/// Changes the settings that the request names, and keeps the others.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read_default_key(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<DefaultKey>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let mut catalog = authority.edit();
-    let mut warnings = Vec::new();
-    let body = request.body;
+    Ok(Reply::of(&DefaultKey { default: authority.default_key.clone() }))
+}
 
-    match request.pattern {
-        "config/urls" => {
-            catalog.urls = catalog.urls.updated(body)?;
-            check_urls(&catalog.urls)?;
-            if filled_urls(&catalog.urls, &catalog.cluster, "id").is_err() {
-                warnings.push(
-                    "Issuance will fail until config/cluster has the paths that these templates name."
-                        .to_owned(),
-                );
-            }
-        }
-        "config/cluster" => {
-            catalog.cluster = catalog.cluster.updated(body)?;
-            check_cluster(&catalog.cluster)?;
-        }
-        "config/crl" => {
-            catalog.crl = catalog.crl.updated(body)?;
-            catalog.crl.check()?;
-        }
-        "config/auto-tidy" => {
-            catalog.tidy = catalog.tidy.updated(body)?;
-            catalog.tidy.run.check()?;
-        }
-        "config/keys" => catalog
-            .default_key
-            .clone_from(&authority.key(&new_default(request, "key")?).map_err(as_invalid)?.id),
-        _ => {
-            let issuer = authority.issuer(&new_default(request, "issuer")?).map_err(as_invalid)?;
-            if issuer.key_id.is_empty() {
-                warnings.push(
-                    "This selected default issuer has no key associated with it, so it cannot sign."
-                        .to_owned(),
-                );
-            }
-            catalog.default_issuer.clone_from(&issuer.id);
-            let follows = FollowsLatest::parse(body)?.default_follows_latest_issuer;
-            catalog.default_follows_latest_issuer = follows.unwrap_or(catalog.default_follows_latest_issuer);
-        }
+pub fn write_default_key(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, NewDefault>,
+) -> Result<Plan<DefaultKey>, Error> {
+    change(ctx, mount, |catalog| {
+        let reference = payload.parse()?.default;
+        check_new_default(&reference, "key")?;
+        catalog.default_key = catalog.key(&reference).map_err(as_invalid)?.id.clone();
+        Ok(Reply::of(&DefaultKey { default: catalog.default_key.clone() }))
+    })
+}
+
+fn describe_default_issuer(catalog: &Catalog) -> PkiDefaultIssuer {
+    PkiDefaultIssuer {
+        default: catalog.default_issuer.clone(),
+        default_follows_latest_issuer: catalog.default_follows_latest_issuer,
+    }
+}
+
+pub fn read_default_issuer(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<PkiDefaultIssuer>, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    Ok(Reply::of(&describe_default_issuer(&authority)))
+}
+
+pub fn write_default_issuer(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, (NewDefault, FollowsLatest)>,
+) -> Result<Plan<PkiDefaultIssuer>, Error> {
+    let (new_default, follows_latest) = payload.split();
+    change(ctx, mount, |catalog| set_default_issuer(catalog, &new_default.parse()?.default, follows_latest))
+}
+
+/// Like [`write_default_issuer`], but the new default is the issuer `next` unless the request names another.
+pub fn replace_root(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, (Replacement, FollowsLatest)>,
+) -> Result<Plan<PkiDefaultIssuer>, Error> {
+    let (replacement, follows_latest) = payload.split();
+    change(ctx, mount, |catalog| {
+        let given = replacement.parse()?.default;
+        let reference = if given.is_empty() { "next" } else { &given };
+        set_default_issuer(catalog, reference, follows_latest)
+    })
+}
+
+fn set_default_issuer(
+    catalog: &mut Catalog,
+    reference: &str,
+    follows_latest: Payload<'_, FollowsLatest>,
+) -> Result<Reply<PkiDefaultIssuer>, Error> {
+    check_new_default(reference, "issuer")?;
+    let issuer = catalog.issuer(reference).map_err(as_invalid)?;
+    let mut warnings = Vec::new();
+    if issuer.key_id.is_empty() {
+        warnings.push(
+            "This selected default issuer has no key associated with it, so it cannot sign.".to_owned(),
+        );
     }
 
-    let reply = Reply { warnings, ..described(&catalog, request.pattern) };
-    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
+    catalog.default_issuer = issuer.id.clone();
+    if let Some(follows) = follows_latest.parse()?.default_follows_latest_issuer {
+        catalog.default_follows_latest_issuer = follows;
+    }
+    Ok(answer(&describe_default_issuer(catalog), warnings))
 }
 
-pub fn tidy(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn tidy(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, TidyIssuers>,
+) -> Result<Plan, Error> {
     let mut txn = mount.guarded_txn(ctx);
     // Even the settings that have no effect must be well-formed.
-    let wanted = TidySettings::parse(request.body)?.run;
+    let wanted = TidySettings::parse(payload.json())?.run;
     wanted.check()?;
     if wanted.issuers.tidy_expired_issuers {
         let authority = Authority::load(ctx, mount.uuid())?;
@@ -159,12 +269,16 @@ pub fn tidy(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     Ok(Plan { txn, reply: warning(202, text) })
 }
 
-pub fn cancel_tidy(_: &mut Context<'_>, _: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
-    Ok(warning(200, "Tidy operation cannot be cancelled as none is currently running.").into())
+pub fn cancel_tidy(_: &mut Context<'_>, _: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
+    Ok(warning(200, "Tidy operation cannot be cancelled as none is currently running."))
 }
 
 /// Reports that a run has just finished, because records expire continuously.
-pub fn tidy_status(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
+pub fn tidy_status(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Reply<TidyStatus>, Error> {
     let now = time_text(ctx.agreed_ms);
     let status = TidyStatus {
         settings: Authority::load(ctx, mount.uuid())?.tidy.run.clone(),
@@ -175,5 +289,5 @@ pub fn tidy_status(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Res
         last_auto_tidy_finished: now,
         ..TidyStatus::default()
     };
-    Ok(Reply::legacy(&status).into())
+    Ok(Reply::of(&status))
 }

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_api::pki::KeyEncoding;
+use conclave_api::pki::{KeyEncoding, PkiCertificate};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_keys::pem;
-use conclave_schema::{Invalid, Object, Request, Response, Value, lenient};
+use conclave_schema::{Choice, Invalid, Object, OneOf, Payload, Request, Response, Value, lenient};
 use jiff::fmt::rfc2822::DateTimeParser;
 
 use super::certificates::{raw, unrevoked};
 use super::output::Output;
 use super::request::{answer, as_invalid};
-use crate::catalog::{Authority, Issuer, Usage};
+use crate::catalog::{Authority, DEFAULT, Issuer, Usage};
 use crate::crl::encoding::{self, Header, LABEL};
 use crate::crl::{self, Extent};
 use crate::records::{after_s, now_s};
@@ -59,8 +59,14 @@ struct HeaderFields {
     #[api(duration, default = NEXT_UPDATE_S)]
     next_update: u64,
     /// Its encoding; `der` is in base64. Default: `pem`.
-    #[api(choice = "pem der", with = output)]
-    format: Output,
+    #[api(with = crl_format)]
+    format: OneOf<CrlFormat>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum CrlFormat {
+    Pem,
+    Der,
 }
 
 /// An item of `revoked_certs`.
@@ -90,32 +96,85 @@ pub struct CrlRotation {
     success: bool,
 }
 
-/// Parses the output format. It accepts and refuses the same encodings as a request for a certificate.
-fn output(body: &Object, _: &str) -> Result<Output, Invalid> {
-    Output::with_key(&KeyEncoding::parse(body)?)
+/// Parses the field `format`. It accepts and refuses the same values as in a request for a certificate, so
+/// `pem_bundle` counts as `pem`.
+fn crl_format(body: &Object, _: &str) -> Result<OneOf<CrlFormat>, Invalid> {
+    let output = Output::with_key(&KeyEncoding::parse(body)?)?;
+    let format = if output.is_der() { CrlFormat::Der } else { CrlFormat::Pem };
+    Ok(format.into())
 }
 
-/// Handles all paths that serve a single CRL. Paths that name no issuer serve the default issuer's CRL, and
-/// their PEM has no final line break.
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+/// Responds with the default issuer's CRL in JSON. Its PEM has no final line break.
+pub fn read_default(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<PkiCertificate>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let path = request.pattern;
-    let is_of_issuer = path.starts_with("issuer/");
-    let is_pem = path.ends_with("/pem");
-    let is_json = if is_of_issuer {
-        !is_pem && !path.ends_with("/der")
-    } else {
-        path.starts_with("cert/") && !path.contains("/raw")
-    };
-    let content_type = if is_pem { PEM } else { DER };
+    let issuer = authority.issuer(DEFAULT)?;
+    serve(ctx, mount, request, issuer, |der| {
+        let der = der.ok_or(Error::NotFound)?;
+        Ok(Reply::of(&unrevoked(trimmed_pem(LABEL, der))))
+    })
+}
 
-    let issuer = match authority.issuer(request.param("issuer_ref")) {
-        Err(_) if !is_of_issuer && !is_json => return Ok(raw(content_type, None).into()),
-        found => found?,
-    };
+/// Responds with the default issuer's CRL as a file, or with status 204 if there is none. Its PEM has no
+/// final line break.
+pub fn read_default_raw(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let content_type = content_type(request);
+    let Ok(issuer) = authority.issuer(DEFAULT) else { return Ok(raw(content_type, None)) };
+
+    let encode =
+        |der: &[u8]| if content_type == PEM { trimmed_pem(LABEL, der).into_bytes() } else { der.to_vec() };
+    serve(ctx, mount, request, issuer, |der| Ok(raw(content_type, der.map(encode))))
+}
+
+/// Responds in JSON with the CRL of the issuer that the path names.
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<EncodedCrl>, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(request.param("issuer_ref"))?;
+    serve(ctx, mount, request, issuer, |der| {
+        let der = der.ok_or_else(no_crl)?;
+        Ok(Reply::of(&EncodedCrl { crl: pem::write(LABEL, der) }))
+    })
+}
+
+/// Responds with the CRL of the issuer that the path names, as a file.
+pub fn read_raw(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(request.param("issuer_ref"))?;
+    let content_type = content_type(request);
+    serve(ctx, mount, request, issuer, |der| {
+        let der = der.ok_or_else(no_crl)?;
+        let bytes = if content_type == PEM { pem::write(LABEL, der).into_bytes() } else { der.to_vec() };
+        Ok(Reply::raw(content_type, bytes))
+    })
+}
+
+fn content_type(request: &Request<'_>) -> &'static str {
+    if request.pattern.ends_with("/pem") { PEM } else { DER }
+}
+
+/// Returns the error for a named issuer without a CRL. An empty response would not do, because
+/// `pki health-check` skips an issuer only after an error.
+fn no_crl() -> Error {
+    Error::Unresolved("unable to find CRL for issuer: it has no key that signs CRLs".into())
+}
+
+/// Loads the issuer's complete or delta CRL, whichever the path names, and passes its DER to `respond`, or
+/// `None` if the issuer signs no CRLs. Responds without calling `respond` if the CRL must be signed again
+/// after a restore, or if the client already has it.
+fn serve<T>(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    issuer: &Issuer,
+    respond: impl FnOnce(Option<&[u8]>) -> Result<Reply<T>, Error>,
+) -> Result<Reply<T>, Error> {
     let (_, head) = crl::head(ctx, mount.uuid(), &issuer.scope)?;
     if !issuer.key_id.is_empty() && head.is_behind_restore(ctx)? {
-        return Ok(try_later().into());
+        return Ok(try_later());
     }
 
     // Respond with 304 only if the client's time is strictly later, because two CRLs may be signed within one
@@ -126,66 +185,65 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     if request.param("issuer_ref") == issuer.id
         && since.is_some_and(|since| since.as_second() > head.this_update_s)
     {
-        return Ok(Reply { status: 304, ..Reply::raw(content_type, Vec::new()) }.into());
+        return Ok(Reply { status: 304, ..Reply::raw(content_type(request), Vec::new()) });
     }
 
-    let der =
-        head.der(ctx, mount.uuid(), if path.contains("delta") { Extent::Delta } else { Extent::Complete })?;
-    // This must be an error, because `pki health-check` skips an issuer only after an error.
-    if is_of_issuer && der.is_none() {
-        return Err(Error::Unresolved("unable to find CRL for issuer: it has no key that signs CRLs".into()));
-    }
-
-    let text = || der.map(|der| if is_of_issuer { pem::write(LABEL, der) } else { trimmed_pem(LABEL, der) });
-    Ok(match (is_json, is_of_issuer) {
-        (true, true) => Reply::legacy(&EncodedCrl { crl: text().unwrap_or_default() }),
-        (true, false) => Reply::legacy(&unrevoked(text().ok_or(Error::NotFound)?)),
-        _ if is_pem => raw(PEM, text().map(String::into_bytes)),
-        _ => raw(DER, der.map(<[u8]>::to_vec)),
-    }
-    .into())
+    let extent = if request.pattern.contains("delta") { Extent::Delta } else { Extent::Complete };
+    respond(head.der(ctx, mount.uuid(), extent)?)
 }
 
-/// Responds with the complete CRLs of all issuers in one text, the form that nginx and OpenSSL read.
-pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read_all(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<EncodedCrl>, Error> {
+    let Some(crl) = join_all(ctx, mount)? else { return Ok(try_later()) };
+    Ok(Reply::of(&EncodedCrl { crl }))
+}
+
+pub fn read_all_raw(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
+    let Some(text) = join_all(ctx, mount)? else { return Ok(try_later()) };
+    Ok(Reply::raw(PEM, text.into_bytes()))
+}
+
+/// Returns the complete CRLs of all issuers in one PEM text, the form that nginx and OpenSSL read. Returns
+/// `None` if one of them has not been signed again since a restore.
+fn join_all(ctx: &Context<'_>, mount: &Mount) -> Result<Option<String>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut text = String::new();
     for scope in crl::scopes(ctx, &authority)? {
         let (_, head) = crl::head(ctx, mount.uuid(), &scope)?;
         if head.is_behind_restore(ctx)? {
-            return Ok(try_later().into());
+            return Ok(None);
         }
-        text.extend(head.der(ctx, mount.uuid(), Extent::Complete)?.map(|der| pem::write(LABEL, der)));
+        if let Some(der) = head.der(ctx, mount.uuid(), Extent::Complete)? {
+            text.push_str(&pem::write(LABEL, der));
+        }
     }
 
     if text.is_empty() {
         return Err(Error::invalid("the mount has no issuer with a key that signs CRLs"));
     }
-    Ok(if request.pattern == "cert/crls" {
-        Reply::legacy(&EncodedCrl { crl: text })
-    } else {
-        Reply::raw(PEM, text.into_bytes())
-    }
-    .into())
+    Ok(Some(text))
 }
 
 /// Builds the response for a CRL that has not been signed again since a restore. Such a CRL may lack
 /// revocations, so it is never served.
-fn try_later() -> Reply {
+fn try_later<T>() -> Reply<T> {
     let body = r#"{"errors":["the CRL is being signed again after a restore: try again in a moment"]}"#;
     Reply { status: 503, ..Reply::raw("application/json", body.into()) }.with_header("retry-after", "1")
 }
 
 /// Signs all CRLs again. Delta CRLs already follow each revocation, so `crl/rotate-delta` only publishes the
 /// queued revocations.
-pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn rotate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan<CrlRotation>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut txn = mount.guarded_txn(ctx);
     let is_delta = request.pattern == "crl/rotate-delta";
     for scope in crl::scopes(ctx, &authority)? {
         crl::Crl::load(ctx, &authority, &scope)?.publish(ctx, &mut txn, &[], !is_delta)?;
     }
-    Ok(Plan { txn, reply: Reply::legacy(&CrlRotation { success: true }) })
+    Ok(Plan { txn, reply: Reply::of(&CrlRotation { success: true }) })
 }
 
 /// Signs a CRL with `entries`, under the number that the request gives. The mount's own CRL is not changed.
@@ -216,15 +274,20 @@ fn sign(
         extensions,
     };
     let der = header.sign(ctx, entries)?.around(entries);
-    let crl = if given.format.is_der() { BASE64.encode(der) } else { pem::write(LABEL, &der) };
+    let crl = if given.format == CrlFormat::Der { BASE64.encode(der) } else { pem::write(LABEL, &der) };
     Ok(EncodedCrl { crl })
 }
 
 /// Joins CRLs of the issuer into one.
-pub fn resign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn resign(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ResignRequest>,
+) -> Result<Reply<EncodedCrl>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
-    let given = ResignRequest::parse(request.body)?;
+    let given = payload.parse()?;
 
     let mut entries = BTreeMap::<Serial, (i64, Vec<u8>)>::new();
     let mut warnings = Vec::new();
@@ -248,7 +311,7 @@ pub fn resign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
 
     let entries: Vec<u8> = entries.into_values().flat_map(|(_, der)| der).collect();
-    Ok(answer(&sign(ctx, &given.header, (&authority, issuer), &entries, Vec::new())?, warnings).into())
+    Ok(answer(&sign(ctx, &given.header, (&authority, issuer), &entries, Vec::new())?, warnings))
 }
 
 fn objects<'b>(body: &'b Object, field: &str) -> Result<Vec<&'b Object>, Invalid> {
@@ -288,10 +351,15 @@ fn serial_in(text: &str) -> Option<Serial> {
     Serial::parse_decimal(text)
 }
 
-pub fn sign_list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn sign_list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SignListRequest<'static>>,
+) -> Result<Reply<EncodedCrl>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
-    let given = SignListRequest::parse(request.body)?;
+    let given = SignListRequest::parse(payload.json())?;
 
     let mut entries = BTreeMap::new();
     ctx.view.spend(given.revoked_certs.len())?;
@@ -310,5 +378,5 @@ pub fn sign_list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) ->
 
     let entries: Vec<u8> = entries.into_values().flatten().collect();
     let extensions = extensions_in(&given.extensions)?;
-    Ok(Reply::legacy(&sign(ctx, &given.header, (&authority, issuer), &entries, extensions)?).into())
+    Ok(Reply::of(&sign(ctx, &given.header, (&authority, issuer), &entries, extensions)?))
 }

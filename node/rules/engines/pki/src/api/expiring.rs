@@ -7,7 +7,7 @@ use conclave_api::pki::{
     ExpiringRequest, PkiExpiring, PkiExpiringCertificate, PkiExpiringIssuer, PkiFailingRole,
 };
 use conclave_kernel::sorted_page::{Rows, SortedPage};
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Request};
+use conclave_kernel::{Context, Error, Mount, MountTable, Reply, Request};
 use conclave_keys::hash::HashAlgorithm;
 
 use crate::catalog::{Authority, Stage};
@@ -45,7 +45,11 @@ fn row(Issued { certificate, role, .. }: &Issued) -> PkiExpiringCertificate {
 
 /// Builds the report. There is no index by expiry, so this reads all certificates of the mount, on a thread
 /// apart from those that answer requests.
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<PkiExpiring>, Error> {
     let ctx = &*ctx;
     let query = request.query.fields();
     let given = ExpiringRequest::parse(&query)?;
@@ -113,5 +117,5 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     });
 
     let Rows { rows: certificates, total, next } = page.into_rows();
-    Ok(Reply::legacy(&PkiExpiring { certificates, total, next, issuers, roles: roles.collect() }).into())
+    Ok(Reply::of(&PkiExpiring { certificates, total, next, issuers, roles: roles.collect() }))
 }

@@ -6,7 +6,7 @@ use conclave_api::pki::ImportIssuersRequest;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Request};
 use conclave_keys::pem;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 
 use super::output::NO_URLS;
 use super::request::{answer, save};
@@ -44,8 +44,12 @@ pub struct ImportedIssuers {
 }
 
 /// Parses the certificates and the private keys in a request.
-fn bundle(ctx: &Context<'_>, request: &Request<'_>) -> Result<(Vec<Certificate>, Vec<PrivateKey>), Error> {
-    let ImportIssuersRequest { pem_bundle: bundle, certificate } = ImportIssuersRequest::parse(request.body)?;
+fn bundle(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    payload: Payload<'_, ImportIssuersRequest>,
+) -> Result<(Vec<Certificate>, Vec<PrivateKey>), Error> {
+    let ImportIssuersRequest { pem_bundle: bundle, certificate } = payload.parse()?;
     let (given, may_have_keys) = match (bundle.is_empty(), certificate.is_empty()) {
         (true, true) => return Err(Error::invalid("'pem_bundle' and 'certificate' parameters were empty")),
         (false, false) => {
@@ -88,8 +92,12 @@ pub fn is_uuid(id: &str) -> bool {
 
 /// Returns the ID that the issuer had on another server, if the request gives one. The ID matters because it
 /// is in the URLs of the issuer's certificates.
-fn given_id(request: &Request<'_>, certificates: &[Certificate]) -> Result<Option<String>, Error> {
-    let id = IssuerId::parse(request.body)?.issuer_id;
+fn given_id(
+    request: &Request<'_>,
+    payload: Payload<'_, IssuerId>,
+    certificates: &[Certificate],
+) -> Result<Option<String>, Error> {
+    let id = payload.parse()?.issuer_id;
     if id.is_empty() || request.path != "issuers/import/cert" {
         Ok(None)
     } else if is_uuid(&id) && certificates.len() == 1 {
@@ -99,8 +107,24 @@ fn given_id(request: &Request<'_>, certificates: &[Certificate]) -> Result<Optio
     }
 }
 
-pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let (certificates, keys) = bundle(ctx, request)?;
+/// Handles the paths that do not declare `issuer_id`. They ignore that field, but refuse it if it is not text.
+pub fn import(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ImportIssuersRequest>,
+) -> Result<Plan<ImportedIssuers>, Error> {
+    import_with_id(ctx, mount, request, Payload::new(payload.json()))
+}
+
+pub fn import_with_id(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, (ImportIssuersRequest, IssuerId)>,
+) -> Result<Plan<ImportedIssuers>, Error> {
+    let (bundle_payload, id_payload) = payload.split();
+    let (certificates, keys) = bundle(ctx, request, bundle_payload)?;
     let authority = Authority::load(ctx, mount.uuid())?;
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mut catalog = authority.edit();
@@ -116,7 +140,7 @@ pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let mut mapping = BTreeMap::new();
     // The IDs of the new issuers that have a key, and so can sign.
     let mut able = Vec::new();
-    let given_id = given_id(request, &certificates)?;
+    let given_id = given_id(request, id_payload, &certificates)?;
     for certificate in certificates {
         let id = given_id.clone().unwrap_or_else(|| new_uuid(ctx));
         let (id, is_new) = catalog.add_issuer(ctx, id, certificate, "")?;

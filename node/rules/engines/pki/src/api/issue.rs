@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use conclave_api::pki::{
-    CsrFields, Encoding, IssuerReference, KeyEncoding, NameFields, NewKey, OtherNames, PkiLeaf, UsageFields,
-    ValidityFields,
+    CsrFields, Encoding, IssuerReference, KeyAlgorithm, KeyEncoding, NameFields, NewKey, OtherNames, PkiLeaf,
+    UsageFields, ValidityFields,
 };
 use conclave_kernel::lease::secret::{self, NewSecret};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Request};
 use conclave_keys::key_type::Family;
 use conclave_proto::log::Txn;
-use conclave_schema::{Deferred, Request};
+use conclave_schema::{Deferred, OneOf, Payload, Request};
 
 use super::output::Output;
 use super::request::{answer, issuer_reference, key_type, with_new_key};
@@ -19,7 +19,7 @@ use crate::issuance::{Issuing, Leaf, Order, requested_extensions};
 use crate::names::{self, Names, UserIds};
 use crate::policy::Policy;
 use crate::records::{ENGINE, now_s};
-use crate::role::{self, ANY, Role};
+use crate::role::{self, Role, RoleKeyType};
 use crate::validity::Wanted;
 use crate::x509::csr::Csr;
 use crate::x509::extension::{self, BASIC_CONSTRAINTS};
@@ -31,8 +31,7 @@ pub struct IssueRequest {
     #[api(flatten)]
     leaf: LeafFields,
     /// Type of the key, only for a role with the type `any`.
-    #[api(choice = "rsa ec ed25519")]
-    key_type: Deferred<Option<String>>,
+    key_type: Deferred<Option<OneOf<KeyAlgorithm>>>,
     /// Size of that key. Default: 2048 for RSA, 256 for EC.
     key_bits: Deferred<Option<u64>>,
     #[api(flatten)]
@@ -183,7 +182,7 @@ impl<'a> Call<'a> {
         public: &PublicKey,
         private: Option<&PrivateKey>,
         chain: &ChainOptions,
-    ) -> Result<Plan, Error> {
+    ) -> Result<Plan<PkiLeaf>, Error> {
         let Self { mount, request, role_name, output, mut txn, warnings } = self;
         let issuing = leaf.issuing;
         let has_lease = leaf.role.generate_lease;
@@ -213,19 +212,24 @@ impl<'a> Call<'a> {
     }
 }
 
-pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let given = IssueRequest::parse(request.body)?;
+pub fn issue(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, IssueRequest>,
+) -> Result<PlanOutcome<PkiLeaf>, Error> {
+    let given = payload.parse()?;
     let mut call = Call::new(ctx, mount, request, request.param("role"), Output::with_key(&given.encoding)?);
     let role = call.role(ctx)?;
     let authority = Authority::load(ctx, mount.uuid())?;
 
     let new_key = NewKey { key_type: given.key_type, key_bits: given.key_bits };
-    let key_type = if role.key_type != ANY {
+    let key_type = if role.key_type != RoleKeyType::Any {
         if new_key.is_given() {
             call.warnings
                 .push("parameters key_type and key_bits ignored as role had specific values".to_owned());
         }
-        role::generated_type(&role.key_type, role.key_bits)?
+        role::generated_type(role.key_algorithm(), role.key_bits)?
     } else if new_key.key_type.get()?.unwrap_or_default().is_empty() {
         return Err(Error::invalid(
             "role key type \"any\" not allowed for issuing certificates without providing key_type and/or key_bits request parameters",
@@ -243,8 +247,13 @@ pub fn issue(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     })
 }
 
-pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let given = SignRequest::parse(request.body)?;
+pub fn sign(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SignRequest>,
+) -> Result<Plan<PkiLeaf>, Error> {
+    let given = payload.parse()?;
     let mut call = Call::new(ctx, mount, request, request.param("role"), Output::of(&given.encoding)?);
     let role = call.role(ctx)?;
     let authority = Authority::load(ctx, mount.uuid())?;
@@ -260,8 +269,13 @@ pub fn sign(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
 
 /// Signs a CSR with its own names and extensions. A role contributes only its issuer, its time limits, its
 /// settings for storage and leases, and the default for basic constraints.
-pub fn sign_verbatim(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let given = VerbatimRequest::parse(request.body)?;
+pub fn sign_verbatim(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, VerbatimRequest>,
+) -> Result<Plan<PkiLeaf>, Error> {
+    let given = payload.parse()?;
     let role_name =
         if request.param("role").is_empty() { given.role.get()? } else { request.param("role").to_owned() };
     let mut call = Call::new(ctx, mount, request, &role_name, Output::of(&given.encoding)?);

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::pki::{PkiIssuer, PkiIssuerInfo, PkiPublicIssuer, PkiUrls, UrlLists};
+use conclave_api::pki::{NotAfterBehavior, PkiIssuer, PkiIssuerInfo, PkiPublicIssuer, PkiUrls, UrlLists};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Request, paging};
 use conclave_keys::pem;
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Deferred, Encode, Request, Response};
-use serde_json::{Map, Value, json};
+use conclave_schema::{Choice as _, Deferred, Encode, OneOf, Payload, Request, Response};
+use serde_json::{Map, Value};
 
 use super::request::{answer, as_invalid, save, warning};
-use crate::catalog::{Authority, Catalog, Issuer, NotAfterBehavior, Stage, Usage};
+use crate::catalog::{Authority, Catalog, Issuer, Stage, Usage};
 use crate::inventory::Issued;
 use crate::records::now_s;
 use crate::revocation::Publisher;
@@ -33,8 +33,7 @@ pub struct Settings {
     #[api(drop_blanks)]
     manual_chain: Vec<String>,
     /// What to do with a certificate that would outlast the issuer. Default: `err`.
-    #[api(choice = "err truncate permit always_enforce_err")]
-    leaf_not_after_behavior: String,
+    leaf_not_after_behavior: OneOf<NotAfterBehavior>,
     /// Any of `issuing-certificates`, `crl-signing` and `ocsp-signing`. Default: all it can.
     usage: Vec<String>,
     /// For its CRLs, such as `SHA384WithRSA`. Default: by its key.
@@ -55,7 +54,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             auto_renew: Some(false).into(),
-            ..Self::of("", NotAfterBehavior::default(), &Usage::ALL, PkiUrls::default())
+            ..Self::of("", NotAfterBehavior::default(), Usage::ALL, PkiUrls::default())
         }
     }
 }
@@ -65,7 +64,7 @@ impl Settings {
         Self {
             issuer_name: name.to_owned(),
             manual_chain: Vec::new(),
-            leaf_not_after_behavior: json!(behavior).as_str().unwrap_or_default().to_owned(),
+            leaf_not_after_behavior: behavior.into(),
             usage: usage.iter().map(|usage| usage.name()).chain([READ_ONLY]).map(str::to_owned).collect(),
             revocation_signature_algorithm: String::new(),
             auto_renew: None.into(),
@@ -87,13 +86,13 @@ impl Settings {
     /// Validates the settings, and returns a copy of `old` that has them.
     fn applied_to(self, catalog: &Catalog, old: &Issuer) -> Result<Issuer, Error> {
         catalog.check_issuer_name(&self.issuer_name, &old.id)?;
-        let behavior = serde_json::from_value(self.leaf_not_after_behavior.into());
-        let not_after_behavior = behavior.map_err(|_| {
+        let not_after_behavior = self.leaf_not_after_behavior.known().ok_or_else(|| {
             Error::invalid("leaf_not_after_behavior must be err, always_enforce_err, truncate or permit")
         })?;
 
         let usage: Vec<Usage> = Usage::ALL
-            .into_iter()
+            .iter()
+            .copied()
             .filter(|usage| self.usage.iter().any(|name| name == usage.name()))
             .collect();
         if !self.usage.iter().all(|name| name == READ_ONLY || usage.iter().any(|usage| usage.name() == name))
@@ -229,7 +228,11 @@ pub fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiIs
     }
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeysWithInfo<PkiIssuerInfo>>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let ids = BTreeMap::from_iter(authority.issuers.iter().map(|issuer| (issuer.id.clone(), issuer)));
     let page = paging::page(ids.keys().cloned().collect(), request.query)?;
@@ -245,38 +248,52 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         };
         (id, info)
     });
-    Ok(Reply::legacy(&KeysWithInfo::from_iter(entries)).into())
+    Ok(Reply::of(&KeysWithInfo::from_iter(entries)))
 }
 
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<PkiIssuer>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    Ok(Reply::legacy(&described(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)).into())
+    Ok(Reply::of(&described(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)))
 }
 
-/// Handles `issuer/REF/json`, `/pem` and `/der`.
-pub fn read_public(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+/// Responds with the part of an issuer that needs no token: its certificate and its chain.
+pub fn read_public(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<PkiPublicIssuer>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref"))?;
-    Ok(match request.pattern.rsplit('/').next() {
-        Some("pem") => {
-            Reply::raw("application/pem-certificate-chain", pem::write(LABEL, &issuer.certificate.der).into())
-        }
-        Some("der") => Reply::raw("application/pkix-cert", issuer.certificate.der.clone()),
-        _ => Reply::legacy(&public(ctx, &authority, issuer)),
-    }
-    .into())
+    Ok(Reply::of(&public(ctx, &authority, issuer)))
+}
+
+pub fn read_pem(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(request.param("issuer_ref"))?;
+    Ok(Reply::raw("application/pem-certificate-chain", pem::write(LABEL, &issuer.certificate.der).into()))
+}
+
+pub fn read_der(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let issuer = authority.issuer(request.param("issuer_ref"))?;
+    Ok(Reply::raw("application/pkix-cert", issuer.certificate.der.clone()))
 }
 
 /// Changes an issuer's settings. A patch keeps the fields that it omits. A write resets them, except
 /// `auto_renew`, which Vault's clients do not know.
-pub fn update(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn update(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, Settings>,
+) -> Result<Plan<PkiIssuer>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let old = authority.issuer(request.param("issuer_ref"))?;
     let base = match request.operation {
         Operation::Patch => Settings::of_issuer(old),
         _ => Settings::of("", NotAfterBehavior::default(), &possible_usage(old), PkiUrls::default()),
     };
-    let settings = base.updated(request.body)?;
+    let settings = payload.update(base)?;
     let auto_renew = settings.auto_renew.get()?;
     let mut issuer = settings.applied_to(&authority, old)?;
 
@@ -296,7 +313,7 @@ pub fn update(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 
     let mut catalog = authority.edit();
     *catalog.issuer_mut(&old.id)? = issuer.clone();
-    let reply = Reply::legacy(&described(ctx, &catalog, &issuer));
+    let reply = Reply::of(&described(ctx, &catalog, &issuer));
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
@@ -331,7 +348,7 @@ pub fn delete_all(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Resu
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
-pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan<PkiIssuer>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let old = authority.issuer(request.param("issuer_ref"))?;
     let mut txn = mount.guarded_txn(ctx);
@@ -341,7 +358,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let withdrawal::Withdrawal { is_listed, mut warnings } =
         withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?;
     if old.revoked_ms != 0 {
-        return Ok(Plan { txn, reply: Reply::legacy(&described(ctx, &authority, old)) });
+        return Ok(Plan { txn, reply: Reply::of(&described(ctx, &authority, old)) });
     }
 
     let mut issuer = old.clone();

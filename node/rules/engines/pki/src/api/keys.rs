@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::pki::{KeyEncoding, KeyName, NewKey};
+use conclave_api::pki::{KeyAlgorithm, KeyEncoding, KeyName, NewKey};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, paging};
 use conclave_keys::pem;
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Request, Response};
+use conclave_schema::{OneOf, Payload, Request, Response};
 use zeroize::Zeroizing;
 
 use super::output::Output;
 use super::request::{answer, key_type, save, warning, with_new_key};
 use crate::catalog::{Authority, Key};
 use crate::x509::serial::with_colons;
-use crate::x509::signature::{PrivateKey, family_name};
+use crate::x509::signature::{PrivateKey, key_algorithm};
 
 #[derive(Request)]
 pub struct GenerateRequest {
@@ -38,7 +38,7 @@ pub struct ImportRequest {
 pub struct KeyDetails {
     key_id: String,
     key_name: String,
-    key_type: String,
+    key_type: OneOf<KeyAlgorithm>,
     /// Only in the response to a read.
     #[api(omit_empty)]
     subject_key_id: Option<String>,
@@ -57,13 +57,17 @@ pub fn described(key: &Key) -> KeyDetails {
     KeyDetails {
         key_id: key.id.clone(),
         key_name: key.name.clone(),
-        key_type: family_name(key.private.key_type.family()).to_owned(),
+        key_type: key_algorithm(key.private.key_type.family()).into(),
         subject_key_id: None,
         private_key: None,
     }
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeysWithInfo<KeyInfo>>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let ids = BTreeMap::from_iter(authority.keys.iter().map(|key| (key.id.clone(), key)));
     let page = paging::page(ids.keys().cloned().collect(), request.query)?;
@@ -71,19 +75,24 @@ pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         let info = KeyInfo { key_name: ids[&id].name.clone(), is_default: id == authority.default_key };
         (id, info)
     });
-    Ok(Reply::legacy(&KeysWithInfo::from_iter(entries)).into())
+    Ok(Reply::of(&KeysWithInfo::from_iter(entries)))
 }
 
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<KeyDetails>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let key = authority.key(request.param("key_ref"))?;
     let subject_key_id = Some(with_colons(&key.private.public()?.id()));
-    Ok(Reply::legacy(&KeyDetails { subject_key_id, ..described(key) }).into())
+    Ok(Reply::of(&KeyDetails { subject_key_id, ..described(key) }))
 }
 
-pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn rename(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, KeyName>,
+) -> Result<Plan<KeyDetails>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let name = KeyName::parse(request.body)?.key_name.get()?;
+    let name = payload.parse()?.key_name.get()?;
     let renamed = Key { name, ..authority.key(request.param("key_ref"))?.clone() };
     authority.check_key_name(&renamed.name, &renamed.id)?;
     let mut catalog = authority.edit();
@@ -92,7 +101,7 @@ pub fn rename(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         .iter_mut()
         .filter(|key| key.id == renamed.id)
         .for_each(|key| key.name.clone_from(&renamed.name));
-    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: Reply::legacy(&described(&renamed)) })
+    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: Reply::of(&described(&renamed)) })
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -113,9 +122,14 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
-pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+pub fn generate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, GenerateRequest>,
+) -> Result<PlanOutcome<KeyDetails>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let given = GenerateRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let name = given.name.key_name.get()?;
     let output = Output::with_key(&given.encoding)?;
     let is_exported = match request.param("exported") {
@@ -133,7 +147,7 @@ pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> 
         let private_key = is_exported.then(|| output.private_key(&key)).transpose()?;
         let mut catalog = authority.edit();
         let (id, _) = catalog.add_key(ctx, key, &name)?;
-        let reply = Reply::legacy(&KeyDetails { private_key, ..described(catalog.key(&id)?) });
+        let reply = Reply::of(&KeyDetails { private_key, ..described(catalog.key(&id)?) });
         Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
     })
 }
@@ -146,9 +160,14 @@ pub fn private_key(ctx: &Context<'_>, text: &str, field: &str) -> Result<Private
     }
 }
 
-pub fn import(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn import(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, ImportRequest>,
+) -> Result<Plan<KeyDetails>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let given = ImportRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let key = private_key(ctx, &given.pem_bundle, "pem_bundle")?;
     let mut catalog = authority.edit();
     let (id, is_new) = catalog.add_key(ctx, key, &given.name.key_name.get()?)?;

@@ -2,43 +2,29 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_api::pki::{Encoding, ExportedKey, KeyEncoding, SignedCertificate};
+use conclave_api::pki::{CertificateFormat, Encoding, ExportedKey, KeyEncoding, SignedCertificate};
 use conclave_kernel::Error;
 use conclave_schema::Invalid;
 use zeroize::Zeroizing;
 
 use crate::x509::certificate::{self, Certificate};
-use crate::x509::signature::{PrivateKey, family_name, trimmed_pem};
+use crate::x509::signature::{PrivateKey, key_algorithm, trimmed_pem};
 
 pub const NO_URLS: &str = "This mount hasn't configured any authority information access (AIA) fields, so verifiers cannot find \
                            its chain, CRL or OCSP responder. Consider updating config/urls.";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Format {
-    Pem,
-    Der,
-    Bundle,
-}
-
 /// The output format that the fields `format` and `private_key_format` select.
 #[derive(Clone, Copy)]
 pub struct Output {
-    format: Format,
+    format: CertificateFormat,
     as_pkcs8: bool,
 }
 
 impl Output {
     pub fn of(given: &Encoding) -> Result<Self, Invalid> {
-        let format = match given.format.as_str() {
-            "" | "pem" => Format::Pem,
-            "der" => Format::Der,
-            "pem_bundle" => Format::Bundle,
-            _ => {
-                return Err(Invalid::new(
-                    "the \"format\" path parameter must be \"pem\", \"der\", or \"pem_bundle\"",
-                ));
-            }
-        };
+        let format = given.format.known_or(CertificateFormat::Pem).ok_or_else(|| {
+            Invalid::new("the \"format\" path parameter must be \"pem\", \"der\", or \"pem_bundle\"")
+        })?;
         Ok(Self { format, as_pkcs8: false })
     }
 
@@ -47,7 +33,7 @@ impl Output {
     }
 
     pub fn is_der(self) -> bool {
-        self.format == Format::Der
+        self.format == CertificateFormat::Der
     }
 
     fn encode(self, label: &str, der: &[u8]) -> String {
@@ -66,7 +52,7 @@ impl Output {
     pub fn exported(self, key: &PrivateKey) -> Result<ExportedKey, Error> {
         Ok(ExportedKey {
             private_key: self.private_key(key)?,
-            private_key_type: family_name(key.key_type.family()).to_owned(),
+            private_key_type: key_algorithm(key.key_type.family()).to_string(),
         })
     }
 
@@ -80,7 +66,7 @@ impl Output {
         key: Option<&ExportedKey>,
     ) -> Zeroizing<String> {
         let main = self.encode(label, der);
-        if self.format != Format::Bundle {
+        if self.format != CertificateFormat::PemBundle {
             return main.into();
         }
 

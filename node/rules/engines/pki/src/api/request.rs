@@ -1,6 +1,6 @@
 //! Helpers that several request handlers share.
 
-use conclave_api::pki::{IssuerReference, NewKey};
+use conclave_api::pki::{IssuerReference, KeyAlgorithm, NewKey};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request};
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
@@ -31,19 +31,17 @@ pub fn as_invalid(error: Error) -> Error {
 
 pub fn key_type(given: &NewKey) -> Result<KeyType, Error> {
     let bits = given.key_bits.get()?.unwrap_or(0);
-    match given.key_type.get()?.unwrap_or_default().as_str() {
-        "" => role::generated_type("rsa", bits),
-        name => role::generated_type(name, bits),
-    }
+    let algorithm = given.key_type.get()?.unwrap_or_default().known_or(KeyAlgorithm::Rsa);
+    role::generated_type(algorithm, bits)
 }
 
 /// Calls `then` with a new key. For RSA, it first asks the server to generate one.
-pub fn with_new_key(
+pub fn with_new_key<T>(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
     key_type: KeyType,
-    then: impl FnOnce(&mut Context<'_>, PrivateKey) -> Result<Plan, Error>,
-) -> Result<PlanOutcome, Error> {
+    then: impl FnOnce(&mut Context<'_>, PrivateKey) -> Result<Plan<T>, Error>,
+) -> Result<PlanOutcome<T>, Error> {
     match Material::generate_apart(ctx, request.results, key_type)? {
         Ok(material) => then(ctx, PrivateKey::new(key_type, material)).map(PlanOutcome::Ready),
         Err(effect) => Ok(PlanOutcome::needs(effect)),
@@ -63,11 +61,11 @@ pub fn save(
     Ok(txn)
 }
 
-pub fn answer(data: &dyn Encode, warnings: Vec<String>) -> Reply {
-    Reply { warnings, ..Reply::legacy(data) }
+pub fn answer<T: Encode>(data: &T, warnings: Vec<String>) -> Reply<T> {
+    Reply { warnings, ..Reply::of(data) }
 }
 
 /// Builds a response that has only a warning.
-pub fn warning(status: u16, text: &str) -> Reply {
+pub fn warning<T>(status: u16, text: &str) -> Reply<T> {
     Reply { warnings: vec![text.to_owned()], ..Reply::empty(status) }
 }

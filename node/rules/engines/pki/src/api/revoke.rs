@@ -3,8 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Request};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_schema::{Payload, Request, Response};
 use zeroize::Zeroizing;
 
 use super::keys::private_key;
@@ -40,11 +40,36 @@ pub struct Revoked {
     revocation_time_rfc3339: String,
 }
 
-pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn revoke(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, RevokeRequest>,
+) -> Result<Plan<Revoked>, Error> {
+    revoke_certificate(ctx, mount, payload, None)
+}
+
+pub fn revoke_with_key(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, (RevokeRequest, KeyProof)>,
+) -> Result<Plan<Revoked>, Error> {
+    let (payload, proof) = payload.split();
+    revoke_certificate(ctx, mount, payload, Some(proof))
+}
+
+/// Revokes the certificate that `payload` names. If there is a `proof`, it must have the certificate's key.
+fn revoke_certificate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    payload: Payload<'_, RevokeRequest>,
+    proof: Option<Payload<'_, KeyProof>>,
+) -> Result<Plan<Revoked>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut txn = mount.guarded_txn(ctx);
 
-    let given = RevokeRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let issued = match (given.serial_number.as_str(), given.certificate.as_str()) {
         ("", "") => {
             return Err(Error::invalid("The serial number or certificate to revoke must be provided."));
@@ -65,8 +90,8 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     };
     let certificate = &issued.certificate;
 
-    if request.pattern == "revoke-with-key" {
-        let proof = KeyProof::parse(request.body)?;
+    if let Some(proof) = proof {
+        let proof = proof.parse()?;
         if private_key(ctx, &proof.private_key, "private_key")?.public()?.der != certificate.public_key.der {
             return Err(Error::invalid("provided private key does not match certificate's public key"));
         }
@@ -110,16 +135,16 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     Ok(Plan { txn, reply: answer(&data, warnings) })
 }
 
-pub fn ocsp_by_post(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn ocsp_by_post(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    ocsp::respond(ctx, &authority, request.raw_body).map(Plan::from)
+    ocsp::respond(ctx, &authority, request.raw_body)
 }
 
 /// Answers an OCSP request that is the rest of the path, in standard or URL-safe base64.
-pub fn ocsp_by_get(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn ocsp_by_get(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let given = request.param("path").trim_end_matches('=');
     let given = if given.len() > 2 * ocsp::REQUEST_BYTES_MAX { "" } else { given };
     let der = STANDARD_NO_PAD.decode(given.replace('-', "+").replace('_', "/")).unwrap_or_default();
-    ocsp::respond(ctx, &authority, &der).map(Plan::from)
+    ocsp::respond(ctx, &authority, &der)
 }

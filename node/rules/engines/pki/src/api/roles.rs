@@ -1,24 +1,30 @@
 //! Lists, reads, writes and deletes roles.
 
 use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fields, paging, stored};
+use conclave_schema::Payload;
 use conclave_schema::list::Keys;
 
 use super::request::answer;
 use crate::catalog::Authority;
 use crate::role::{self, Role};
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
     let keys = paging::page(Role::names(ctx, mount.uuid())?, request.query)?;
-    Ok(Reply::legacy(&Keys { keys }).into())
+    Ok(Reply::of(&Keys { keys }))
 }
 
-pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Role>, Error> {
     let found = Role::load(ctx, mount.uuid(), request.param("name"))?.ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&*found.value).into())
+    Ok(Reply::of(&*found.value))
 }
 
 /// Creates or changes a role. A write resets the fields that it omits, and a patch keeps them.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, Role>,
+) -> Result<Plan<Role>, Error> {
     let name = request.param("name");
     if !fields::is_name(name) {
         return Err(Error::invalid("the name of a role has letters, digits, '_', '-' and '.'"));
@@ -33,7 +39,7 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
         txn.require(key.clone(), found.revision);
         base = Role::clone(&found.value);
     }
-    let mut role = base.updated(request.body)?;
+    let mut role = payload.update(base)?;
     role.normalize()?;
 
     let mut warnings = Vec::from_iter(role.subject_warning());

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use conclave_api::pki::KeyAlgorithm;
 use conclave_kernel::{Context, Error, stored};
 use conclave_keys::hash::HashAlgorithm::{self, Sha1, Sha2_256, Sha2_384, Sha2_512};
 use conclave_keys::key_type::{Family, KeyType};
@@ -42,12 +43,12 @@ pub fn hash_in(algorithm: Element<'_>) -> Option<HashAlgorithm> {
     HASHES.iter().find(|(_, known)| *known == oid).map(|(hash, _)| *hash)
 }
 
-/// Returns the API's name for a family of keys: `rsa`, `ec` or `ed25519`.
-pub fn family_name(family: Family) -> &'static str {
+/// Returns the API's `key_type` for a family of signing keys.
+pub fn key_algorithm(family: Family) -> KeyAlgorithm {
     match family {
-        Family::Rsa => "rsa",
-        Family::Ec => "ec",
-        _ => "ed25519",
+        Family::Rsa => KeyAlgorithm::Rsa,
+        Family::Ec => KeyAlgorithm::Ec,
+        _ => KeyAlgorithm::Ed25519,
     }
 }
 
