@@ -2,37 +2,32 @@
 
 use aws_lc_rs::{digest, hmac as mac};
 use conclave_kernel::Error;
-use conclave_schema::Deferred;
+use conclave_schema::{Choice, Deferred, OneOf};
 use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use sha3::{Digest as _, Sha3_224, Sha3_256, Sha3_384, Sha3_512};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
 pub enum HashAlgorithm {
+    Sha1,
+    #[api(rename = "sha2-224")]
+    Sha2_224,
+    #[api(rename = "sha2-256")]
+    Sha2_256,
+    #[api(rename = "sha2-384")]
+    Sha2_384,
+    #[api(rename = "sha2-512")]
+    Sha2_512,
+    #[api(rename = "sha3-224")]
+    Sha3_224,
+    #[api(rename = "sha3-256")]
+    Sha3_256,
+    #[api(rename = "sha3-384")]
+    Sha3_384,
+    #[api(rename = "sha3-512")]
+    Sha3_512,
     /// The input is signed without hashing: only for PKCS#1 v1.5.
     None,
-    Sha1,
-    Sha2_224,
-    Sha2_256,
-    Sha2_384,
-    Sha2_512,
-    Sha3_224,
-    Sha3_256,
-    Sha3_384,
-    Sha3_512,
 }
-
-const NAMES: [(&str, HashAlgorithm); 10] = [
-    ("none", HashAlgorithm::None),
-    ("sha1", HashAlgorithm::Sha1),
-    ("sha2-224", HashAlgorithm::Sha2_224),
-    ("sha2-256", HashAlgorithm::Sha2_256),
-    ("sha2-384", HashAlgorithm::Sha2_384),
-    ("sha2-512", HashAlgorithm::Sha2_512),
-    ("sha3-224", HashAlgorithm::Sha3_224),
-    ("sha3-256", HashAlgorithm::Sha3_256),
-    ("sha3-384", HashAlgorithm::Sha3_384),
-    ("sha3-512", HashAlgorithm::Sha3_512),
-];
 
 /// Runs an expression with RustCrypto's type `$digest` of a hash algorithm.
 macro_rules! with_digest {
@@ -83,25 +78,23 @@ pub(crate) use with_digest;
 impl HashAlgorithm {
     /// Returns the hash algorithm that a request names: in the path after the key's name, or else in the
     /// first of `fields` that is set. The default is SHA-256.
-    pub fn of(in_path: &str, fields: [&Deferred<String>; 2]) -> Result<Self, Error> {
-        let mut named = in_path.to_owned();
+    pub fn of(in_path: &str, fields: [&Deferred<OneOf<Self>>; 2]) -> Result<Self, Error> {
+        let mut given = OneOf::from_text(in_path);
         for field in fields {
-            if named.is_empty() {
-                named = field.get()?;
+            if given.is_empty() {
+                given = field.get()?;
             }
         }
 
-        if named.is_empty() {
-            return Ok(Self::Sha2_256);
-        }
-        Self::named(&named).ok_or_else(|| {
-            let names: Vec<&str> = NAMES.iter().map(|(name, _)| *name).collect();
-            Error::invalid(format!("invalid hash algorithm: there are {}", names.join(", ")))
+        given.known_or(Self::Sha2_256).ok_or_else(|| {
+            let hashes = Self::ALL.iter().filter(|hash| **hash != Self::None);
+            let names: Vec<&str> = hashes.map(|hash| hash.name()).collect();
+            Error::invalid(format!("invalid hash algorithm: there are none, {}", names.join(", ")))
         })
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        NAMES.iter().find(|(known, _)| *known == name).map(|(_, algorithm)| *algorithm)
+        Self::from_name(name)
     }
 
     pub(crate) fn aws_lc(self) -> Option<&'static digest::Algorithm> {

@@ -1,33 +1,46 @@
 //! The types of keys, and what each of them can do.
 
 use conclave_kernel::Error;
+use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Choice)]
 pub enum KeyType {
-    #[serde(rename = "aes128-gcm96")]
-    Aes128Gcm,
     #[serde(rename = "aes256-gcm96")]
+    #[api(rename = "aes256-gcm96")]
     Aes256Gcm,
+    #[serde(rename = "aes128-gcm96")]
+    #[api(rename = "aes128-gcm96")]
+    Aes128Gcm,
     #[serde(rename = "chacha20-poly1305")]
+    #[api(rename = "chacha20-poly1305")]
     ChaCha20Poly1305,
     #[serde(rename = "xchacha20-poly1305")]
+    #[api(rename = "xchacha20-poly1305")]
     XChaCha20Poly1305,
     #[serde(rename = "ed25519")]
+    #[api(rename = "ed25519")]
     Ed25519,
     #[serde(rename = "ecdsa-p256")]
+    #[api(rename = "ecdsa-p256")]
     EcdsaP256,
     #[serde(rename = "ecdsa-p384")]
+    #[api(rename = "ecdsa-p384")]
     EcdsaP384,
     #[serde(rename = "ecdsa-p521")]
+    #[api(rename = "ecdsa-p521")]
     EcdsaP521,
     #[serde(rename = "rsa-2048")]
+    #[api(rename = "rsa-2048")]
     Rsa2048,
     #[serde(rename = "rsa-3072")]
+    #[api(rename = "rsa-3072")]
     Rsa3072,
     #[serde(rename = "rsa-4096")]
+    #[api(rename = "rsa-4096")]
     Rsa4096,
     #[serde(rename = "hmac")]
+    #[api(rename = "hmac")]
     Hmac,
 }
 
@@ -71,28 +84,16 @@ impl KeyType {
     }
 
     pub fn name(self) -> &'static str {
-        match self {
-            K::Aes128Gcm => "aes128-gcm96",
-            K::Aes256Gcm => "aes256-gcm96",
-            K::ChaCha20Poly1305 => "chacha20-poly1305",
-            K::XChaCha20Poly1305 => "xchacha20-poly1305",
-            K::Ed25519 => "ed25519",
-            K::EcdsaP256 => "ecdsa-p256",
-            K::EcdsaP384 => "ecdsa-p384",
-            K::EcdsaP521 => "ecdsa-p521",
-            K::Rsa2048 => "rsa-2048",
-            K::Rsa3072 => "rsa-3072",
-            K::Rsa4096 => "rsa-4096",
-            K::Hmac => "hmac",
-        }
+        Choice::name(self)
     }
 
     pub fn named(name: &str) -> Result<Self, Error> {
-        let found = Self::ALL.into_iter().find(|key_type| key_type.name() == name);
-        found.ok_or_else(|| {
-            let names: Vec<&str> = Self::ALL.iter().map(|key_type| key_type.name()).collect();
-            Error::invalid(format!("unknown key type: there are {}", names.join(", ")))
-        })
+        Self::from_name(name).ok_or_else(Self::unknown)
+    }
+
+    /// Returns the error for a name that no key type has.
+    pub fn unknown() -> Error {
+        Error::invalid(format!("unknown key type: there are {}", Self::ALL.map(Self::name).join(", ")))
     }
 
     /// Returns the number that identifies this type in OpenBao's key backups.

@@ -44,7 +44,7 @@ pub enum Salt {
 }
 
 /// How the two numbers of an ECDSA signature are encoded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, conclave_schema::Choice)]
 pub enum Marshaling {
     /// ASN.1, as in OpenSSL and X.509. The text form is standard base64.
     Asn1,

@@ -65,14 +65,19 @@ pub fn handle(
     captured: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    match request {
-        ToolRequest::Random => random(ctx, captured, &RandomRequest::parse(body)?),
-        ToolRequest::Hash => hash(captured, &HashRequest::parse(body)?),
-    }
+    let reply = match request {
+        ToolRequest::Random => random(ctx, captured, &RandomRequest::parse(body)?)?.erase_type(),
+        ToolRequest::Hash => hash(captured, &HashRequest::parse(body)?)?.erase_type(),
+    };
+    Ok(reply.into())
 }
 
 /// Handles `random`, `random/BYTES`, `random/SOURCE` and `random/SOURCE/BYTES`.
-fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Result<Plan, Error> {
+pub fn random(
+    ctx: &mut Context<'_>,
+    captured: &str,
+    given: &RandomRequest,
+) -> Result<Reply<RandomResponse>, Error> {
     let (source, number) = match captured.split_once('/') {
         Some((source, number)) => (source, number),
         None if SOURCES.contains(&captured) => (captured, ""),
@@ -102,11 +107,11 @@ fn random(ctx: &mut Context<'_>, captured: &str, given: &RandomRequest) -> Resul
     ctx.rng.fill_bytes(&mut bytes);
     let warnings = if source == "seal" { vec![NO_SEAL_ENTROPY.to_owned()] } else { Vec::new() };
     let response = RandomResponse { random_bytes: format.encode(&bytes) };
-    Ok(Reply { warnings, ..Reply::legacy(&response) }.into())
+    Ok(Reply { warnings, ..Reply::of(&response) })
 }
 
 /// Handles `hash` and `hash/ALGORITHM`, which hash the body's base64 `input`.
-fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
+pub fn hash(captured: &str, given: &HashRequest) -> Result<Reply<HashResponse>, Error> {
     let named = if given.algorithm.is_empty() { ALGORITHM_DEFAULT } else { &given.algorithm };
     let algorithm = if captured.is_empty() { named } else { captured };
     let input = BASE64.decode(&given.input).map_err(|error| {
@@ -120,7 +125,7 @@ fn hash(captured: &str, given: &HashRequest) -> Result<Plan, Error> {
             "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3",
         )
     })?;
-    Ok(Reply::legacy(&HashResponse { sum: format.encode(&hash.digest(&input)) }).into())
+    Ok(Reply::of(&HashResponse { sum: format.encode(&hash.digest(&input)) }))
 }
 
 /// Describes where a text stops being valid base64, without repeating the text.

@@ -8,13 +8,14 @@ use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Reply, Request, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::input::bounded;
-use conclave_schema::{Deferred, Request, Response, lenient};
+use conclave_schema::{Deferred, OneOf, Payload, Request, Response, lenient};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use crate::role::{self, ASSUMED_ROLE, FEDERATION_TOKEN, IAM_USER, Role, SESSION_TOKEN};
+use crate::role::CredentialKind::{self, AssumedRole, FederationToken, IamUser, SessionToken};
+use crate::role::{self, Role};
 use crate::root::{self, IAM, Root, STS};
 use crate::statement::{self, Answer, Form};
 use crate::{NAME, ROLE_RECORDS, USERS, lifetime};
@@ -70,15 +71,20 @@ enum Memo {
     Groups(u64),
     Credentials {
         lease: String,
-        kind: String,
+        kind: OneOf<CredentialKind>,
         made: Made,
     },
 }
 
-pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let Some(changed) = request.changed() else { return intend(ctx, mount, request, None) };
+pub fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, SessionRequest>,
+) -> Result<PlanOutcome<Credentials>, Error> {
+    let Some(changed) = request.changed() else { return intend(ctx, mount, request, payload, None) };
     match memo::decode(changed)? {
-        Memo::Groups(revision) => intend(ctx, mount, request, Some((revision, changed))),
+        Memo::Groups(revision) => intend(ctx, mount, request, payload, Some((revision, changed))),
         Memo::Credentials { lease, kind, made } => hand_out(ctx, request, changed, &lease, &kind, &made),
     }
 }
@@ -89,8 +95,9 @@ fn intend(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
+    payload: Payload<'_, SessionRequest>,
     groups: Option<(u64, &ChangeResult)>,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<Credentials>, Error> {
     let name = request.param("name");
     let uuid = mount.uuid();
     let found =
@@ -104,7 +111,7 @@ fn intend(
 
     // A session needs the policies of the role's groups first. They are fetched again if the role has
     // changed.
-    let is_user = role.credential_type == IAM_USER;
+    let is_user = role.credential_type == IamUser;
     if !is_user && !role.iam_groups.is_empty() {
         let Some((_, told)) = groups.filter(|(revision, _)| *revision == found.revision) else {
             let asked = role.iam_groups.iter().map(|group| statement::other("group", group)).collect();
@@ -114,15 +121,16 @@ fn intend(
         add_policies_of_groups(&mut role, told)?;
     }
 
-    let kind = if role.credential_type == FEDERATION_TOKEN { "STS" } else { "IAM" };
+    let kind = if role.credential_type == FederationToken { "STS" } else { "IAM" };
     let username = root.make_name(ctx, kind, request.requester.display_name, name)?;
     let (service, group, ttl_s, max_ttl_s, statements) = if is_user {
         let lifetime = lifetime::load(ctx, mount)?.unwrap_or_default();
         (IAM, USERS, lifetime.ttl_s, lifetime.max_ttl_s, user(&role, name, &username))
     } else {
-        let given =
-            if request.operation == Operation::Read { request.query.fields() } else { request.body.clone() };
-        let given = SessionRequest::parse(&given)?;
+        let given = match request.operation {
+            Operation::Read => SessionRequest::parse(&request.query.fields())?,
+            _ => payload.parse()?,
+        };
         let wanted_s = [given.ttl, role.default_sts_ttl].into_iter().find(|ttl_s| *ttl_s > 0);
         let ttl_s = dynamic_user::capped_ttl_s(wanted_s.unwrap_or(SESSION_TTL_S), role.max_sts_ttl, mount);
         let form = session(&root, &role, &given, &username)?.with("DurationSeconds", &ttl_s.to_string());
@@ -202,8 +210,8 @@ fn user(role: &Role, role_name: &str, username: &str) -> Vec<Zeroizing<String>> 
 /// Builds the STS request for the role's type of session.
 fn session(root: &Root, role: &Role, given: &SessionRequest, name: &str) -> Result<Form, Error> {
     let with_policies = |action| Form::new(action).with_policies(&role.policy_document, &role.policy_arns);
-    match role.credential_type.as_str() {
-        ASSUMED_ROLE => {
+    match role.credential_type.known() {
+        Some(AssumedRole) => {
             let wanted = bounded(given.role_arn.get()?, "role_arn", PARAMETER_BYTES_MAX)?;
             let arn = match (wanted, &role.role_arns[..]) {
                 (wanted, [only]) if wanted.is_empty() => only.clone(),
@@ -218,15 +226,16 @@ fn session(root: &Root, role: &Role, given: &SessionRequest, name: &str) -> Resu
                 .with("RoleSessionName", if wanted.is_empty() { name } else { &wanted })
                 .with_tags(&role.session_tags))
         }
-        kind if root.key.id.is_empty() => Err(Error::invalid(format!(
-            "{kind} needs an access_key at config/root: it would hand out the rights of the node itself"
+        _ if root.key.id.is_empty() => Err(Error::invalid(format!(
+            "{} needs an access_key at config/root: it would hand out the rights of the node itself",
+            role.credential_type
         ))),
-        FEDERATION_TOKEN if role.policy_document.is_empty() && role.policy_arns.is_empty() => {
+        Some(FederationToken) if role.policy_document.is_empty() && role.policy_arns.is_empty() => {
             Err(Error::invalid(
                 "must specify at least one of policy_arns or policy_document with federation_token credential_type",
             ))
         }
-        FEDERATION_TOKEN => Ok(with_policies("GetFederationToken").with("Name", name)),
+        Some(FederationToken) => Ok(with_policies("GetFederationToken").with("Name", name)),
         _ => Ok(Form::new("GetSessionToken")
             .with("SerialNumber", &role.mfa_serial_number)
             .with("TokenCode", &bounded(given.mfa_code.get()?, "mfa_code", PARAMETER_BYTES_MAX)?)),
@@ -239,30 +248,30 @@ fn hand_out(
     request: &Request<'_>,
     changed: &ChangeResult,
     lease: &str,
-    kind: &str,
+    kind: &OneOf<CredentialKind>,
     made: &Made,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<Credentials>, Error> {
     let answer = Answer::last(changed);
     let token = answer.first("SessionToken");
     let ends_ms = answer.first("Expiration").and_then(|ends| fields::moment_ms_of(&json!(ends)));
-    let key = answer.key().filter(|_| kind == IAM_USER || token.and(ends_ms).is_some());
+    let key = answer.key().filter(|_| *kind == IamUser || token.and(ends_ms).is_some());
     let (Ok(()), Some((id, secret))) = (&changed.result, key) else {
         let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has no key".to_owned());
         // The first request creates the user, so any response means that there is a user to delete.
-        let left = (kind == IAM_USER && !changed.answers.is_empty()).then(|| json!(made));
+        let left = (*kind == IamUser && !changed.answers.is_empty()).then(|| json!(made));
         let message = format!("AWS did not create the credentials: {reason}");
         return dynamic_user::give_up(ctx, changed, lease, left, message);
     };
 
     dynamic_user::answer(ctx, request, lease, secret, ends_ms, |terms| {
         let session_token = token.map(|token| Zeroizing::new(token.to_owned()));
-        Reply::legacy(&Credentials {
+        Reply::of(&Credentials {
             access_key: id.to_owned(),
             secret_key: Zeroizing::new(secret.to_owned()),
-            security_token: session_token.clone().filter(|_| kind != IAM_USER && kind != SESSION_TOKEN),
+            security_token: session_token.clone().filter(|_| *kind != IamUser && *kind != SessionToken),
             session_token,
-            ttl: (kind != IAM_USER).then_some(terms.duration_s),
-            arn: (kind == ASSUMED_ROLE).then(|| answer.first("Arn").map(str::to_owned)),
+            ttl: (*kind != IamUser).then_some(terms.duration_s),
+            arn: (*kind == AssumedRole).then(|| answer.first("Arn").map(str::to_owned)),
         })
     })
 }

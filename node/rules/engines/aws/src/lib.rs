@@ -19,13 +19,12 @@ mod statement;
 #[cfg(test)]
 mod tests;
 
-use conclave_credentials::connection::RETIRED;
+use conclave_credentials::connection::{self, RETIRED};
 use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
-use conclave_credentials::{connection, named};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{Handler, legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{Handler, on, with_payload};
 use conclave_kernel::backend::importable::Importable;
-use conclave_kernel::backend::schema::{PAGE, ignored};
+use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType, Schedule};
 use conclave_kernel::credential::CredentialType;
 use conclave_kernel::external_change::ExternalChange;
@@ -42,67 +41,38 @@ const NAME: &str = "aws";
 /// The group of the leases that have an IAM user.
 const USERS: &str = "users";
 
-const CREATE: &[Handler] = &[
-    with_effects(Read, credentials::create).returns::<credentials::Credentials>(),
-    with_effects(Write, credentials::create).returns::<credentials::Credentials>(),
-];
+const CREATE: &[Handler] =
+    &[with_payload(Read, &credentials::create), with_payload(Write, &credentials::create)];
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "config/root",
         "Configure the access key with which credentials are made.",
-        &[
-            legacy_on(Read, |ctx, mount, _| root::read(ctx, mount)).returns::<root::RootResponse>(),
-            legacy_on(Write, |ctx, mount, request| root::write(ctx, mount, request.body)),
-        ],
-    )
-    .fields(&[root::RootRequest::FIELDS, &[ignored(root::UNSUPPORTED)]]),
+        &[on(Read, &root::read), with_payload(Write, &root::write)],
+    ),
     Endpoint::new(
         "config/rotate-root",
         "Replace the configured access key by one that only the cluster knows.",
-        &[with_effects(Write, rotation::rotate).returns::<rotation::RotatedKey>()],
+        &[with_payload(Write, &rotation::rotate)],
     )
-    .fields(&[])
     .at_leader(),
     Endpoint::new(
         "config/lease",
         "Configure how long IAM users last.",
-        &[
-            legacy_on(Read, |ctx, mount, _| lifetime::read(ctx, mount))
-                .returns::<lifetime::LifetimeResponse>(),
-            legacy_on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
-        ],
-    )
-    .fields(&[lifetime::LifetimeRequest::FIELDS]),
-    Endpoint::new(
-        "roles",
-        "List the roles.",
-        &[legacy_on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
-    )
-    .parameters(&[PAGE]),
+        &[on(Read, &lifetime::read), with_payload(Write, &lifetime::write)],
+    ),
+    Endpoint::new("roles", "List the roles.", &[on(List, &role::list)]).parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: the kind of its credentials, and what they may do.",
-        &[
-            legacy_on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
-                .returns::<role::Role>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, request.param("name"), request.body)
-            }),
-            legacy_on(Delete, |ctx, mount, request| {
-                Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
-            }),
-        ],
-    )
-    .fields(&[role::Role::FIELDS]),
+        &[on(Read, &role::read), with_payload(Write, &role::write), on(Delete, &role::delete)],
+    ),
     Endpoint::new("creds/{name}", "Create credentials of AWS with a lease.", CREATE)
-        .fields(&[credentials::SessionRequest::FIELDS])
         .parameters(&[credentials::SessionRequest::FIELDS])
         .at_leader()
         .shares_no_record()
         .returns_secret(),
     Endpoint::new("sts/{name}", "The same as creds.", CREATE)
-        .fields(&[credentials::SessionRequest::FIELDS])
         .parameters(&[credentials::SessionRequest::FIELDS])
         .at_leader()
         .shares_no_record()

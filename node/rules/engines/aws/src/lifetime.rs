@@ -1,11 +1,10 @@
 //! `config/lease`: how long IAM users last.
 
 use conclave_kernel::object::{self, Object, ObjectType};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, stored};
 use conclave_proto::duration;
-use conclave_schema::{Encode, Request, Response};
+use conclave_schema::{Encode, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::LIFETIME_RECORDS;
 
@@ -57,8 +56,8 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Lifetime>, Error>
     Ok(stored::load(ctx.view, ctx.barrier, &key(ctx, mount), 0)?.map(|found| found.value))
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&shown(&load(ctx, mount)?.ok_or(Error::NotFound)?)).into())
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<LifetimeResponse>, Error> {
+    Ok(Reply::of(&shown(&load(ctx, mount)?.ok_or(Error::NotFound)?)))
 }
 
 fn shown(lifetime: &Lifetime) -> LifetimeResponse {
@@ -66,8 +65,13 @@ fn shown(lifetime: &Lifetime) -> LifetimeResponse {
     LifetimeResponse { lease: text(lifetime.ttl_s), lease_max: text(lifetime.max_ttl_s) }
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let given = LifetimeRequest::parse(body)?;
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, LifetimeRequest>,
+) -> Result<Plan, Error> {
+    let given = payload.parse()?;
     let missing = |name| Error::invalid(format!("'{name}' is a required parameter"));
     let lifetime = Lifetime {
         ttl_s: given.lease.ok_or_else(|| missing("lease"))?,

@@ -4,37 +4,43 @@ use std::collections::BTreeMap;
 
 use conclave_credentials::named;
 use conclave_credentials::null_if_empty::NullIfEmpty;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
-use conclave_schema::{Encode, Request, Response, lenient};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
+use conclave_schema::list::Keys;
+use conclave_schema::{Choice, Encode, OneOf, Payload, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use self::CredentialKind::{AssumedRole, FederationToken, IamUser, SessionToken};
 use crate::ROLE_RECORDS;
 
-pub const IAM_USER: &str = "iam_user";
-pub const ASSUMED_ROLE: &str = "assumed_role";
-pub const FEDERATION_TOKEN: &str = "federation_token";
-pub const SESSION_TOKEN: &str = "session_token";
 /// Maximum number of groups, policies or tags of a role. It is more than AWS allows, and few enough to apply
 /// within the time limit of one change.
 const ITEMS_MAX: usize = 50;
 const ROLE_BYTES_MAX: usize = 128 * 1024;
 
 /// Fields that are valid only for certain credential types, with those types.
-const ONLY_FOR: &[(&str, &[&str])] = &[
-    ("default_sts_ttl max_sts_ttl", &[ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN]),
-    ("user_path permissions_boundary_arn", &[IAM_USER]),
-    ("role_arns session_tags external_id", &[ASSUMED_ROLE]),
-    ("policy_arns policy_document iam_groups", &[IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN]),
+const ONLY_FOR: &[(&str, &[CredentialKind])] = &[
+    ("default_sts_ttl max_sts_ttl", &[AssumedRole, FederationToken, SessionToken]),
+    ("user_path permissions_boundary_arn", &[IamUser]),
+    ("role_arns session_tags external_id", &[AssumedRole]),
+    ("policy_arns policy_document iam_groups", &[IamUser, AssumedRole, FederationToken]),
 ];
+
+/// The values of `credential_type`. All but the first are STS sessions.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum CredentialKind {
+    IamUser,
+    AssumedRole,
+    FederationToken,
+    SessionToken,
+}
 
 /// As Vault's API has it.
 #[derive(Default, Serialize, Deserialize, Request, Response)]
 #[api(settings, ignored = "name arn policy")]
 pub struct Role {
     /// What is made. A new role needs it.
-    #[api(choice = "iam_user assumed_role federation_token session_token")]
-    pub credential_type: String,
+    pub credential_type: OneOf<CredentialKind>,
     /// Managed policies that a user gets, or that limit a session.
     pub policy_arns: NullIfEmpty<Vec<String>>,
     /// An inline policy for the same purpose, as JSON text.
@@ -65,17 +71,17 @@ pub struct Role {
 
 impl Role {
     fn check(&self) -> Result<(), String> {
-        let kind = self.credential_type.as_str();
-        let shown = self.to_json();
-        if ![IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN].contains(&kind) {
+        let Some(kind) = self.credential_type.known() else {
             return Err(
                 "credential_type must be iam_user, assumed_role, federation_token or session_token".into()
             );
-        }
+        };
 
+        let shown = self.to_json();
         let is_set = |name: &&str| ![Value::Null, json!(""), json!(0)].contains(&shown[*name]);
         for (names, kinds) in ONLY_FOR.iter().filter(|(_, kinds)| !kinds.contains(&kind)) {
             if let Some(name) = names.split(' ').find(is_set) {
+                let kinds: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
                 return Err(format!("{name} is only valid for the credential_type {}", kinds.join(", ")));
             }
         }
@@ -135,21 +141,27 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
     stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), 0)
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value).into())
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
+    named::list(ctx, mount, &ROLE_RECORDS, request.query)
+}
+
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Role>, Error> {
+    let name = request.param("name");
+    Ok(Reply::of(&load(ctx, mount, name)?.ok_or(Error::NotFound)?.value))
 }
 
 /// Creates a role, or changes the fields that the request contains.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, Role>,
 ) -> Result<Plan, Error> {
+    let name = request.param("name");
     // Vault allows `@` in the names of these roles.
     named::check_name(&name.replace('@', "-"))?;
     for legacy in ["arn", "policy"] {
-        if lenient::text(body, legacy)?.is_some_and(|text| !text.is_empty()) {
+        if lenient::text(payload.json(), legacy)?.is_some_and(|text| !text.is_empty()) {
             return Err(Error::invalid(format!(
                 "{legacy} is not supported: use credential_type with role_arns, policy_arns or policy_document"
             )));
@@ -158,8 +170,8 @@ pub fn write(
 
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
-    let was_session_token = before.credential_type == SESSION_TOKEN;
-    let mut role = before.updated(body)?;
+    let was_session_token = before.credential_type == SessionToken;
+    let mut role = payload.update(before)?;
     role.policy_document = compact(&role.policy_document)?;
     role.check().map_err(Error::Invalid)?;
 
@@ -169,7 +181,7 @@ pub fn write(
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
 
     let mut reply = Reply::no_content();
-    if role.credential_type == SESSION_TOKEN && !was_session_token {
+    if role.credential_type == SessionToken && !was_session_token {
         reply.warnings.push(
             "Callers of this role get all permissions of the cluster's own AWS user. To limit them, use the \
              credential_type assumed_role or federation_token"
@@ -177,4 +189,8 @@ pub fn write(
         );
     }
     Ok(Plan { txn, reply })
+}
+
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
 }

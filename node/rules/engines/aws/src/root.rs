@@ -11,9 +11,11 @@ use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::secret;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source, fingerprint};
 use conclave_kernel::restore::{Difference, Outcome};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, fields};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::field::{Field, ignored};
+use conclave_schema::payload::FieldGroup;
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use url::Url;
@@ -27,8 +29,8 @@ pub const IMPORT: Importable =
 pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
 /// Vault's settings that would change whose permissions are used, or promise a rotation. They must be empty.
-pub const UNSUPPORTED: &str = "identity_token_audience identity_token_ttl role_arn rotation_period rotation_policy \
-                               rotation_schedule rotation_window sts_fallback_endpoints sts_fallback_regions";
+const UNSUPPORTED: &str = "identity_token_audience identity_token_ttl role_arn rotation_period rotation_policy \
+                           rotation_schedule rotation_window sts_fallback_endpoints sts_fallback_regions";
 /// Vault's default template, letter for letter, because IAM policies name its prefix, and Terraform compares
 /// the text.
 const USERNAME_TEMPLATE: &str = r#"{{ if (eq .Type "STS") }}{{ printf "vault-%s-%s"  (unix_time) (random 20) | truncate 32 }}{{ else }}{{ printf "vault-%s-%s-%s" (printf "%s-%s" (.DisplayName) (.PolicyName) | truncate 42) (unix_time) (random 20) | truncate 64 }}{{ end }}"#;
@@ -63,6 +65,13 @@ pub struct RootRequest {
     max_retries: Option<i64>,
     /// Template for the names of users and sessions.
     username_template: Option<String>,
+}
+
+/// The request fields that [`UNSUPPORTED`] names.
+pub struct UnsupportedFields;
+
+impl FieldGroup for UnsupportedFields {
+    const FIELDS: &'static [Field] = &[ignored(UNSUPPORTED)];
 }
 
 #[derive(Response)]
@@ -293,7 +302,7 @@ pub fn put(
     connection::put(ctx, txn, mount_uuid, root.revision, &root.value)
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<RootResponse>, Error> {
     let root = connection::load::<Root>(ctx, mount.uuid())?.ok_or(Error::NotFound)?.value;
     let username_template = root.username_template().to_owned();
     let shown = RootResponse {
@@ -309,12 +318,17 @@ pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
         }
         None => "a rotation of the key is under way".to_owned(),
     });
-    Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::legacy(&shown) }.into())
+    Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::of(&shown) })
 }
 
 /// Changes the settings that the request contains.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    configure(ctx, mount, body, true)
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, (RootRequest, UnsupportedFields)>,
+) -> Result<Plan, Error> {
+    configure(ctx, mount, payload, true)
 }
 
 /// Applies a write or an import. `is_given` means that a new key comes from an operator, rather than from
@@ -322,11 +336,12 @@ pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) ->
 fn configure(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    body: &Map<String, Value>,
+    payload: Payload<'_, (RootRequest, UnsupportedFields)>,
     is_given: bool,
 ) -> Result<Plan, Error> {
+    let (settings, unsupported) = payload.split();
     let nothing = [Value::Null, json!(""), json!(0), json!("0"), json!([])];
-    let is_set = |name: &&str| body.get(*name).is_some_and(|value| !nothing.contains(value));
+    let is_set = |name: &&str| unsupported.json().get(*name).is_some_and(|value| !nothing.contains(value));
     if let Some(name) = UNSUPPORTED.split_whitespace().find(is_set) {
         return Err(Error::invalid(format!("{name} is not supported: leave it out")));
     }
@@ -337,7 +352,7 @@ fn configure(
     let rotation = root.rotation.clone();
     let before = (root.key.id.clone(), root.settings.iam_endpoint.clone());
 
-    let given = RootRequest::parse(body)?;
+    let given = settings.parse()?;
     for (given, kept) in [
         (given.region, &mut root.settings.region),
         (given.iam_endpoint, &mut root.settings.iam_endpoint),
@@ -396,7 +411,7 @@ fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Valu
     if present.rotation.is_some() || (present.key.may_be_rotated() && present.key.since_ms > 0) {
         body.retain(|name, _| name != "access_key" && name != "secret_key");
     }
-    let mut txn = configure(ctx, mount, &body, false)?.txn;
+    let mut txn = configure(ctx, mount, Payload::new(&body), false)?.txn;
     Hold::add_imported(ctx, &mut txn, mount.uuid())?;
     Ok(txn)
 }

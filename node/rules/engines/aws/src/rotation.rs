@@ -15,7 +15,9 @@ use conclave_kernel::external_change::{ChangeResult, ExternalChange, INTENT_MS};
 use conclave_kernel::failing::Failure;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, fields};
 use conclave_proto::log::Txn;
-use conclave_schema::Response;
+use conclave_schema::field::Field;
+use conclave_schema::payload::FieldGroup;
+use conclave_schema::{Payload, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -159,13 +161,25 @@ fn check_room(root: &Root, listed: Option<&ChangeResult>) -> Result<(), Error> {
     Ok(())
 }
 
+/// The body of a rotation has no fields. It is declared so that the server warns of any field that is sent.
+pub struct RotationRequest;
+
+impl FieldGroup for RotationRequest {
+    const FIELDS: &'static [Field] = &[];
+}
+
 #[derive(Response)]
 pub struct RotatedKey {
     /// The ID of the new key.
     access_key: String,
 }
 
-pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+pub fn rotate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    _: Payload<'_, RotationRequest>,
+) -> Result<PlanOutcome<RotatedKey>, Error> {
     let mut found = root::required(ctx, mount)?;
     let mut txn = mount.guarded_txn(ctx);
     let uuid = mount.uuid();
@@ -208,7 +222,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, step_of(rotation))));
         }
         (_, None) => {
-            let reply = Reply::legacy(&RotatedKey { access_key: found.value.key.id });
+            let reply = Reply::of(&RotatedKey { access_key: found.value.key.id });
             return Ok(
                 Plan { txn, reply: Reply { warnings: records::hold_warnings(ctx, mount)?, ..reply } }.into()
             );

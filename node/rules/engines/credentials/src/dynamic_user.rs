@@ -94,7 +94,7 @@ pub fn hand_out(
     request: &Request<'_>,
     changed: &ChangeResult,
     system: &str,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<DynamicUser>, Error> {
     let new: NewUser = memo::decode(changed)?;
     if let Err(message) = &changed.result {
         let mut txn = Txn::default();
@@ -110,21 +110,19 @@ pub fn hand_out(
     let user = DynamicUser { username: new.username, secrets: new.given };
     let Secrets { password, rsa_private_key, private_key, .. } = &user.secrets;
     let secret = [password, rsa_private_key, private_key].into_iter().find_map(Option::as_ref);
-    answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| {
-        Reply::legacy(&user)
-    })
+    answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| Reply::of(&user))
 }
 
 /// Activates the lease and builds the response. If the lease has ended in the meantime, denies the request
 /// and schedules the revocation. `ends_ms` is when the secret expires by itself, if it does.
-pub fn answer(
+pub fn answer<T>(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
     lease: &str,
     handed_out: &str,
     ends_ms: Option<u64>,
-    reply: impl FnOnce(&ReplyLease) -> Reply,
-) -> Result<PlanOutcome, Error> {
+    reply: impl FnOnce(&ReplyLease) -> Reply<T>,
+) -> Result<PlanOutcome<T>, Error> {
     let mut txn = Txn::default();
     match secret::activate_until(ctx, &mut txn, &request.requester, lease, ends_ms, handed_out) {
         Ok(lease) => Ok(Plan { txn, reply: Reply { lease: lease.clone(), ..reply(&lease) } }.into()),
@@ -142,13 +140,13 @@ pub fn answer(
 /// `made` is the lease data for the things that were created and must be revoked, or `None` if there are
 /// none. Revoking only those means that no revocation waits for a permission that the creation lacked, or
 /// deletes something that had the same name before.
-pub fn give_up(
+pub fn give_up<T>(
     ctx: &mut Context<'_>,
     changed: &ChangeResult,
     lease: &str,
     made: Option<Value>,
     message: String,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<T>, Error> {
     let mut txn = Txn::default();
     // Without a response, the creation may still be running, and a revocation now could overtake it. The
     // intent falls due by itself once the creation must be over.

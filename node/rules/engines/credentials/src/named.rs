@@ -11,10 +11,10 @@ pub const NAME_BYTES_MAX: usize = 256;
 ///
 /// # Errors
 /// [`Error::NotFound`]: there are no names. Also the errors of [`stored::names_below`].
-pub fn list(ctx: &Context<'_>, mount: &Mount, row: &RecordType, query: &Query) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>, mount: &Mount, row: &RecordType, query: &Query) -> Result<Reply<Keys>, Error> {
     let below = row.key(ctx.barrier, mount.uuid(), &[]);
     let names = stored::names_below(ctx.view, ctx.barrier, &below, ctx.now_ms)?;
-    Ok(Reply::legacy(&Keys { keys: paging::page(names, query)? }).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }))
 }
 
 /// Deletes a record. Succeeds even if the record does not exist.

@@ -12,7 +12,7 @@ use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
 use conclave_keys::x509::{self, Authority, ClientCertificateParams};
 use conclave_keys::{pem, rsa};
-use conclave_schema::Response;
+use conclave_schema::{Choice, OneOf, Response};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -21,6 +21,14 @@ use crate::statement::decoded;
 
 /// How far certificates are backdated, for clocks that are behind.
 const EARLIER_MS: i64 = 30_000;
+
+/// The values of `credential_type`.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum CredentialKind {
+    Password,
+    RsaPrivateKey,
+    ClientCertificate,
+}
 
 /// A role's `credential_type`, with its `credential_config`.
 #[derive(Clone, Serialize, Deserialize)]
@@ -57,7 +65,7 @@ pub struct Issuer {
 
 #[derive(Response)]
 pub struct CredentialSettings {
-    credential_type: String,
+    credential_type: OneOf<CredentialKind>,
     #[api(omit_empty)]
     credential_config: CredentialConfig,
 }
@@ -93,15 +101,15 @@ impl Credential {
     /// the type.
     pub fn configure(
         &mut self,
-        credential_type: &str,
+        credential_type: &OneOf<CredentialKind>,
         config: Option<BTreeMap<String, String>>,
     ) -> Result<(), Error> {
-        if !credential_type.is_empty() && credential_type != self.name() {
-            *self = match credential_type {
-                "password" => Self::default(),
-                "rsa_private_key" => Self::RsaPrivateKey { bits: 2_048 },
-                "client_certificate" => Self::ClientCertificate(Box::default()),
-                _ => {
+        if !credential_type.is_empty() && *credential_type != self.kind() {
+            *self = match credential_type.known() {
+                Some(CredentialKind::Password) => Self::default(),
+                Some(CredentialKind::RsaPrivateKey) => Self::RsaPrivateKey { bits: 2_048 },
+                Some(CredentialKind::ClientCertificate) => Self::ClientCertificate(Box::default()),
+                None => {
                     return Err(Error::invalid(
                         "credential_type must be password, rsa_private_key or client_certificate",
                     ));
@@ -135,11 +143,11 @@ impl Credential {
     }
 
     /// Returns the value of `credential_type`.
-    pub fn name(&self) -> &'static str {
+    pub fn kind(&self) -> CredentialKind {
         match self {
-            Self::Password { .. } => "password",
-            Self::RsaPrivateKey { .. } => "rsa_private_key",
-            Self::ClientCertificate(_) => "client_certificate",
+            Self::Password { .. } => CredentialKind::Password,
+            Self::RsaPrivateKey { .. } => CredentialKind::RsaPrivateKey,
+            Self::ClientCertificate(_) => CredentialKind::ClientCertificate,
         }
     }
 
@@ -160,7 +168,7 @@ impl Credential {
                 ..empty
             },
         };
-        CredentialSettings { credential_type: self.name().to_owned(), credential_config }
+        CredentialSettings { credential_type: self.kind().into(), credential_config }
     }
 
     /// Puts a secret from [`Self::make_secret`] into the response field for this type of credential.
@@ -181,7 +189,7 @@ impl Credential {
         match self {
             Self::Password { .. } => Ok(()),
             _ if names("{{password}}") => {
-                let kind = self.name();
+                let kind = self.kind().name();
                 Err(Error::invalid(format!(
                     "{name} must not name {{{{password}}}}: there is none with {kind}"
                 )))
@@ -196,7 +204,7 @@ impl Credential {
     /// Refuses keys and certificates for a database that takes passwords only.
     pub fn check_supported_by(&self, connection: &Connection) -> Result<(), Error> {
         let dialect = connection.dialect()?;
-        let kind = self.name();
+        let kind = self.kind().name();
         if matches!(self, Self::Password { .. }) || dialect.takes_keys() {
             return Ok(());
         }

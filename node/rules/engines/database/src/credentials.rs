@@ -1,6 +1,6 @@
 //! `creds/ROLE`: creates a database user for one caller, and revokes the user with its lease.
 
-use conclave_credentials::dynamic_user::{self, NewUser};
+use conclave_credentials::dynamic_user::{self, DynamicUser, NewUser};
 use conclave_credentials::username;
 use conclave_kernel::external_change::{ExternalChange, RevokedUser};
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
@@ -39,11 +39,10 @@ pub struct User {
 pub fn create(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<DynamicUser>, Error> {
     match request.changed() {
-        None => intend(ctx, mount, name, request),
+        None => intend(ctx, mount, request.param("name"), request),
         Some(changed) => dynamic_user::hand_out(ctx, request, changed, "database"),
     }
 }
@@ -54,7 +53,7 @@ fn intend(
     mount: &Mount,
     name: &str,
     request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<DynamicUser>, Error> {
     let role = role::load(ctx, mount.uuid(), name)?;
     let Stored { value: role, revision, .. } =
         role.ok_or_else(|| Error::invalid(format!("unknown role: {name}")))?;

@@ -30,11 +30,8 @@ mod static_role;
 #[cfg(test)]
 mod tests;
 
-use conclave_api::database::{DatabaseReconciliation, ReconcileRequest};
-use conclave_api::rotation::ConsumerReport;
-use conclave_credentials::dynamic_user::DynamicUser;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{self, legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{self, on, with_payload};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{
@@ -48,156 +45,95 @@ use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Request, View};
 use conclave_proto::log::Txn;
-use conclave_schema::lenient;
+use conclave_schema::{Choice as _, lenient};
 use serde_json::{Map, Value};
 
-pub use self::connection::request::PLUGINS;
+use crate::dialect::PluginName;
 use crate::static_role::{rotation, verification};
 
 pub struct Database;
 
+/// The values of `plugin_name`, separated by spaces.
+pub const PLUGINS: &str = PluginName::NAMES;
 /// The engine's name, as stored in leases.
 const NAME: &str = "database";
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint::new(
-        "config",
-        "List the configured databases.",
-        &[legacy_on(List, |ctx, mount, request| connection::list(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    Endpoint::new("config", "List the configured databases.", &[on(List, &connection::list)])
+        .parameters(&[PAGE]),
     Endpoint::new(
         "config/{name}",
         "Configure a database, and verify its credentials.",
         &[
-            legacy_on(Read, |ctx, mount, request| connection::read(ctx, mount, request.param("name")))
-                .returns::<connection::ConnectionResponse>(),
-            with_effects(Write, |ctx, mount, request| {
-                connection::write(ctx, mount, request.param("name"), request)
-            }),
-            legacy_on(Delete, |ctx, mount, request| connection::delete(ctx, mount, request.param("name"))),
+            on(Read, &connection::read),
+            with_payload(Write, &connection::write),
+            on(Delete, &connection::delete),
         ],
     )
-    .unchecked_fields(connection::request::FIELDS),
-    Endpoint::new(
-        "reset/{name}",
-        "Close all connections to a database.",
-        &[with_effects(Write, |ctx, mount, request| {
-            connection::reset(ctx, mount, request.param("name"), request)
-        })],
-    )
-    .no_fields()
-    .at_leader(),
+    .allow_unknown_fields(),
+    Endpoint::new("reset/{name}", "Close all connections to a database.", &[on(Write, &connection::reset)])
+        .at_leader(),
     Endpoint::new(
         "reload/{plugin_name}",
         "Close the connections to all databases of a plugin.",
-        &[legacy_on(Write, |ctx, mount, request| {
-            connection::reload(ctx, mount, request.param("plugin_name"))
-        })
-        .returns::<connection::Reloaded>()],
-    )
-    .no_fields(),
+        &[on(Write, &connection::reload)],
+    ),
     Endpoint::new(
         "rotate-root/{name}",
         "Replace the password that the cluster itself logs in with.",
-        &[with_effects(Write, |ctx, mount, request| {
-            root_rotation::rotate(ctx, mount, request.param("name"), request.changed())
-        })],
+        &[on(Write, &root_rotation::rotate)],
     )
-    .no_fields()
     .at_leader(),
     // Needs sudo because it reveals all users of a database, and drops some.
     Endpoint::new(
         "reconcile/{name}",
         "List the users that the cluster has made and no lease knows, and drop them.",
-        &[with_effects(Write, |ctx, mount, request| {
-            reconcile::reconcile(ctx, mount, request.param("name"), request)
-        })
-        .returns::<DatabaseReconciliation>()],
+        &[with_payload(Write, &reconcile::reconcile)],
     )
-    .fields(&[ReconcileRequest::FIELDS])
     .at_leader()
     .sudo(&[Write]),
-    Endpoint::new(
-        "roles",
-        "List the roles.",
-        &[legacy_on(List, |ctx, mount, request| role::list(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+    Endpoint::new("roles", "List the roles.", &[on(List, &role::list)]).parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: how its users are created and revoked.",
-        &[
-            legacy_on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
-                .returns::<role::RoleResponse>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, request.param("name"), request.body)
-            }),
-            legacy_on(Delete, |ctx, mount, request| role::delete(ctx, mount, request.param("name"))),
-        ],
-    )
-    .fields(&[role::RoleRequest::FIELDS]),
-    Endpoint::new(
-        "creds/{name}",
-        "Create a database user with a lease.",
-        &[with_effects(Read, |ctx, mount, request| {
-            credentials::create(ctx, mount, request.param("name"), request)
-        })
-        .returns::<DynamicUser>()],
-    )
-    .at_leader()
-    .returns_secret(),
-    Endpoint::new(
-        "static-roles",
-        "List the static roles.",
-        &[legacy_on(List, |ctx, mount, request| static_role::list(ctx, mount, request.query))],
-    )
-    .parameters(&[PAGE]),
+        &[on(Read, &role::read), with_payload(Write, &role::write), on(Delete, &role::delete)],
+    ),
+    Endpoint::new("creds/{name}", "Create a database user with a lease.", &[on(Read, &credentials::create)])
+        .at_leader()
+        .returns_secret(),
+    Endpoint::new("static-roles", "List the static roles.", &[on(List, &static_role::list)])
+        .parameters(&[PAGE]),
     Endpoint::new(
         "static-roles/{name}",
         "Manage a static role: an existing user whose password is replaced on schedule.",
         &[
-            legacy_on(Read, |ctx, mount, request| static_role::read(ctx, mount, request.param("name")))
-                .returns::<static_role::api::StaticRoleResponse>(),
-            with_effects(Write, |ctx, mount, request| {
-                static_role::write(ctx, mount, request.param("name"), request)
-            }),
-            legacy_on(Delete, |ctx, mount, request| static_role::delete(ctx, mount, request.param("name"))),
+            on(Read, &static_role::read),
+            with_payload(Write, &static_role::write),
+            on(Delete, &static_role::delete),
         ],
-    )
-    .fields(&[static_role::api::StaticRoleRequest::FIELDS]),
+    ),
     Endpoint::new(
         "static-creds/{name}",
         "Read the current password of a static role.",
-        &[legacy_on(Read, |ctx, mount, request| {
-            static_role::read_credentials(ctx, mount, request.param("name"))
-        })
-        .returns::<static_role::api::StaticAccount>()],
+        &[on(Read, &static_role::read_credentials)],
     )
     .returns_secret(),
     Endpoint::new(
         "rotate-role/{name}",
         "Replace the password of a static role now.",
-        &[with_effects(Write, |ctx, mount, request| {
-            rotation::rotate(ctx, mount, request.param("name"), request.changed())
-        })],
+        &[on(Write, &rotation::rotate)],
     )
-    .no_fields()
     .at_leader(),
     Endpoint::new(
         "confirm-rotation/{name}",
         "Revoke the earlier of two credentials: all consumers have the new ones.",
-        &[legacy_on(Write, |ctx, mount, request| rotation::confirm(ctx, mount, request.param("name")))],
-    )
-    .no_fields(),
+        &[on(Write, &rotation::confirm)],
+    ),
     Endpoint::new(
         "consumers/{name}",
         "Tell which version of a static role's password a consumer has.",
-        &[legacy_on(Write, |ctx, mount, request| {
-            rotation::report(ctx, mount, request.param("name"), request)
-        })],
-    )
-    .fields(&[ConsumerReport::FIELDS]),
+        &[with_payload(Write, &rotation::report)],
+    ),
 ];
 
 const RECORD_TYPES: &[RecordType] = &[

@@ -22,7 +22,7 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::{Encode, Response};
+use conclave_schema::{Encode, Payload, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -66,10 +66,11 @@ struct UnmanagedUsers {
 pub fn reconcile(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
-    let revokes = ReconcileRequest::parse(request.body)?.revoke;
+    payload: Payload<'_, ReconcileRequest>,
+) -> Result<PlanOutcome<DatabaseReconciliation>, Error> {
+    let name = request.param("name");
+    let revokes = payload.parse()?.revoke;
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
     let is_held = hold::is_held(ctx, mount.uuid())?;
     if revokes && is_held && request.changed().is_none() {
@@ -111,7 +112,7 @@ pub fn reconcile(
             };
 
             if !revokes || unmanaged.orphans.is_empty() {
-                return Ok(Plan::from(Reply::legacy(&told)).into());
+                return Ok(Plan::from(Reply::of(&told)).into());
             }
             begin(ctx, mount, &found, unmanaged.orphans, told)
         }
@@ -125,7 +126,7 @@ fn begin(
     found: &Stored<Connection>,
     mut orphans: Vec<ExternalUser>,
     mut told: DatabaseReconciliation,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<DatabaseReconciliation>, Error> {
     let connection = &found.value;
     let mut txn = mount.guarded_txn(ctx);
     txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&connection.name]), found.revision);
@@ -165,7 +166,11 @@ fn begin(
 
 /// Deletes the leases of the dropped users, and returns the report. If the change failed, the leader retries
 /// each user separately.
-fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &ChangeResult) -> Result<PlanOutcome, Error> {
+fn finish(
+    ctx: &mut Context<'_>,
+    dropped: &Dropped,
+    changed: &ChangeResult,
+) -> Result<PlanOutcome<DatabaseReconciliation>, Error> {
     let mut txn = Txn::default();
     for id in &dropped.leases {
         match secret::find(ctx.view, ctx.barrier, id)? {
@@ -186,7 +191,7 @@ fn finish(ctx: &mut Context<'_>, dropped: &Dropped, changed: &ChangeResult) -> R
              those that stay: {message}"
         ));
     }
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&told) } }.into())
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&told) } }.into())
 }
 
 /// Finds the users whose names the cluster may have generated, and that none of its records mentions.

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use conclave_credentials::{named, username};
 use conclave_kernel::backend::RecordType;
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, Stored, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::list::Keys;
+use conclave_schema::{OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::credential::{Credential, CredentialSettings};
+use crate::credential::{Credential, CredentialKind, CredentialSettings};
 use crate::statement::{decoded, statements};
 use crate::{ROLE_RECORDS, STATIC_ROLE_RECORDS};
 
@@ -37,8 +38,7 @@ pub struct RoleRequest {
     #[api(duration)]
     max_ttl: Option<u64>,
     /// What users log in with. Default: `password`.
-    #[api(choice = "password rsa_private_key client_certificate")]
-    credential_type: String,
+    credential_type: OneOf<CredentialKind>,
     /// For passwords `password_policy`; for keys `key_bits`; for certificates also `key_type`, `signature_bits`,
     /// `common_name_template`, `ca_cert` and `ca_private_key`.
     credential_config: Option<BTreeMap<String, String>>,
@@ -80,12 +80,17 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
     stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name]), 0)
 }
 
-pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
-    named::list(ctx, mount, &ROLE_RECORDS, query)
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
+    named::list(ctx, mount, &ROLE_RECORDS, request.query)
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&shown(&load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value)).into())
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<RoleResponse>, Error> {
+    let found = load(ctx, mount.uuid(), request.param("name"))?.ok_or(Error::NotFound)?;
+    Ok(Reply::of(&shown(&found.value)))
 }
 
 pub fn shown(role: &Role) -> RoleResponse {
@@ -116,16 +121,17 @@ pub fn require_free(ctx: &Context<'_>, mount: &Mount, row: &RecordType, name: &s
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleRequest>,
 ) -> Result<Plan, Error> {
+    let name = request.param("name");
     named::check_name(name)?;
     let mut txn = require_free(ctx, mount, &STATIC_ROLE_RECORDS, name)?;
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();
 
-    let given = RoleRequest::parse(body)?;
+    let given = payload.parse()?;
     role.db_name = given.db_name.unwrap_or(role.db_name);
     if role.db_name.is_empty() {
         return Err(Error::invalid("database name is required"));
@@ -159,7 +165,8 @@ pub fn write(
 
 /// Deletes a role. Its users stay until their leases end, because each lease has all that its revocation
 /// needs.
-pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = request.param("name");
     let mut txn = Txn::default();
     if let Some(role) = load(ctx, mount.uuid(), name)? {
         let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);

@@ -7,8 +7,8 @@
 //! After a failure, the database has either the old or the new password, so logins try both.
 
 use conclave_credentials::{memo, records};
-use conclave_kernel::external_change::{ChangeResult, ExternalChange};
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Stored, stored};
+use conclave_kernel::external_change::ExternalChange;
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -31,12 +31,8 @@ impl Memo {
     }
 }
 
-pub fn rotate(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    changed: Option<&ChangeResult>,
-) -> Result<PlanOutcome, Error> {
+pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let name = request.param("name");
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
     let Stored { value: mut connection, revision, .. } = found;
     let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
@@ -44,7 +40,7 @@ pub fn rotate(
     txn.require(key.clone(), revision);
 
     // The first pass stores the new password beside the old one, and then sets it in the database.
-    let Some(changed) = changed else {
+    let Some(changed) = request.changed() else {
         let change = begin(ctx, &mut connection, revision)?;
         stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
         return Ok(PlanOutcome::change(txn, change));

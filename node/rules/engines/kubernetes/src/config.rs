@@ -11,9 +11,9 @@ use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::lease::secret;
 use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::Url;
@@ -117,26 +117,31 @@ impl Config {
     }
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<Settings>, Error> {
     let found = connection::load::<Config>(ctx, mount.uuid())?.ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&found.value.settings).into())
+    Ok(Reply::of(&found.value.settings))
 }
 
 /// Changes the settings that the request contains.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    configure(ctx, mount, body, false)
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, ConfigRequest>,
+) -> Result<Plan, Error> {
+    configure(ctx, mount, payload, false)
 }
 
 fn configure(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    body: &Map<String, Value>,
+    payload: Payload<'_, ConfigRequest>,
     is_import: bool,
 ) -> Result<Plan, Error> {
     let found = connection::load::<Config>(ctx, mount.uuid())?;
     let (revision, before) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
 
-    let given = ConfigRequest::parse(body)?;
+    let given = payload.parse()?;
     let token = match given.service_account_jwt.trim() {
         "" => before.token.clone(),
         token => Zeroizing::new(token.to_owned()),
@@ -176,7 +181,7 @@ fn move_warnings(
     Ok(vec![left.to_owned()])
 }
 
-pub fn delete(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
     if secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(OBJECTS))? {
         return Err(Error::invalid(format!(
             "service accounts could not be deleted without it: run 'conclave lease revoke -prefix {}creds' first",
@@ -189,7 +194,7 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
 }
 
 fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let mut txn = configure(ctx, mount, body, true)?.txn;
+    let mut txn = configure(ctx, mount, Payload::new(body), true)?.txn;
     Hold::add_imported(ctx, &mut txn, mount.uuid())?;
     Ok(txn)
 }

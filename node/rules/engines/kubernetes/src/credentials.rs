@@ -8,14 +8,14 @@ use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Reply, Request, fields};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice as _, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use crate::config::Config;
 use crate::manifest::Selector;
-use crate::role::{self, Role};
+use crate::role::{self, Role, RoleKind};
 use crate::{NAME, OBJECTS, ROLE_RECORDS, objects};
 
 /// The lease group of tokens for existing accounts, for which nothing can be revoked.
@@ -74,10 +74,15 @@ impl Memo {
     }
 }
 
-pub fn create(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let Some(changed) = request.changed() else { return intend(ctx, mount, request, None) };
+pub fn create(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, TokenRequest>,
+) -> Result<PlanOutcome<Token>, Error> {
+    let Some(changed) = request.changed() else { return intend(ctx, mount, request, payload, None) };
     match memo::decode(changed)? {
-        Memo::Namespace => intend(ctx, mount, request, Some(changed)),
+        Memo::Namespace => intend(ctx, mount, request, payload, Some(changed)),
         Memo::Token(new) => hand_out(ctx, request, changed, new),
     }
 }
@@ -133,8 +138,9 @@ fn intend(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
+    payload: Payload<'_, TokenRequest>,
     told: Option<&ChangeResult>,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<Token>, Error> {
     let name = request.param("name");
     let uuid = mount.uuid();
     let role = role::load(ctx, mount, name)?
@@ -147,7 +153,7 @@ fn intend(
     let role = role.value;
     let config = config.value;
 
-    let given = TokenRequest::parse(request.body)?;
+    let given = payload.parse()?;
     let namespace = namespace_of(given.kubernetes_namespace, &role)?;
     let Some(is_allowed) = allows(ctx, &role, &namespace, told)? else {
         let question = config.change(uuid, vec![objects::namespace_request(&namespace)]);
@@ -195,7 +201,7 @@ fn hand_out(
     request: &Request<'_>,
     changed: &ChangeResult,
     mut new: NewToken,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<Token>, Error> {
     let status = &last_answer(changed)["status"];
     let ends_ms = fields::moment_ms_of(&status["expirationTimestamp"]);
     let (Ok(()), Some(token), Some(_)) = (&changed.result, status["token"].as_str(), ends_ms) else {
@@ -214,7 +220,7 @@ fn hand_out(
     };
     dynamic_user::answer(ctx, request, &new.lease, token, ends_ms, |_| Reply {
         warnings: new.warnings,
-        ..Reply::legacy(&data)
+        ..Reply::of(&data)
     })
 }
 
@@ -250,11 +256,11 @@ pub fn adopt(
     let given = ForeignObjects::parse(foreign.internal)?;
     let namespace = given.service_account_namespace;
     let account = given.created_service_account;
-    let is_cluster_role = given.created_role_type.eq_ignore_ascii_case(role::CLUSTER_ROLE);
+    let role_kind = RoleKind::from_name_ignoring_case(&given.created_role_type).unwrap_or(RoleKind::Role);
     let is_cluster_wide = given.cluster_role_binding;
     let created = [
         ("ServiceAccount", account.clone()),
-        (if is_cluster_role { role::CLUSTER_ROLE } else { "Role" }, given.created_role),
+        (role_kind.name(), given.created_role),
         (if is_cluster_wide { "ClusterRoleBinding" } else { "RoleBinding" }, given.created_role_binding),
     ];
 

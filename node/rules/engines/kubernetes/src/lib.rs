@@ -18,11 +18,10 @@ mod role;
 #[cfg(test)]
 mod tests;
 
-use conclave_credentials::connection::RETIRED;
+use conclave_credentials::connection::{self, RETIRED};
 use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
-use conclave_credentials::{connection, named};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
@@ -45,40 +44,19 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "config",
         "Configure the API server, and the token with which it is asked.",
-        &[
-            legacy_on(Read, |ctx, mount, _| config::read(ctx, mount)).returns::<config::Settings>(),
-            legacy_on(Write, |ctx, mount, request| config::write(ctx, mount, request.body)),
-            legacy_on(Delete, |ctx, mount, _| config::delete(ctx, mount)),
-        ],
-    )
-    .fields(&[config::ConfigRequest::FIELDS]),
-    Endpoint::new(
-        "roles",
-        "List the roles.",
-        &[legacy_on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
-    )
-    .parameters(&[PAGE]),
+        &[on(Read, &config::read), with_payload(Write, &config::write), on(Delete, &config::delete)],
+    ),
+    Endpoint::new("roles", "List the roles.", &[on(List, &role::list)]).parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: whose tokens are made, and in which namespaces.",
-        &[
-            legacy_on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
-                .returns::<role::RoleResponse>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, request.param("name"), request.body)
-            }),
-            legacy_on(Delete, |ctx, mount, request| {
-                Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
-            }),
-        ],
-    )
-    .fields(&[role::Role::FIELDS]),
+        &[on(Read, &role::read), with_payload(Write, &role::write), on(Delete, &role::delete)],
+    ),
     Endpoint::new(
         "creds/{name}",
         "Create a token of a service account with a lease.",
-        &[with_effects(Write, credentials::create).returns::<credentials::Token>()],
+        &[with_payload(Write, &credentials::create)],
     )
-    .fields(&[credentials::TokenRequest::FIELDS])
     .at_leader()
     .shares_no_record(),
 ];

@@ -4,7 +4,7 @@ use conclave_kernel::{Context, Error};
 use serde_json::{Value, json};
 
 use crate::manifest;
-use crate::role::{CLUSTER_ROLE, Role};
+use crate::role::{Role, RoleKind};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
@@ -45,7 +45,7 @@ pub fn of(
     };
 
     let (mut objects, kind) = (Vec::new(), role.kubernetes_role_type.as_str());
-    if is_cluster_wide && kind != CLUSTER_ROLE {
+    if is_cluster_wide && role.kubernetes_role_type != RoleKind::ClusterRole {
         return Err(Error::invalid("a ClusterRoleBinding cannot ref a Role"));
     }
     if !role.service_account_name.is_empty() {

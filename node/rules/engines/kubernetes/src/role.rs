@@ -5,18 +5,26 @@ use std::collections::BTreeMap;
 use conclave_credentials::named;
 use conclave_credentials::null_if_empty::NullIfEmpty;
 use conclave_credentials::username;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
+use conclave_schema::list::Keys;
+use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::ROLE_RECORDS;
 use crate::manifest::{self, Selector};
 
-pub const CLUSTER_ROLE: &str = "ClusterRole";
 const NAME_TEMPLATE: &str = r#"{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (unix_time) (random 24) | truncate 62 | lowercase }}"#;
 /// Longest name of an object, in bytes.
 const OBJECT_NAME_BYTES_MAX: usize = 253;
+
+/// The two kinds of Kubernetes objects that grant permissions.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum RoleKind {
+    #[api(rename = "Role")]
+    Role,
+    #[api(rename = "ClusterRole")]
+    ClusterRole,
+}
 
 /// As Vault's API has it.
 #[derive(Default, Serialize, Deserialize, Request, Response)]
@@ -33,8 +41,7 @@ pub struct Role {
     /// Or make the role too, with these rules, as JSON or YAML.
     pub generated_role_rules: String,
     /// The kind of that role. Default: `Role`.
-    #[api(choice = "Role ClusterRole")]
-    pub kubernetes_role_type: String,
+    pub kubernetes_role_type: OneOf<RoleKind>,
     /// Template for the names of new objects.
     name_template: String,
     /// Labels of new objects.
@@ -142,33 +149,43 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
     stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), 0)
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
+    named::list(ctx, mount, &ROLE_RECORDS, request.query)
+}
+
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<RoleResponse>, Error> {
+    let name = request.param("name");
     let role = load(ctx, mount, name)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::legacy(&RoleResponse { name: name.to_owned(), role }).into())
+    Ok(Reply::of(&RoleResponse { name: name.to_owned(), role }))
 }
 
 /// Creates a role, or changes the fields that the request contains.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, Role>,
 ) -> Result<Plan, Error> {
+    let name = request.param("name");
     named::check_name(name)?;
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
     let exceeded_namespaces = exceeds_namespaces(&before);
 
-    let mut role = before.updated(body)?;
+    let mut role = payload.update(before)?;
     role.allowed_kubernetes_namespaces.iter_mut().for_each(|name| name.make_ascii_lowercase());
     for list in [&mut role.allowed_kubernetes_namespaces, &mut role.token_default_audiences] {
         list.sort_unstable();
         list.dedup();
     }
-    role.kubernetes_role_type = match role.kubernetes_role_type.to_ascii_lowercase().as_str() {
-        "" | "role" => "Role".to_owned(),
-        "clusterrole" => CLUSTER_ROLE.to_owned(),
-        _ => return Err(Error::invalid("kubernetes_role_type must be either 'Role' or 'ClusterRole'")),
+    role.kubernetes_role_type = match role.kubernetes_role_type.known_ignoring_case() {
+        Some(kind) => kind.into(),
+        None if role.kubernetes_role_type.is_empty() => RoleKind::Role.into(),
+        None => return Err(Error::invalid("kubernetes_role_type must be either 'Role' or 'ClusterRole'")),
     };
     role.check(ctx)?;
 
@@ -188,9 +205,13 @@ pub fn write(
     Ok(Plan { txn, reply })
 }
 
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
+}
+
 /// Whether callers can get permissions outside the namespaces that a role allows.
 fn exceeds_namespaces(role: &Role) -> bool {
-    role.kubernetes_role_type == CLUSTER_ROLE
+    role.kubernetes_role_type == RoleKind::ClusterRole
         && role.service_account_name.is_empty()
         && !role.allowed_kubernetes_namespaces.iter().any(|name| name == "*")
 }

@@ -12,7 +12,7 @@ use conclave_kernel::object::{Earlier, Object, ObjectType, PutBack, Source};
 use conclave_kernel::restore::{Difference, Outcome};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request, base62};
 use conclave_proto::log::Txn;
-use conclave_schema::Request;
+use conclave_schema::{Payload, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use url::Url;
@@ -152,8 +152,13 @@ fn base_of(uri: &str) -> Result<String, Error> {
 
 /// Stores the connection's settings. Unless `verify_connection` is false, a login with the settings must
 /// succeed first.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
-    let given = ConnectionRequest::parse(request.body)?;
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+    payload: Payload<'_, ConnectionRequest>,
+) -> Result<PlanOutcome, Error> {
+    let given = payload.parse()?;
     let verifies = given.verify_connection;
     let connection = Connection::new(given)?;
     username::check(ctx, connection.username_template())?;

@@ -1,7 +1,7 @@
 //! `creds/ROLE`: creates a broker user for one caller, and deletes the user with its lease.
 
 use conclave_credentials::connection;
-use conclave_credentials::dynamic_user::{self, NewUser};
+use conclave_credentials::dynamic_user::{self, DynamicUser, NewUser};
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::{self, NewSecret, SecretLease};
@@ -24,11 +24,10 @@ struct User {
 pub fn create(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<DynamicUser>, Error> {
     match request.changed() {
-        None => intend(ctx, mount, name, request),
+        None => intend(ctx, mount, request.param("name"), request),
         Some(changed) => dynamic_user::hand_out(ctx, request, changed, "broker"),
     }
 }
@@ -39,7 +38,7 @@ fn intend(
     mount: &Mount,
     name: &str,
     request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
+) -> Result<PlanOutcome<DynamicUser>, Error> {
     let role = role::load(ctx, mount.uuid(), name)?;
     let role = role.ok_or_else(|| Error::invalid(format!("unknown role: {name}")))?;
     let found = connection::load::<Connection>(ctx, mount.uuid())?;

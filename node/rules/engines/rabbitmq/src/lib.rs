@@ -20,11 +20,9 @@ mod role;
 mod tests;
 
 use conclave_credentials::connection::RETIRED;
-use conclave_credentials::dynamic_user::DynamicUser;
-use conclave_credentials::named;
 use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::endpoint::{legacy_on, with_effects};
+use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
@@ -36,10 +34,6 @@ use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, Mount, View};
 use conclave_proto::log::Txn;
 
-use crate::connection::ConnectionRequest;
-use crate::lifetime::Lifetime;
-use crate::role::{Role, RoleRequest};
-
 pub struct RabbitMq;
 
 /// The engine's name, as stored in leases.
@@ -49,46 +43,23 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         "config/connection",
         "Configure the broker, and verify its credentials.",
-        &[with_effects(Write, connection::write)],
-    )
-    .fields(&[ConnectionRequest::FIELDS]),
+        &[with_payload(Write, &connection::write)],
+    ),
     Endpoint::new(
         "config/lease",
         "Configure how long users last.",
-        &[
-            legacy_on(Read, |ctx, mount, _| lifetime::read(ctx, mount)).returns::<Lifetime>(),
-            legacy_on(Write, |ctx, mount, request| lifetime::write(ctx, mount, request.body)),
-        ],
-    )
-    .fields(&[Lifetime::FIELDS]),
-    Endpoint::new(
-        "roles",
-        "List the roles.",
-        &[legacy_on(List, |ctx, mount, request| named::list(ctx, mount, &ROLE_RECORDS, request.query))],
-    )
-    .parameters(&[PAGE]),
+        &[on(Read, &lifetime::read), with_payload(Write, &lifetime::write)],
+    ),
+    Endpoint::new("roles", "List the roles.", &[on(List, &role::list)]).parameters(&[PAGE]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: what its users may do.",
-        &[
-            legacy_on(Read, |ctx, mount, request| role::read(ctx, mount, request.param("name")))
-                .returns::<Role>(),
-            legacy_on(Write, |ctx, mount, request| {
-                role::write(ctx, mount, request.param("name"), request.body)
-            }),
-            legacy_on(Delete, |ctx, mount, request| {
-                Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
-            }),
-        ],
-    )
-    .fields(&[RoleRequest::FIELDS]),
+        &[on(Read, &role::read), with_payload(Write, &role::write), on(Delete, &role::delete)],
+    ),
     Endpoint::new(
         "creds/{name}",
         "Create a user of the broker with a lease.",
-        &[with_effects(Read, |ctx, mount, request| {
-            credentials::create(ctx, mount, request.param("name"), request)
-        })
-        .returns::<DynamicUser>()],
+        &[on(Read, &credentials::create)],
     )
     .at_leader()
     .returns_secret(),

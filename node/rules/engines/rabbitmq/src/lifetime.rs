@@ -1,10 +1,9 @@
 //! `config/lease`: how long users last.
 
 use conclave_kernel::object::{self, Object, ObjectType};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::LIFETIME_RECORDS;
 
@@ -34,14 +33,19 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<Stored<Lifetim
     stored::load(ctx.view, ctx.barrier, &LIFETIME_RECORDS.key(ctx.barrier, mount_uuid, &[]), 0)
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<Lifetime>, Error> {
     let found = load(ctx, mount.uuid())?.ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&found.value).into())
+    Ok(Reply::of(&found.value))
 }
 
 /// Replaces both lifetimes. An omitted lifetime becomes 0.
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let lifetime = Lifetime::parse(body)?;
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, Lifetime>,
+) -> Result<Plan, Error> {
+    let lifetime = payload.parse()?;
     let mut txn = mount.guarded_txn(ctx);
     let key = LIFETIME_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &key, NAME, &lifetime, 0)?;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use conclave_credentials::named;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, Stored, stored};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
+use conclave_schema::list::Keys;
+use conclave_schema::{Payload, Request, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::ROLE_RECORDS;
 
@@ -57,20 +58,26 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
     stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name]), 0)
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
+    named::list(ctx, mount, &ROLE_RECORDS, request.query)
+}
+
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Role>, Error> {
+    let name = request.param("name");
     let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&role.value).into())
+    Ok(Reply::of(&role.value))
 }
 
 /// Replaces the role as a whole.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RoleRequest>,
 ) -> Result<Plan, Error> {
+    let name = request.param("name");
     named::check_name(name)?;
-    let RoleRequest { tags, vhosts, vhost_topics } = RoleRequest::parse(body)?;
+    let RoleRequest { tags, vhosts, vhost_topics } = payload.parse()?;
     if tags.is_empty() && vhosts.is_empty() {
         return Err(Error::invalid("both tags and vhosts not specified"));
     }
@@ -91,6 +98,10 @@ pub fn write(
     let mut txn = mount.guarded_txn(ctx);
     stored::put(ctx, &mut txn, &ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), name, &role, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    Ok(named::delete(ctx, mount, &ROLE_RECORDS, request.param("name")))
 }
 
 /// Parses a field's JSON text into the permissions for each virtual host.

@@ -12,12 +12,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::hold::Hold;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, fields, format};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, fields, format};
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
 use conclave_keys::{ec, rsa};
 use conclave_proto::log::Txn;
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Payload, Request, Response};
 use serde_json::{Map, Number, Value, json};
 use zeroize::Zeroizing;
 
@@ -60,8 +60,15 @@ pub const IMPORT_VERSIONS: Importable =
 #[derive(Request)]
 pub struct BackupQuery {
     /// Which server will restore it. Default: `openbao`, which suits Conclave.
-    #[api(choice = "openbao vault")]
-    format: String,
+    format: OneOf<BackupFormat>,
+}
+
+/// The server for which a backup is written.
+#[derive(Clone, Copy, Choice)]
+enum BackupFormat {
+    #[api(rename = "openbao")]
+    OpenBao,
+    Vault,
 }
 
 #[derive(Response)]
@@ -94,7 +101,8 @@ fn as_vault(error: Error) -> Error {
 ///
 /// # Errors
 /// [`Error::Unresolved`]: there is no such key, or it must not be exported.
-pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str, query: &Query) -> Result<Plan, Error> {
+pub fn backup(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan<Backup>, Error> {
+    let name = request.param("name");
     let found =
         key::load(ctx, mount, name)?.ok_or_else(|| Error::Unresolved(format!("key {name:?} not found")))?;
     let mut key = found.key.clone();
@@ -112,30 +120,36 @@ pub fn backup(ctx: &mut Context<'_>, mount: &Mount, name: &str, query: &Query) -
     }
 
     key.backed_up = Some(Mark { at_ms: ctx.now_ms, version: key.latest_version });
-    let BackupQuery { format } = BackupQuery::parse(&query.first_fields())?;
+    let BackupQuery { format } = BackupQuery::parse(&request.query.first_fields())?;
     let (number, warning) = type_number(key.key_type, &format)?;
     let text = Zeroizing::new(written(&key, number)?.to_string());
 
     let txn = key::put(ctx, mount, found.revision, &key)?;
-    let mut reply = Reply::legacy(&Backup { backup: text::encode(text.as_bytes()) });
+    let mut reply = Reply::of(&Backup { backup: text::encode(text.as_bytes()) });
     reply.warnings.extend(warning.map(str::to_owned));
     Ok(Plan { txn, reply })
 }
 
 /// Returns the number of a key type for the server that `format` names. Also returns a warning if `format` is
 /// empty and Vault would misread the number.
-fn type_number(key_type: KeyType, format: &str) -> Result<(u64, Option<&'static str>), Error> {
+fn type_number(
+    key_type: KeyType,
+    format: &OneOf<BackupFormat>,
+) -> Result<(u64, Option<&'static str>), Error> {
     const NOT_IN_VAULT: &str =
         "Vault has no keys of type xchacha20-poly1305: it would take this backup for an HMAC key";
     const ASK_FOR_VAULT: &str =
         "Vault numbers HMAC keys otherwise: to restore this key there, read the backup with format=vault";
-    match (format, key_type) {
-        ("vault", KeyType::Hmac) => Ok((VAULT_HMAC, None)),
-        ("vault", KeyType::XChaCha20Poly1305) => Err(Error::invalid(NOT_IN_VAULT)),
-        ("", KeyType::Hmac) => Ok((key_type.number(), Some(ASK_FOR_VAULT))),
-        ("", KeyType::XChaCha20Poly1305) => Ok((key_type.number(), Some(NOT_IN_VAULT))),
-        ("" | "vault" | "openbao", _) => Ok((key_type.number(), None)),
-        _ => Err(Error::invalid("format must be openbao or vault")),
+
+    let server = format
+        .known_or(BackupFormat::OpenBao)
+        .ok_or_else(|| Error::invalid("format must be openbao or vault"))?;
+    match (server, key_type) {
+        (BackupFormat::Vault, KeyType::Hmac) => Ok((VAULT_HMAC, None)),
+        (BackupFormat::Vault, KeyType::XChaCha20Poly1305) => Err(Error::invalid(NOT_IN_VAULT)),
+        (_, KeyType::Hmac) if format.is_empty() => Ok((key_type.number(), Some(ASK_FOR_VAULT))),
+        (_, KeyType::XChaCha20Poly1305) if format.is_empty() => Ok((key_type.number(), Some(NOT_IN_VAULT))),
+        _ => Ok((key_type.number(), None)),
     }
 }
 
@@ -162,10 +176,11 @@ fn type_in(policy: &Value) -> Result<KeyType, Error> {
 pub fn restore(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, RestoreRequest<'static>>,
 ) -> Result<Plan, Error> {
-    let request = RestoreRequest::parse(body)?;
+    let name = request.param("name");
+    let request = RestoreRequest::parse(payload.json())?;
     if request.backup.is_none_or(|backup| backup.is_null() || backup == "") {
         return Err(Error::invalid("'backup' must be supplied"));
     }

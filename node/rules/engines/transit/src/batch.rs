@@ -56,9 +56,9 @@ pub fn answer<T: Serialize>(
     body: &Map<String, Value>,
     fails: bool,
     mut answer: impl FnMut(&mut Context<'_>, &Map<String, Value>) -> Result<T, Error>,
-) -> Result<Reply, Error> {
+) -> Result<Reply<Answer<T>>, Error> {
     let Some(input) = Batch::parse(body)?.batch_input.filter(|input| !input.is_null()) else {
-        return Ok(Reply::json(&answer(ctx, body)?));
+        return Ok(serialize(&answer(ctx, body)?));
     };
 
     let items = input.as_array().ok_or_else(|| Error::invalid("batch_input must be a list of objects"))?;
@@ -85,7 +85,7 @@ pub fn answer<T: Serialize>(
         batch_results.push(Item { result, error, reference: reference.into() });
     }
 
-    let mut reply = Reply::json(&Results { batch_results });
+    let mut reply = serialize(&Results { batch_results });
     if fails && failed > 0 {
         reply.status = 400;
         if failed < items.len()
@@ -100,6 +100,11 @@ pub fn answer<T: Serialize>(
         }
     }
     Ok(reply)
+}
+
+/// Returns a 200 reply with one of the two forms of [`Answer`].
+fn serialize<T>(data: &impl Serialize) -> Reply<Answer<T>> {
+    Reply { data: Reply::json(data).data, ..Reply::empty(200) }
 }
 
 /// Checks that either all items have a context, or none.

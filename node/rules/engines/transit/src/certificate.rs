@@ -1,9 +1,9 @@
 //! `keys/NAME/csr` and `keys/NAME/set-certificate`: certificates for keys that never leave the cluster.
 
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_keys::key_type::KeyType;
 use conclave_keys::{pem, x509};
-use conclave_schema::{Request, Response};
-use serde_json::{Map, Value};
+use conclave_schema::{OneOf, Payload, Request, Response};
 use x509_cert::der::asn1::{BitString, SetOfVec};
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::name::Name;
@@ -35,7 +35,7 @@ pub struct CsrRequest {
 pub struct CsrResponse {
     name: String,
     #[api(rename = "type")]
-    key_type: String,
+    key_type: OneOf<KeyType>,
     csr: String,
 }
 
@@ -50,7 +50,7 @@ pub struct ChainRequest {
 pub struct ChainResponse {
     name: String,
     #[api(rename = "type")]
-    key_type: String,
+    key_type: OneOf<KeyType>,
     certificate_chain: String,
 }
 
@@ -59,7 +59,7 @@ fn signer(
     ctx: &Context<'_>,
     mount: &Mount,
     name: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, CertifiedVersion>,
 ) -> Result<(std::sync::Arc<Loaded>, u32), Error> {
     let loaded = key::load(ctx, mount, name)?;
     let loaded =
@@ -76,7 +76,7 @@ fn signer(
         return Err(Error::invalid("operation not supported for keys with derivation enabled"));
     }
 
-    let version = match CertifiedVersion::parse(body)?.version {
+    let version = match payload.parse()?.version {
         0 => loaded.key.latest_version,
         number => number,
     };
@@ -88,17 +88,18 @@ fn signer(
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such key, or `csr` is not a certificate request.
-pub fn request(
+pub fn create_csr(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let (loaded, number) = signer(ctx, mount, name, body)?;
+    request: &Request<'_>,
+    payload: Payload<'_, (CsrRequest, CertifiedVersion)>,
+) -> Result<Reply<CsrResponse>, Error> {
+    let (template, version) = payload.split();
+    let (loaded, number) = signer(ctx, mount, request.param("name"), version)?;
     let key = &loaded.key;
     let malformed = || Error::invalid("csr must be a PEM-encoded certificate request");
 
-    let template = Some(CsrRequest::parse(body)?.csr).filter(|text| !text.trim().is_empty());
+    let template = Some(template.parse()?.csr).filter(|text| !text.trim().is_empty());
     let (subject, attributes) = match template {
         None => (Name::default(), SetOfVec::new()),
         Some(text) => {
@@ -122,24 +123,24 @@ pub fn request(
     let request = CertReq { info, algorithm, signature }.to_der().map_err(|_| malformed())?;
 
     let csr = pem::write("CERTIFICATE REQUEST", &request);
-    Ok(Reply::legacy(&CsrResponse { name: key.name.clone(), key_type: key.key_type.name().to_owned(), csr })
-        .into())
+    Ok(Reply::of(&CsrResponse { name: key.name.clone(), key_type: key.key_type.into(), csr }))
 }
 
 /// Stores the certificate chain of a version, the leaf certificate first.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the chain is not valid, or not of this key.
-pub fn set(
+pub fn set_chain(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let (loaded, number) = signer(ctx, mount, name, body)?;
+    request: &Request<'_>,
+    payload: Payload<'_, (ChainRequest, CertifiedVersion)>,
+) -> Result<Plan<ChainResponse>, Error> {
+    let (chain, version) = payload.split();
+    let (loaded, number) = signer(ctx, mount, request.param("name"), version)?;
     let mut key: Key = loaded.key.clone();
 
-    let given = ChainRequest::parse(body)?.certificate_chain;
+    let given = chain.parse()?.certificate_chain;
     let chain = pem::certificates(&given);
     if chain.is_empty() || chain.len() > CHAIN_MAX {
         return Err(Error::invalid(format!(
@@ -170,10 +171,6 @@ pub fn set(
 
     version.certificates = chain;
     let txn = key::put(ctx, mount, loaded.revision, &key)?;
-    let data = ChainResponse {
-        name: key.name.clone(),
-        key_type: key_type.name().to_owned(),
-        certificate_chain: given,
-    };
-    Ok(Plan { txn, reply: Reply::legacy(&data) })
+    let data = ChainResponse { name: key.name.clone(), key_type: key_type.into(), certificate_chain: given };
+    Ok(Plan { txn, reply: Reply::of(&data) })
 }

@@ -1,9 +1,8 @@
 //! `config/keys` and `cache-config`: settings for all keys of a mount.
 
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, stored};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, stored};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::{CACHE_RECORDS, CONFIG_RECORDS};
 
@@ -25,16 +24,21 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Config, Error> {
     Ok(stored::load(ctx.view, ctx.barrier, &at, 0)?.map(|found| found.value).unwrap_or_default())
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&load(ctx, mount)?).into())
+pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<Config>, Error> {
+    Ok(Reply::of(&load(ctx, mount)?))
 }
 
-pub fn write(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let config = load(ctx, mount)?.updated(body)?;
+pub fn write(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, Config>,
+) -> Result<Plan<Config>, Error> {
+    let config = payload.update(load(ctx, mount)?)?;
     let mut txn = mount.guarded_txn(ctx);
     let at = CONFIG_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &at, CONFIG, &config, 0)?;
-    Ok(Plan { txn, reply: Reply::legacy(&config) })
+    Ok(Plan { txn, reply: Reply::of(&config) })
 }
 
 /// Kept for tools that set it and read it back, such as Terraform. A record of its own, which older releases leave alone.
@@ -44,14 +48,19 @@ pub struct Cache {
     size: i64,
 }
 
-pub fn read_cache(ctx: &Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read_cache(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<Cache>, Error> {
     let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let cache = stored::load::<Cache>(ctx.view, ctx.barrier, &at, 0)?;
-    Ok(Reply::legacy(&cache.map(|found| found.value).unwrap_or_default()).into())
+    Ok(Reply::of(&cache.map(|found| found.value).unwrap_or_default()))
 }
 
-pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let cache = Cache::parse(body)?;
+pub fn write_cache(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+    payload: Payload<'_, Cache>,
+) -> Result<Plan<Cache>, Error> {
+    let cache = payload.parse()?;
     if cache.size != 0 && cache.size < CACHE_SIZE_MIN {
         return Err(Error::invalid(format!(
             "size must be 0 or a value greater or equal to {CACHE_SIZE_MIN}"
@@ -62,7 +71,7 @@ pub fn write_cache(ctx: &mut Context<'_>, mount: &Mount, body: &Map<String, Valu
     let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, &mut txn, &at, CACHE, &cache, 0)?;
 
-    let mut reply = Reply::legacy(&cache);
+    let mut reply = Reply::of(&cache);
     if cache.size != 0 {
         reply.warnings.push(
             "size is stored, but has no effect: each node has one cache of a fixed size for all mounts"

@@ -1,19 +1,20 @@
 //! `encrypt`, `decrypt`, `rewrap` and `datakey`.
 
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_keys::aead::Cipher;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::rsa::{self, EncryptionPadding};
 use conclave_proto::log::Txn;
-use conclave_schema::{Deferred, Invalid, Request, Response};
+use conclave_schema::{Choice, Deferred, Invalid, OneOf, Payload, Request, Response};
 use hkdf::Hkdf;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
+use crate::batch::{Answer, Batch, PartialFailure};
 use crate::key::{self, Key, Loaded};
 use crate::text::Base64;
 use crate::{batch, config, text};
@@ -23,7 +24,39 @@ pub const BYTES_PER_STEP: usize = 4_096;
 /// The length of the key from which convergent encryption derives its nonces, in bytes.
 const NONCE_KEY_BYTES: usize = 32;
 const PADDING_SCHEME: &str = "padding_scheme";
-pub const SYMMETRIC_TYPES: &str = "aes256-gcm96 aes128-gcm96 chacha20-poly1305 xchacha20-poly1305";
+
+type EncryptRequest = (Plaintext, Upsert, EncryptionOptions<'static>, Batch<'static>, PartialFailure);
+
+/// The key types that `encrypt` and `derive-key` can create.
+#[derive(Clone, Copy, Choice)]
+pub enum SymmetricKeyType {
+    #[api(rename = "aes256-gcm96")]
+    Aes256Gcm,
+    #[api(rename = "aes128-gcm96")]
+    Aes128Gcm,
+    #[api(rename = "chacha20-poly1305")]
+    ChaCha20Poly1305,
+    #[api(rename = "xchacha20-poly1305")]
+    XChaCha20Poly1305,
+}
+
+impl From<SymmetricKeyType> for KeyType {
+    fn from(key_type: SymmetricKeyType) -> Self {
+        match key_type {
+            SymmetricKeyType::Aes256Gcm => Self::Aes256Gcm,
+            SymmetricKeyType::Aes128Gcm => Self::Aes128Gcm,
+            SymmetricKeyType::ChaCha20Poly1305 => Self::ChaCha20Poly1305,
+            SymmetricKeyType::XChaCha20Poly1305 => Self::XChaCha20Poly1305,
+        }
+    }
+}
+
+/// Whether `datakey` returns the new key in clear as well as encrypted.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum DataKeyForm {
+    Plaintext,
+    Wrapped,
+}
 
 #[derive(Request)]
 pub struct Plaintext {
@@ -36,8 +69,8 @@ pub struct Plaintext {
 #[api(ignored = "iv")]
 pub struct Upsert {
     /// Type of the key, if this request creates it. Default: `aes256-gcm96`.
-    #[api(rename = "type", choice = SYMMETRIC_TYPES)]
-    key_type: String,
+    #[api(rename = "type")]
+    key_type: OneOf<SymmetricKeyType>,
     /// If it creates the key: equal data gives equal ciphertexts.
     convergent_encryption: bool,
 }
@@ -87,8 +120,7 @@ pub struct EncryptionOptions<'a> {
     #[api(flatten)]
     version: KeyVersion,
     /// For RSA keys. Default: `oaep`.
-    #[api(choice = "oaep pkcs1v15")]
-    padding_scheme: String,
+    padding_scheme: OneOf<EncryptionPadding>,
 }
 
 #[derive(Request)]
@@ -105,8 +137,7 @@ pub struct DecryptRequest<'a> {
     #[api(flatten)]
     input: Ciphertext<'a>,
     /// For RSA keys. Default: `oaep`.
-    #[api(choice = "oaep pkcs1v15")]
-    padding_scheme: String,
+    padding_scheme: OneOf<EncryptionPadding>,
 }
 
 #[derive(Request)]
@@ -116,11 +147,9 @@ pub struct RewrapRequest<'a> {
     #[api(flatten)]
     version: KeyVersion,
     /// For RSA keys: that of the input. Default: `oaep`.
-    #[api(choice = "oaep pkcs1v15")]
-    decrypt_padding_scheme: String,
+    decrypt_padding_scheme: OneOf<EncryptionPadding>,
     /// For RSA keys: that of the result. Default: `oaep`.
-    #[api(choice = "oaep pkcs1v15")]
-    encrypt_padding_scheme: String,
+    encrypt_padding_scheme: OneOf<EncryptionPadding>,
 }
 
 #[derive(Request)]
@@ -148,11 +177,10 @@ pub struct Decrypted {
     plaintext: Zeroizing<String>,
 }
 
-#[derive(Serialize, Response)]
+#[derive(Response)]
 pub struct DataKey {
     ciphertext: String,
     key_version: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[api(omit_empty)]
     plaintext: Option<Zeroizing<String>>,
 }
@@ -164,9 +192,11 @@ pub struct DataKey {
 pub fn encrypt(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    request: &Request<'_>,
+    payload: Payload<'_, EncryptRequest>,
+) -> Result<Plan<Answer<Encrypted>>, Error> {
+    let name = request.param("name");
+    let body = payload.json();
     let (loaded, txn) = match key::load(ctx, mount, name)? {
         Some(found) => (found, Txn::default()),
         None => {
@@ -202,25 +232,21 @@ fn upsert(
     key::check_name(name)?;
 
     let given = Upsert::parse(body)?;
-    let key_type = match given.key_type.as_str() {
-        "" => KeyType::Aes256Gcm,
-        name => KeyType::named(name)?,
-    };
-    if key_type.family() != Family::Aead {
+    let Some(key_type) = given.key_type.known_or(SymmetricKeyType::Aes256Gcm) else {
+        let other_type = KeyType::named(given.key_type.as_str())?;
         return Err(Error::invalid(format!(
-            "an encryption cannot create a key of type {}: create the key first",
-            key_type.name()
+            "an encryption cannot create a key of type {other_type}: create the key first"
         )));
-    }
+    };
 
     // The new key uses derivation if the request, or the first item of its batch, has a context.
-    let first = match batch::Batch::parse(body)?.batch_input {
+    let first = match Batch::parse(body)?.batch_input {
         Some(Value::Array(items)) => items.first().and_then(Value::as_object),
         _ => None,
     };
     let context = KeyContext::parse(first.unwrap_or(body))?.bytes()?;
 
-    let mut made = Key::new(name, key_type);
+    let mut made = Key::new(name, key_type.into());
     made.derived = !context.is_empty();
     made.convergent = given.convergent_encryption;
     made.check()?;
@@ -233,27 +259,28 @@ fn upsert(
 pub fn decrypt(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    request: &Request<'_>,
+    payload: Payload<'_, (DecryptRequest<'static>, Batch<'static>, PartialFailure)>,
+) -> Result<Reply<Answer<Decrypted>>, Error> {
+    let name = request.param("name");
     let loaded = key::expect(ctx, mount, name)?;
-    let reply = batch::answer(ctx, body, true, |ctx, item| {
+    batch::answer(ctx, payload.json(), true, |ctx, item| {
         let given = DecryptRequest::parse(item)?;
         let plaintext = open(ctx, &loaded, &given.input, &given.padding_scheme, PADDING_SCHEME)?;
         Ok(Decrypted { plaintext: text::encode(&plaintext) })
-    })?;
-    Ok(reply.into())
+    })
 }
 
 /// `rewrap/NAME`: re-encrypts a ciphertext with the latest version, without revealing the plaintext.
 pub fn rewrap(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    request: &Request<'_>,
+    payload: Payload<'_, (RewrapRequest<'static>, Batch<'static>)>,
+) -> Result<Reply<Answer<Encrypted>>, Error> {
+    let name = request.param("name");
     let loaded = key::expect(ctx, mount, name)?;
-    let reply = batch::answer(ctx, body, false, |ctx, item| {
+    batch::answer(ctx, payload.json(), false, |ctx, item| {
         let given = RewrapRequest::parse(item)?;
         let plaintext =
             open(ctx, &loaded, &given.input, &given.decrypt_padding_scheme, "decrypt_padding_scheme")?;
@@ -261,8 +288,7 @@ pub fn rewrap(
         let padding = padding(&loaded.key, &given.encrypt_padding_scheme, "encrypt_padding_scheme")?;
         let ciphertext = seal(ctx, &loaded, version, &given.input.cipher, padding, &plaintext)?;
         Ok(Encrypted { ciphertext, key_version: version })
-    })?;
-    Ok(reply.into())
+    })
 }
 
 /// `datakey/plaintext/NAME` and `datakey/wrapped/NAME`: generates a data key, and encrypts it with the named
@@ -270,16 +296,13 @@ pub fn rewrap(
 pub fn data_key(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    form: &str,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let is_told = match form {
-        "plaintext" => true,
-        "wrapped" => false,
-        _ => return Err(Error::invalid("Invalid path, must be 'plaintext' or 'wrapped'")),
-    };
-    let DataKeyRequest { bits, options } = DataKeyRequest::parse(body)?;
+    request: &Request<'_>,
+    payload: Payload<'_, DataKeyRequest<'static>>,
+) -> Result<Reply<DataKey>, Error> {
+    let name = request.param("name");
+    let form = DataKeyForm::from_name(request.param("form"))
+        .ok_or_else(|| Error::invalid("Invalid path, must be 'plaintext' or 'wrapped'"))?;
+    let DataKeyRequest { bits, options } = DataKeyRequest::parse(payload.json())?;
     let bytes = match bits {
         128 => 16,
         0 | 256 => 32,
@@ -294,8 +317,8 @@ pub fn data_key(
     let mut made = Zeroizing::new(vec![0; bytes]);
     ctx.rng.fill_bytes(&mut made);
     let ciphertext = seal(ctx, &loaded, version, &options.cipher, padding, &made)?;
-    let plaintext = is_told.then(|| text::encode(&made));
-    Ok(Reply::json(&DataKey { ciphertext, key_version: version, plaintext }).into())
+    let plaintext = (form == DataKeyForm::Plaintext).then(|| text::encode(&made));
+    Ok(Reply::of(&DataKey { ciphertext, key_version: version, plaintext }))
 }
 
 /// Returns the version to encrypt or sign with: `asked`, or the latest version if `asked` is 0.
@@ -376,7 +399,7 @@ fn open(
     ctx: &mut Context<'_>,
     loaded: &Loaded,
     input: &Ciphertext<'_>,
-    padding_scheme: &str,
+    padding_scheme: &OneOf<EncryptionPadding>,
     padding_field: &str,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
     let key = &loaded.key;
@@ -424,16 +447,17 @@ fn open(
 }
 
 /// Parses a padding scheme. `field` names the request's field, for error messages.
-fn padding(key: &Key, scheme: &str, field: &str) -> Result<EncryptionPadding, Error> {
-    match scheme.to_ascii_lowercase().as_str() {
-        "" | "oaep" => Ok(EncryptionPadding::Oaep),
-        "pkcs1v15" if key.key_type.family() == Family::Rsa => Ok(EncryptionPadding::Pkcs1v15),
-        "pkcs1v15" => Err(Error::invalid(format!(
-            "unsupported key type {} for {field}: it is for RSA keys",
-            key.key_type.name()
-        ))),
-        _ => Err(Error::invalid(format!("unknown {field}: must be oaep or pkcs1v15"))),
+fn padding(key: &Key, scheme: &OneOf<EncryptionPadding>, field: &str) -> Result<EncryptionPadding, Error> {
+    let padding = text::choice_ignoring_case(scheme, EncryptionPadding::Oaep)
+        .ok_or_else(|| Error::invalid(format!("unknown {field}: must be oaep or pkcs1v15")))?;
+
+    let key_type = key.key_type;
+    if padding == EncryptionPadding::Pkcs1v15 && key_type.family() != Family::Rsa {
+        return Err(Error::invalid(format!(
+            "unsupported key type {key_type} for {field}: it is for RSA keys"
+        )));
     }
+    Ok(padding)
 }
 
 fn associated_data<'a>(key: &Key, options: &'a CipherOptions<'_>) -> Result<&'a [u8], Error> {

@@ -2,64 +2,54 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply};
-use conclave_keys::key_type::Family;
+use conclave_kernel::{Context, Error, Mount, Reply, Request};
+use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{ec, pem, rsa};
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Request, Response};
 use zeroize::Zeroizing;
 
+use crate::import::OaepHash;
 use crate::key::{self, Key, Loaded, Version};
 use crate::{import, text};
 
 #[derive(Request)]
 pub struct ExportQuery {
     /// The encoding. Default: the usual one for the type of key.
-    #[api(choice = "raw der pem")]
-    format: String,
+    format: OneOf<Format>,
 }
 
 #[derive(Request)]
 pub struct WrappedExportQuery {
     /// The hash of OAEP in the wrapping. Default: `SHA256`.
-    #[api(choice = import::OAEP_HASHES)]
-    hash: String,
+    hash: OneOf<OaepHash>,
 }
 
 #[derive(Response)]
 pub struct ExportedKey {
     name: String,
     #[api(rename = "type")]
-    key_type: String,
+    key_type: OneOf<KeyType>,
     /// By version.
     keys: BTreeMap<String, Zeroizing<String>>,
 }
 
 /// The part of the key that is exported.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum KeyPart {
+    #[api(rename = "encryption-key")]
     Encryption,
+    #[api(rename = "signing-key")]
     Signing,
+    #[api(rename = "hmac-key")]
     Hmac,
+    #[api(rename = "public-key")]
     Public,
+    #[api(rename = "certificate-chain")]
     Certificates,
 }
 
-impl Kind {
-    fn named(name: &str) -> Result<Self, Error> {
-        match name {
-            "encryption-key" => Ok(Self::Encryption),
-            "signing-key" => Ok(Self::Signing),
-            "hmac-key" => Ok(Self::Hmac),
-            "public-key" => Ok(Self::Public),
-            "certificate-chain" => Ok(Self::Certificates),
-            _ => Err(Error::invalid(
-                "invalid export type: must be encryption-key, signing-key, hmac-key, public-key or \
-                 certificate-chain",
-            )),
-        }
-    }
-
+impl KeyPart {
     /// Checks that `key` has this part, and allows its export.
     fn check(self, key: &Key) -> Result<(), Error> {
         let refusal = match self {
@@ -77,10 +67,8 @@ impl Kind {
 }
 
 /// The encoding of an exported key.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
 enum Format {
-    /// The default encoding of OpenBao and Vault for the type of key.
-    Usual,
     Raw,
     Der,
     Pem,
@@ -91,24 +79,25 @@ enum Format {
 /// # Errors
 /// [`Error::NotFound`]: there is no such key. [`Error::Invalid`]: it must not be exported, or not like this.
 pub fn export(
-    ctx: &Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
-    (kind, name, version): (&str, &str, &str),
-    query: &Query,
-) -> Result<Plan, Error> {
-    let kind = Kind::named(kind)?;
-    let format = match ExportQuery::parse(&query.first_fields())?.format.as_str() {
-        "" => Format::Usual,
-        "raw" => Format::Raw,
-        "der" => Format::Der,
-        "pem" => Format::Pem,
-        _ => return Err(Error::invalid("invalid format: must be raw, der or pem")),
-    };
+    request: &Request<'_>,
+) -> Result<Reply<ExportedKey>, Error> {
+    let part = KeyPart::from_name(request.param("kind")).ok_or_else(|| {
+        Error::invalid(
+            "invalid export type: must be encryption-key, signing-key, hmac-key, public-key or \
+             certificate-chain",
+        )
+    })?;
+    let ExportQuery { format } = ExportQuery::parse(&request.query.first_fields())?;
+    if !format.is_empty() && format.known().is_none() {
+        return Err(Error::invalid("invalid format: must be raw, der or pem"));
+    }
 
-    let loaded = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
+    let loaded = key::load(ctx, mount, request.param("name"))?.ok_or(Error::NotFound)?;
     loaded.key.expect_usable()?;
-    kind.check(&loaded.key)?;
-    answer(&loaded, version, |version| write(&loaded.key, version, kind, format))
+    part.check(&loaded.key)?;
+    answer(&loaded, request.param("version"), |version| write(&loaded.key, version, part, format.known()))
 }
 
 /// `byok-export/DESTINATION/SOURCE` and `.../VERSION`: returns the key SOURCE, wrapped so that only the
@@ -116,23 +105,23 @@ pub fn export(
 pub fn export_wrapped(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    (destination, name, version): (&str, &str, &str),
-    query: &Query,
-) -> Result<Plan, Error> {
+    request: &Request<'_>,
+) -> Result<Reply<ExportedKey>, Error> {
     let missing = |which: &str| Error::invalid(format!("no such {which} key for the export"));
-    let destination = key::load(ctx, mount, destination)?.ok_or_else(|| missing("destination"))?;
-    let loaded = key::load(ctx, mount, name)?.ok_or_else(|| missing("source"))?;
+    let destination =
+        key::load(ctx, mount, request.param("destination"))?.ok_or_else(|| missing("destination"))?;
+    let loaded = key::load(ctx, mount, request.param("name"))?.ok_or_else(|| missing("source"))?;
     destination.key.expect_usable()?;
     loaded.key.expect_usable()?;
     if !loaded.key.exportable {
         return Err(Error::invalid("key is not exportable"));
     }
 
-    let hash = import::hash_function(&WrappedExportQuery::parse(&query.first_fields())?.hash)?;
+    let hash = import::hash_function(&WrappedExportQuery::parse(&request.query.first_fields())?.hash)?;
     let PreparedKey::Rsa(_, wrapping) = destination.ready(destination.key.latest_version)? else {
         return Err(Error::invalid("the destination key must be an RSA key"));
     };
-    answer(&loaded, version, |version| {
+    answer(&loaded, request.param("version"), |version| {
         let secret = version.material.secret_der(loaded.key.key_type)?;
         Ok(text::encode(&import::wrap(ctx, wrapping, hash, &secret)?).to_string())
     })
@@ -144,7 +133,7 @@ fn answer(
     loaded: &Loaded,
     version: &str,
     mut write: impl FnMut(&Version) -> Result<String, Error>,
-) -> Result<Plan, Error> {
+) -> Result<Reply<ExportedKey>, Error> {
     let key = &loaded.key;
     let mut keys = BTreeMap::new();
     if version.is_empty() {
@@ -165,48 +154,51 @@ fn answer(
         keys.insert(number.to_string(), write(key.version(number)?)?.into());
     }
 
-    let data = ExportedKey { name: key.name.clone(), key_type: key.key_type.name().to_owned(), keys };
-    Ok(Reply::legacy(&data).into())
+    let data = ExportedKey { name: key.name.clone(), key_type: key.key_type.into(), keys };
+    Ok(Reply::of(&data))
 }
 
-/// Encodes the part `kind` of one version. The private key of a version that has only a public key is empty.
-fn write(key: &Key, version: &Version, kind: Kind, format: Format) -> Result<String, Error> {
+/// Encodes one part of a version. Without a `format`, it uses the default encoding of OpenBao and Vault for
+/// the type of key. The private key of a version that has only a public key is empty.
+fn write(key: &Key, version: &Version, part: KeyPart, format: Option<Format>) -> Result<String, Error> {
     let material = &version.material;
     let family = key.key_type.family();
-    let of_bytes = |bytes: &[u8]| match format {
-        Format::Usual | Format::Raw => Ok(text::encode(bytes).to_string()),
-        Format::Der | Format::Pem => Err(Error::invalid("unknown format for this key; supported is raw")),
+    let is_raw_ed25519 = family == Family::Ed25519 && matches!(format, None | Some(Format::Raw));
+
+    let encode_raw = |bytes: &[u8]| match format {
+        None | Some(Format::Raw) => Ok(text::encode(bytes).to_string()),
+        Some(Format::Der | Format::Pem) => {
+            Err(Error::invalid("unknown format for this key; supported is raw"))
+        }
     };
-    let of_der = |label: &str, der: &[u8]| match format {
-        Format::Der => Ok(text::encode(der).to_string()),
-        Format::Raw => Err(Error::invalid("unknown format for this key; supported are der and pem")),
+    let encode_der = |label: &str, der: &[u8]| match format {
+        Some(Format::Der) => Ok(text::encode(der).to_string()),
+        Some(Format::Raw) => Err(Error::invalid("unknown format for this key; supported are der and pem")),
         // As in OpenBao, only RSA keys end with a newline.
-        _ if family == Family::Rsa => Ok(pem::write(label, der)),
-        _ => Ok(pem::write(label, der).trim_end().to_owned()),
+        None | Some(Format::Pem) if family == Family::Rsa => Ok(pem::write(label, der)),
+        None | Some(Format::Pem) => Ok(pem::write(label, der).trim_end().to_owned()),
     };
 
-    match kind {
-        Kind::Hmac => of_bytes(&version.hmac),
-        Kind::Certificates if version.certificates.is_empty() => {
+    match part {
+        KeyPart::Hmac => encode_raw(&version.hmac),
+        KeyPart::Certificates if version.certificates.is_empty() => {
             Err(Error::invalid("selected key version does not have a certificate chain imported"))
         }
-        Kind::Certificates => Ok(version.certificate_chain()),
-        Kind::Public if family == Family::Ed25519 && matches!(format, Format::Usual | Format::Raw) => {
-            of_bytes(material.public())
-        }
-        Kind::Public => of_der("PUBLIC KEY", &material.public_der(key.key_type)?),
-        _ if !material.has_secret() => Ok(String::new()),
-        _ if matches!(family, Family::Aead | Family::Hmac) => of_bytes(material.secret()),
-        // As in Go, the private key is the seed followed by the public key.
-        _ if family == Family::Ed25519 && matches!(format, Format::Usual | Format::Raw) => {
-            of_bytes(&[material.secret(), material.public()].concat())
-        }
-        _ if family == Family::Ec && format == Format::Usual => {
-            of_der("EC PRIVATE KEY", &ec::secret_der(key.key_type, material.secret(), true)?)
-        }
-        _ if family == Family::Rsa && format == Format::Usual => {
-            of_der("RSA PRIVATE KEY", &rsa::pkcs1_der(&rsa::private(material.secret())?)?)
-        }
-        _ => of_der("PRIVATE KEY", &material.secret_der(key.key_type)?),
+        KeyPart::Certificates => Ok(version.certificate_chain()),
+        KeyPart::Public if is_raw_ed25519 => encode_raw(material.public()),
+        KeyPart::Public => encode_der("PUBLIC KEY", &material.public_der(key.key_type)?),
+        KeyPart::Encryption | KeyPart::Signing if !material.has_secret() => Ok(String::new()),
+        KeyPart::Encryption | KeyPart::Signing => match family {
+            Family::Aead | Family::Hmac => encode_raw(material.secret()),
+            // As in Go, the private key is the seed followed by the public key.
+            Family::Ed25519 if is_raw_ed25519 => encode_raw(&[material.secret(), material.public()].concat()),
+            Family::Ec if format.is_none() => {
+                encode_der("EC PRIVATE KEY", &ec::secret_der(key.key_type, material.secret(), true)?)
+            }
+            Family::Rsa if format.is_none() => {
+                encode_der("RSA PRIVATE KEY", &rsa::pkcs1_der(&rsa::private(material.secret())?)?)
+            }
+            _ => encode_der("PRIVATE KEY", &material.secret_der(key.key_type)?),
+        },
     }
 }

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded as _};
 use conclave_api::transit::TransitWrappingKey;
 use conclave_kernel::fields::unless_null;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_keys::material::Material;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::{ec, pem, rsa};
 use conclave_proto::log::Txn;
-use conclave_schema::{Deferred, Request};
-use serde_json::{Map, Value};
+use conclave_schema::{Choice, Deferred, OneOf, Payload, Request};
 use zeroize::Zeroizing;
 
-use crate::encryption::{SYMMETRIC_TYPES, usable_version};
+use crate::encryption::{SymmetricKeyType, usable_version};
 use crate::key::{self, Key, Loaded, Version};
+use crate::manage::{KeySettings, NewKey};
 use crate::text::Base64;
 use crate::{manage, text};
 
@@ -26,7 +26,26 @@ use crate::{manage, text};
 const WRAPPING_KEY: &str = "/wrapping";
 /// The length of the RSA-4096 ciphertext with which a wrapped key begins.
 const WRAPPED_KEY_BYTES: usize = 512;
-pub const OAEP_HASHES: &str = "SHA1 SHA224 SHA256 SHA384 SHA512";
+
+/// The hashes that RSA-OAEP may use to wrap a key.
+#[derive(Clone, Copy, Choice)]
+pub enum OaepHash {
+    #[api(rename = "SHA1")]
+    Sha1,
+    #[api(rename = "SHA224")]
+    Sha224,
+    #[api(rename = "SHA256")]
+    Sha256,
+    #[api(rename = "SHA384")]
+    Sha384,
+    #[api(rename = "SHA512")]
+    Sha512,
+}
+
+#[derive(Clone, Copy, Choice)]
+enum KeyAgreement {
+    Ecdh,
+}
 
 #[derive(Request)]
 pub struct KeyMaterial {
@@ -34,8 +53,7 @@ pub struct KeyMaterial {
     #[api(with = unless_null)]
     ciphertext: Option<Base64>,
     /// The hash of OAEP in the wrapping. Default: `SHA256`.
-    #[api(choice = OAEP_HASHES)]
-    hash_function: Deferred<String>,
+    hash_function: Deferred<OneOf<OaepHash>>,
     /// Or only a public key, in PEM.
     #[api(with = unless_null)]
     public_key: Option<String>,
@@ -68,19 +86,21 @@ pub struct DerivationRequest {
     #[api(required)]
     peer_public_key: String,
     /// Type of the new key. Default: `aes256-gcm96`.
-    #[api(choice = SYMMETRIC_TYPES)]
-    derived_key_type: String,
+    derived_key_type: OneOf<SymmetricKeyType>,
     /// How the sides agree on the key.
-    #[api(choice = "ecdh")]
-    key_derivation_algorithm: String,
+    key_derivation_algorithm: OneOf<KeyAgreement>,
 }
 
 /// `wrapping_key`: the public key that wraps keys for import. It is generated at the first request.
-pub fn read_wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<Plan, Error> {
+pub fn read_wrapping_key(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &Request<'_>,
+) -> Result<Plan<TransitWrappingKey>, Error> {
     let (loaded, txn) = wrapping_key(ctx, mount)?;
     let material = &loaded.key.version(loaded.key.latest_version)?.material;
     let data = TransitWrappingKey { public_key: material.public_text(loaded.key.key_type)? };
-    Ok(Plan { txn, reply: Reply::legacy(&data) })
+    Ok(Plan { txn, reply: Reply::of(&data) })
 }
 
 /// Returns the mount's wrapping key. If the key had to be generated, the transaction stores it.
@@ -94,14 +114,14 @@ fn wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<(Arc<Loaded>, Tx
     Ok((Arc::new(Loaded::new(made, 0)), txn))
 }
 
-pub fn hash_function(name: &str) -> Result<HashAlgorithm, Error> {
-    match name.to_ascii_uppercase().as_str() {
-        "SHA1" => Ok(HashAlgorithm::Sha1),
-        "SHA224" => Ok(HashAlgorithm::Sha2_224),
-        "" | "SHA256" => Ok(HashAlgorithm::Sha2_256),
-        "SHA384" => Ok(HashAlgorithm::Sha2_384),
-        "SHA512" => Ok(HashAlgorithm::Sha2_512),
-        _ => Err(Error::invalid("unknown hash function: must be SHA1, SHA224, SHA256, SHA384 or SHA512")),
+pub fn hash_function(given: &OneOf<OaepHash>) -> Result<HashAlgorithm, Error> {
+    match text::choice_ignoring_case(given, OaepHash::Sha256) {
+        Some(OaepHash::Sha1) => Ok(HashAlgorithm::Sha1),
+        Some(OaepHash::Sha224) => Ok(HashAlgorithm::Sha2_224),
+        Some(OaepHash::Sha256) => Ok(HashAlgorithm::Sha2_256),
+        Some(OaepHash::Sha384) => Ok(HashAlgorithm::Sha2_384),
+        Some(OaepHash::Sha512) => Ok(HashAlgorithm::Sha2_512),
+        None => Err(Error::invalid("unknown hash function: must be SHA1, SHA224, SHA256, SHA384 or SHA512")),
     }
 }
 
@@ -160,9 +180,9 @@ fn imported_material(
     ctx: &mut Context<'_>,
     mount: &Mount,
     key: &Key,
-    body: &Map<String, Value>,
+    payload: Payload<'_, KeyMaterial>,
 ) -> Result<Material, Error> {
-    let given = KeyMaterial::parse(body)?;
+    let given = payload.parse()?;
     match (given.ciphertext, given.public_key) {
         (Some(_), Some(_)) => {
             Err(Error::invalid("only one of the following fields, ciphertext and public_key, can be set"))
@@ -222,17 +242,19 @@ fn version(ctx: &mut Context<'_>, key: &Key, material: Material) -> Version {
 pub fn import(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, (KeyMaterial, NewKey, ImportRequest, KeySettings)>,
 ) -> Result<Plan, Error> {
+    let name = request.param("name");
+    let (material, _, options, _) = payload.split();
     key::check_name(name)?;
-    if body.contains_key("convergent_encryption") {
+    if payload.json().contains_key("convergent_encryption") {
         return Err(Error::invalid("import cannot be used on keys with convergent encryption enabled"));
     }
 
-    let mut made = manage::wanted(name, body)?;
+    let mut made = manage::wanted(name, Payload::new(payload.json()))?;
     made.imported = true;
-    made.allow_rotation = ImportRequest::parse(body)?.allow_rotation;
+    made.allow_rotation = options.parse()?.allow_rotation;
     if made.auto_rotate_period_s > 0 && !made.allow_rotation {
         return Err(Error::invalid("allow_rotation must be set to true if auto-rotation is enabled"));
     }
@@ -243,7 +265,7 @@ pub fn import(
         ));
     }
 
-    let material = imported_material(ctx, mount, &made, body)?;
+    let material = imported_material(ctx, mount, &made, material)?;
     made.key_size = if made.key_type == KeyType::Hmac { material.secret().len() } else { 0 };
     let version = version(ctx, &made, material);
     made.push(version);
@@ -255,9 +277,11 @@ pub fn import(
 pub fn import_version(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, (KeyMaterial, ImportVersionRequest)>,
 ) -> Result<Plan, Error> {
+    let name = request.param("name");
+    let (material, options) = payload.split();
     let found = key::load(ctx, mount, name)?.ok_or_else(|| {
         Error::invalid(format!(
             "no key found with name {name}; to import a new key, use the import/ endpoint"
@@ -269,8 +293,8 @@ pub fn import_version(
         return Err(Error::invalid("the import_version endpoint can only be used with an imported key"));
     }
 
-    let material = imported_material(ctx, mount, &key, body)?;
-    let asked = ImportVersionRequest::parse(body)?.version;
+    let material = imported_material(ctx, mount, &key, material)?;
+    let asked = options.parse()?.version;
     let number = if asked == 0 { key.latest_version } else { asked };
     let completes = key.versions.get(&number).is_some_and(|present| {
         !present.material.has_secret()
@@ -294,25 +318,29 @@ pub fn import_version(
     Ok(Plan { txn: key::put(ctx, mount, found.revision, &key)?, reply: Reply::no_content() })
 }
 
+/// Parses `derived_key_type`. A key type that exists but is not symmetric gets an error of its own.
+fn symmetric_key_type(given: &OneOf<SymmetricKeyType>) -> Result<KeyType, Error> {
+    match text::choice_ignoring_case(given, SymmetricKeyType::Aes256Gcm) {
+        Some(key_type) => Ok(key_type.into()),
+        None if KeyType::from_name_ignoring_case(given.as_str()).is_none() => Err(KeyType::unknown()),
+        None => Err(Error::invalid("derived_key_type must be a symmetric encryption type")),
+    }
+}
+
 /// `derive-key/NAME`: creates a key from this side's private key and the peer's public key (ECDH).
 pub fn derive_key(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
+    request: &Request<'_>,
+    payload: Payload<'_, DerivationRequest>,
 ) -> Result<Plan, Error> {
+    let name = request.param("name");
     key::check_name(name)?;
-    let given = DerivationRequest::parse(body)?;
-    if !matches!(given.key_derivation_algorithm.as_str(), "" | "ecdh") {
+    let given = payload.parse()?;
+    if given.key_derivation_algorithm.known_or(KeyAgreement::Ecdh).is_none() {
         return Err(Error::invalid("key derivation algorithm not supported: must be ecdh"));
     }
-    let key_type = match given.derived_key_type.to_ascii_lowercase().as_str() {
-        "" => KeyType::Aes256Gcm,
-        name => KeyType::named(name)?,
-    };
-    if key_type.family() != Family::Aead {
-        return Err(Error::invalid("derived_key_type must be a symmetric encryption type"));
-    }
+    let key_type = symmetric_key_type(&given.derived_key_type)?;
 
     let base = key::load(ctx, mount, &given.base_key_name)?;
     let base = base.ok_or_else(|| Error::invalid("specified base key not found"))?;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Query, Reply, paging, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, paging, stored};
 use conclave_keys::key_type::{Family, KeyType};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::{Either, Invalid, Request, Response, lenient};
+use conclave_schema::{Either, Invalid, OneOf, Payload, Request, Response, lenient};
 use serde_json::{Map, Value};
 
 use crate::encryption::KeyContext;
@@ -17,15 +17,15 @@ use crate::{schedule, signing, text};
 /// The allowed sizes of an HMAC key, in bytes.
 const HMAC_KEY_BYTES: std::ops::RangeInclusive<i64> = 32..=512;
 const AUTO_ROTATE_MIN_S: i64 = 60 * 60;
-const KEY_TYPES: &str = "aes256-gcm96 aes128-gcm96 chacha20-poly1305 xchacha20-poly1305 ed25519 ecdsa-p256 \
-    ecdsa-p384 ecdsa-p521 rsa-2048 rsa-3072 rsa-4096 hmac";
+
+pub type CreateRequest = (NewKey, Generation, KeySettings);
 
 #[derive(Request)]
 #[api(ignored = "context")]
 pub struct NewKey {
     /// Type of the key. Default: `aes256-gcm96`.
-    #[api(rename = "type", choice = KEY_TYPES)]
-    key_type: String,
+    #[api(rename = "type")]
+    key_type: OneOf<KeyType>,
     /// Each `context` gets a key of its own.
     derived: bool,
 }
@@ -83,7 +83,7 @@ pub struct TrimRequest {
 pub struct KeyResponse {
     name: String,
     #[api(rename = "type")]
-    key_type: String,
+    key_type: OneOf<KeyType>,
     derived: bool,
     deletion_allowed: bool,
     min_available_version: u32,
@@ -139,16 +139,21 @@ pub struct BackupInfo {
 }
 
 /// `LIST keys`.
-pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
     let names = stored::names_below(ctx.view, ctx.barrier, &key::prefix(ctx.barrier, mount), 0)?;
-    Ok(Reply::legacy(&Keys { keys: paging::page(names, query)? }).into())
+    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
 }
 
 /// `GET keys/NAME`. With a `context`, it returns the public key that is derived for it.
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str, query: &Query) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<KeyResponse>, Error> {
+    let name = request.param("name");
     let loaded = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
-    let context = KeyContext::parse(&query.fields())?.bytes()?;
-    Ok(Reply::legacy(&show(&loaded, &context)?).into())
+    let context = KeyContext::parse(&request.query.fields())?.bytes()?;
+    Ok(Reply::of(&show(&loaded, &context)?))
 }
 
 /// Returns the properties of a key, without its secrets.
@@ -158,7 +163,7 @@ fn show(loaded: &Loaded, context: &[u8]) -> Result<KeyResponse, Error> {
     let kdf = if key.has_counter_kdf { "hmac-sha256-counter" } else { "hkdf_sha256" };
     Ok(KeyResponse {
         name: key.name.clone(),
-        key_type: key.key_type.name().to_owned(),
+        key_type: key.key_type.into(),
         derived: key.derived,
         deletion_allowed: key.deletion_allowed,
         min_available_version: key.min_available_version,
@@ -219,14 +224,16 @@ fn versions(loaded: &Loaded, context: &[u8]) -> Result<Versions, Error> {
 pub fn create(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    request: &Request<'_>,
+    payload: Payload<'_, CreateRequest>,
+) -> Result<Plan<KeyResponse>, Error> {
+    let name = request.param("name");
     key::check_name(name)?;
-    let mut made = wanted(name, body)?;
+    let mut made = wanted(name, payload)?;
     if let Some(found) = key::load(ctx, mount, name)? {
-        let warnings = lasting_warnings(&found.key, &KeySettings::parse(body)?);
-        return Ok(Reply { warnings, ..Reply::legacy(&show(&found, &[])?) }.into());
+        let (_, _, settings) = payload.split();
+        let warnings = lasting_warnings(&found.key, &settings.parse()?);
+        return Ok(Reply { warnings, ..Reply::of(&show(&found, &[])?) }.into());
     }
     made.rotate(ctx)?;
     changed(ctx, mount, 0, made)
@@ -242,14 +249,10 @@ format!("{field} stays true and cannot be turned off, because the key may have b
 }
 
 /// Builds the key that a request's body describes, without any version yet.
-pub fn wanted(name: &str, body: &Map<String, Value>) -> Result<Key, Error> {
-    let new = NewKey::parse(body)?;
-    let generation = Generation::parse(body)?;
-    let settings = KeySettings::parse(body)?;
-    let key_type = match new.key_type.to_ascii_lowercase().as_str() {
-        "" => KeyType::Aes256Gcm,
-        name => KeyType::named(name)?,
-    };
+pub fn wanted(name: &str, payload: Payload<'_, CreateRequest>) -> Result<Key, Error> {
+    let (new, generation, settings) = payload.parse()?;
+    let key_type =
+        text::choice_ignoring_case(&new.key_type, KeyType::Aes256Gcm).ok_or_else(KeyType::unknown)?;
 
     let mut key = Key::new(name, key_type);
     key.derived = new.derived;
@@ -277,9 +280,14 @@ fn auto_rotate_period(body: &Map<String, Value>, name: &str) -> Result<Option<u6
 }
 
 /// Writes the key, and returns its new properties.
-fn changed(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: Key) -> Result<Plan, Error> {
+fn changed(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    revision: u64,
+    key: Key,
+) -> Result<Plan<KeyResponse>, Error> {
     let txn = key::put(ctx, mount, revision, &key)?;
-    let reply = Reply::legacy(&show(&Loaded::new(key, 0), &[])?);
+    let reply = Reply::of(&show(&Loaded::new(key, 0), &[])?);
     Ok(Plan { txn, reply })
 }
 
@@ -290,15 +298,15 @@ fn changed(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: Key) -> Res
 pub fn configure(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    request: &Request<'_>,
+    payload: Payload<'_, (ConfigRequest, KeySettings)>,
+) -> Result<Plan<KeyResponse>, Error> {
+    let name = request.param("name");
     let found = key::load(ctx, mount, name)?;
     let found =
         found.ok_or_else(|| Error::invalid(format!("no existing key named {name} could be found")))?;
     let mut key = found.key.clone();
-    let given = ConfigRequest::parse(body)?;
-    let settings = KeySettings::parse(body)?;
+    let (given, settings) = payload.parse()?;
     let mut warnings = lasting_warnings(&key, &settings);
 
     let latest = key.latest_version;
@@ -360,7 +368,12 @@ pub fn configure(
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such key, or it may not be rotated.
-pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn rotate(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan<KeyResponse>, Error> {
+    let name = request.param("name");
     let found = key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid("key not found"))?;
     let mut key = found.key.clone();
     key.rotate(ctx)?;
@@ -381,12 +394,13 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, 
 pub fn trim(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    request: &Request<'_>,
+    payload: Payload<'_, TrimRequest>,
+) -> Result<Plan<KeyResponse>, Error> {
+    let name = request.param("name");
     let found = key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid("invalid key name"))?;
     let mut key = found.key.clone();
-    let wanted = TrimRequest::parse(body)?.min_available_version;
+    let wanted = payload.parse()?.min_available_version;
     let wanted = wanted.ok_or_else(|| Error::invalid("missing min_available_version"))?;
     let wanted =
         u32::try_from(wanted).map_err(|_| Error::invalid("minimum available version cannot be negative"))?;
@@ -413,13 +427,30 @@ pub fn trim(
     changed(ctx, mount, found.revision, key)
 }
 
-/// `DELETE keys/NAME/soft-delete` and `POST keys/NAME/soft-delete-restore`.
-pub fn set_soft_deleted(
+/// `DELETE keys/NAME/soft-delete`.
+pub fn soft_delete(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan<KeyResponse>, Error> {
+    set_soft_deleted(ctx, mount, request.param("name"), true)
+}
+
+/// `POST keys/NAME/soft-delete-restore`.
+pub fn undo_soft_delete(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Plan<KeyResponse>, Error> {
+    set_soft_deleted(ctx, mount, request.param("name"), false)
+}
+
+fn set_soft_deleted(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
     aside: bool,
-) -> Result<Plan, Error> {
+) -> Result<Plan<KeyResponse>, Error> {
     let found = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
     let mut key = found.key.clone();
     if key.soft_deleted == aside {
@@ -428,7 +459,7 @@ pub fn set_soft_deleted(
         } else {
             "key was not marked as soft deleted"
         };
-        let mut reply = Reply::legacy(&show(&found, &[])?);
+        let mut reply = Reply::of(&show(&found, &[])?);
         reply.warnings.push(was.to_owned());
         return Ok(reply.into());
     }
@@ -441,7 +472,8 @@ pub fn set_soft_deleted(
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such key, or it may not be deleted.
-pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = request.param("name");
     let found = key::load(ctx, mount, name)?;
     let found = found.ok_or_else(|| Error::invalid("could not delete key; not found"))?;
     if !found.key.deletion_allowed {

@@ -1,24 +1,42 @@
 //! `sign`, `verify` and `hmac`.
 
-use conclave_kernel::{Context, Error, Mount, Plan};
+use conclave_kernel::{Context, Error, Mount, Reply, Request};
 use conclave_keys::ed25519::KeyPair;
 use conclave_keys::hash::HashAlgorithm;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::prepared::PreparedKey;
 use conclave_keys::scheme::{Marshaling, Padding, Salt, Scheme};
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Payload, Request, Response};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
+use crate::batch::Answer;
 use crate::encryption::{BYTES_PER_STEP, KeyContext, KeyVersion, derive};
 use crate::key::{self, Loaded};
 use crate::text::Base64;
 use crate::{batch, text};
 
 const SEED_BYTES: usize = 32;
-const HASHES: &str = "sha1 sha2-224 sha2-256 sha2-384 sha2-512 sha3-224 sha3-256 sha3-384 sha3-512 none";
+
+type SignRequest = (Message, HashOptions<'static>, KeyContext, SchemeOptions, KeyVersion);
+type VerifyRequest = (Proof, Message, HashOptions<'static>, KeyContext, SchemeOptions);
+type HmacRequest = (Message, HashOptions<'static>, KeyVersion);
+
+/// The padding of an RSA signature, without its parameters.
+#[derive(Clone, Copy, Choice)]
+enum SignatureAlgorithm {
+    Pss,
+    Pkcs1v15,
+}
+
+/// What a request to `verify` checks.
+#[derive(Clone, Copy)]
+enum ProofKind {
+    Signature,
+    Hmac,
+}
 
 /// Each item of a batch has its own.
 #[derive(Request)]
@@ -38,10 +56,10 @@ impl Message {
 #[api(ignored = "name urlalgorithm key_version")]
 pub struct HashOptions<'a> {
     /// The hash, unless the path names one. Default: `sha2-256`.
-    #[api(choice = HASHES)]
-    hash_algorithm: Deferred<String>,
+    hash_algorithm: Deferred<OneOf<HashAlgorithm>>,
     /// Another name of `hash_algorithm`.
-    algorithm: Deferred<String>,
+    #[api(kind = Text)]
+    algorithm: Deferred<OneOf<HashAlgorithm>>,
     /// Up to 10000 items with `input`, `context`, `signature`, `hmac` or `reference`.
     #[api(kind = Objects)]
     batch_input: Option<&'a Value>,
@@ -53,13 +71,11 @@ pub struct SchemeOptions {
     /// The input is a hash already.
     prehashed: bool,
     /// For RSA keys. Default: `pss`.
-    #[api(choice = "pss pkcs1v15")]
-    signature_algorithm: String,
+    signature_algorithm: OneOf<SignatureAlgorithm>,
     /// For PSS: `auto`, `hash` or a number of bytes. Default: `auto`.
     salt_length: String,
     /// Encoding of the signature. Default: `asn1`.
-    #[api(choice = "asn1 jws")]
-    marshaling_algorithm: String,
+    marshaling_algorithm: OneOf<Marshaling>,
 }
 
 #[derive(Request)]
@@ -98,11 +114,8 @@ fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result
     let hash = HashAlgorithm::of(in_path, [&options.hash_algorithm, &options.algorithm])?;
     let given = SchemeOptions::parse(body)?;
 
-    let marshaling = match given.marshaling_algorithm.to_ascii_lowercase().as_str() {
-        "" | "asn1" => Marshaling::Asn1,
-        "jws" => Marshaling::Jws,
-        _ => return Err(Error::invalid("invalid marshaling type: must be asn1 or jws")),
-    };
+    let marshaling = text::choice_ignoring_case(&given.marshaling_algorithm, Marshaling::Asn1)
+        .ok_or_else(|| Error::invalid("invalid marshaling type: must be asn1 or jws"))?;
     let salt = match given.salt_length.to_ascii_lowercase().as_str() {
         "" | "auto" => Salt::Auto,
         "hash" => Salt::AsHash,
@@ -118,10 +131,10 @@ fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result
             }
         },
     };
-    let padding = match given.signature_algorithm.to_ascii_lowercase().as_str() {
-        "" | "pss" => Padding::Pss(salt),
-        "pkcs1v15" => Padding::Pkcs1v15,
-        _ => return Err(Error::invalid("unsupported signature_algorithm: must be pss or pkcs1v15")),
+    let padding = match text::choice_ignoring_case(&given.signature_algorithm, SignatureAlgorithm::Pss) {
+        Some(SignatureAlgorithm::Pss) => Padding::Pss(salt),
+        Some(SignatureAlgorithm::Pkcs1v15) => Padding::Pkcs1v15,
+        None => return Err(Error::invalid("unsupported signature_algorithm: must be pss or pkcs1v15")),
     };
 
     let prehashed = given.prehashed;
@@ -143,17 +156,17 @@ fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result
 pub fn sign(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    (name, in_path): (&str, &str),
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let loaded = key::expect(ctx, mount, name)?;
-    let scheme = scheme(loaded.key.key_type, in_path, body)?;
+    request: &Request<'_>,
+    payload: Payload<'_, SignRequest>,
+) -> Result<Reply<Answer<Signed>>, Error> {
+    let body = payload.json();
+    let loaded = key::expect(ctx, mount, request.param("name"))?;
+    let scheme = scheme(loaded.key.key_type, request.param("hash"), body)?;
     let version = KeyVersion::parse(body)?.usable(&loaded.key)?;
-    let reply = batch::answer(ctx, body, false, |ctx, item| {
+    batch::answer(ctx, body, false, |ctx, item| {
         let input = Message::parse(item)?.bytes();
         sign_one(ctx, &loaded, version, scheme, item, &input)
-    })?;
-    Ok(reply.into())
+    })
 }
 
 fn sign_one(
@@ -200,27 +213,28 @@ pub fn pair_of_context(loaded: &Loaded, version: u32, context: &[u8]) -> Result<
 pub fn verify(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    (name, in_path): (&str, &str),
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let loaded = key::expect(ctx, mount, name)?;
+    request: &Request<'_>,
+    payload: Payload<'_, VerifyRequest>,
+) -> Result<Reply<Answer<Verified>>, Error> {
+    let body = payload.json();
+    let in_path = request.param("hash");
+    let loaded = key::expect(ctx, mount, request.param("name"))?;
     let options = HashOptions::parse(body)?;
-    let reply = match what_is_verified(body, options.batch_input)? {
-        "hmac" => {
+    match what_is_verified(body, options.batch_input)? {
+        ProofKind::Hmac => {
             let hash = HashAlgorithm::of(in_path, [&options.hash_algorithm, &options.algorithm])?;
-            batch::answer(ctx, body, false, |ctx, item| verify_hmac(ctx, &loaded, hash, item))?
+            batch::answer(ctx, body, false, |ctx, item| verify_hmac(ctx, &loaded, hash, item))
         }
-        _ => {
+        ProofKind::Signature => {
             let scheme = scheme(loaded.key.key_type, in_path, body)?;
-            batch::answer(ctx, body, false, |ctx, item| verify_one(ctx, &loaded, scheme, item))?
+            batch::answer(ctx, body, false, |ctx, item| verify_one(ctx, &loaded, scheme, item))
         }
-    };
-    Ok(reply.into())
+    }
 }
 
 /// Returns whether the request verifies a `signature` or an `hmac`. All items of a batch must have the same
 /// one.
-fn what_is_verified(body: &Map<String, Value>, batch_input: Option<&Value>) -> Result<&'static str, Error> {
+fn what_is_verified(body: &Map<String, Value>, batch_input: Option<&Value>) -> Result<ProofKind, Error> {
     let items: Vec<&Value> = match batch_input {
         Some(Value::Array(items)) => items.iter().collect(),
         _ => Vec::new(),
@@ -233,8 +247,8 @@ fn what_is_verified(body: &Map<String, Value>, batch_input: Option<&Value>) -> R
     let all = items.len().max(1);
     match (has("signature"), has("hmac")) {
         (0, 0) => Err(Error::invalid("neither a 'signature' nor an 'hmac' were given to verify")),
-        (found, 0) if found == all => Ok("signature"),
-        (0, found) if found == all => Ok("hmac"),
+        (found, 0) if found == all => Ok(ProofKind::Signature),
+        (0, found) if found == all => Ok(ProofKind::Hmac),
         _ => Err(Error::invalid("provide one of 'signature' or 'hmac', and the same for all of batch_input")),
     }
 }
@@ -268,23 +282,23 @@ fn verify_one(
 pub fn hmac(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    (name, in_path): (&str, &str),
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let loaded = key::expect(ctx, mount, name)?;
+    request: &Request<'_>,
+    payload: Payload<'_, HmacRequest>,
+) -> Result<Reply<Answer<Authenticated>>, Error> {
+    let body = payload.json();
+    let loaded = key::expect(ctx, mount, request.param("name"))?;
     let options = HashOptions::parse(body)?;
-    let hash = HashAlgorithm::of(in_path, [&options.algorithm, &options.hash_algorithm])?;
+    let hash = HashAlgorithm::of(request.param("hash"), [&options.algorithm, &options.hash_algorithm])?;
     let version = KeyVersion::parse(body)?.usable(&loaded.key)?;
     let secret = &loaded.key.version(version)?.hmac;
 
-    let reply = batch::answer(ctx, body, false, |ctx, item| {
+    batch::answer(ctx, body, false, |ctx, item| {
         let Some(Base64(input)) = Message::parse(item)?.input else {
             return Err(Error::invalid("missing input for HMAC"));
         };
         let mac = hmac_of(ctx, hash, secret, &input)?;
         Ok(Authenticated { hmac: text::marked(version, &mac) })
-    })?;
-    Ok(reply.into())
+    })
 }
 
 fn hmac_of(ctx: &Context<'_>, hash: HashAlgorithm, secret: &[u8], input: &[u8]) -> Result<Vec<u8>, Error> {

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use conclave_kernel::Error;
 use conclave_schema::field::Type;
 use conclave_schema::input::Input;
-use conclave_schema::{Invalid, lenient};
+use conclave_schema::{Choice, Invalid, OneOf, lenient};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -62,6 +62,11 @@ pub fn bytes(value: &Value, name: &str) -> Result<Zeroizing<Vec<u8>>, Invalid> {
 pub fn version(body: &Map<String, Value>, name: &str) -> Result<u32, Invalid> {
     let number = lenient::integer(body, name)?.unwrap_or_default();
     u32::try_from(number).map_err(|_| Invalid::new(format!("{name} must be a version, or 0 for the latest")))
+}
+
+/// Returns the value that a field names in upper or lower case, or `default` if the field is empty.
+pub fn choice_ignoring_case<T: Choice>(given: &OneOf<T>, default: T) -> Option<T> {
+    given.known_or(default).or_else(|| given.known_ignoring_case())
 }
 
 /// Encodes bytes as base64.

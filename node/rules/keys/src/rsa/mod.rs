@@ -31,7 +31,7 @@ use crate::malformed;
 use crate::scheme::{Padding, Salt, Scheme};
 
 /// How a text is padded before it is encrypted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, conclave_schema::Choice)]
 pub enum EncryptionPadding {
     Oaep,
     Pkcs1v15,

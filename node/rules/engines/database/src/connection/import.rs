@@ -5,7 +5,7 @@ use conclave_kernel::backend::importable::{Importable, record_state};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::lenient;
+use conclave_schema::{Payload, lenient};
 use serde_json::{Map, Value};
 
 use super::request::Plugin;
@@ -29,7 +29,7 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     let (revision, present) =
         load(ctx, mount.uuid(), name)?.map(|found| (found.revision, found.value)).unzip();
 
-    let own = dialect::of(&Plugin::parse(body)?.plugin_name)?.details();
+    let own = dialect::of(Plugin::parse(body)?.plugin_name.as_str())?.details();
     let mut settings = body.clone();
     settings.remove("next_password");
     // Vault stores any field that it is sent, such as Terraform's `backend`. The importer names those that are dropped.
@@ -38,7 +38,7 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     }
 
     let emptied = present.clone().map(|present| Connection { details: Details::default(), ..present });
-    let mut connection = configured(ctx, name, emptied, &settings)?;
+    let mut connection = configured(ctx, name, emptied, Payload::new(&settings))?;
     connection.next_password = lenient::text(body, "next_password")?.unwrap_or_default();
     (connection.is_password_given, connection.password_ms) = (false, 0);
     connection.enforces_ca = tls::is_enforced_by_vault(&*connection.system(0)?);

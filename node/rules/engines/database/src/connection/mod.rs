@@ -17,17 +17,18 @@ use conclave_kernel::lease::secret;
 use conclave_kernel::restore::CARRIED_MS_MAX;
 use conclave_kernel::scram::ScramPassword;
 use conclave_kernel::{
-    Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, View, base62, stored,
+    Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, View, base62, stored,
 };
 use conclave_proto::log::Txn;
-use conclave_schema::{Response, lenient};
+use conclave_schema::list::Keys;
+use conclave_schema::{OneOf, Payload, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use self::request::{PasswordSettings, Plugin, Usage};
+use self::request::{ConnectionRequest, PasswordAuthentication};
 use crate::CONNECTION_RECORDS;
-use crate::dialect::{self, Details, Dialect, User, postgresql, redis};
+use crate::dialect::{self, Details, Dialect, PluginName, User, postgresql, redis};
 use crate::statement::decoded;
 
 pub const AREA: &str = "config";
@@ -95,7 +96,7 @@ pub struct Connection {
     /// The id by which leases refer to this connection. It stays the same when the settings change.
     pub id: String,
     pub name: String,
-    pub plugin: String,
+    pub plugin: OneOf<PluginName>,
     pub allowed_roles: Vec<String>,
     pub root_rotation_statements: Vec<String>,
     password_policy: String,
@@ -125,7 +126,7 @@ pub struct ConnectionResponse {
     /// The database's own settings as they were written, without secrets.
     connection_details: Map<String, Value>,
     password_policy: String,
-    plugin_name: String,
+    plugin_name: OneOf<PluginName>,
     plugin_version: String,
     root_credentials_rotate_statements: Vec<String>,
     #[api(omit_empty)]
@@ -144,7 +145,7 @@ impl Connection {
     /// # Errors
     /// [`Error::Invalid`]: the plugin is unknown, because a later release stored the connection.
     pub fn dialect(&self) -> Result<&'static dyn Dialect, Error> {
-        dialect::of(&self.plugin)
+        dialect::of(self.plugin.as_str())
     }
 
     /// Returns a warning for Redis, which accepts changes to users even if it cannot save them.
@@ -190,9 +191,13 @@ impl Connection {
         password::generate(ctx, policy)
     }
 
+    fn password_authentication(&self) -> OneOf<PasswordAuthentication> {
+        OneOf::from_text(self.details.text("password_authentication"))
+    }
+
     /// Encodes a password for the database: with `password_authentication=scram-sha-256` it is sent as a hash.
     pub fn encode_password(&self, ctx: &mut Context<'_>, password: &str) -> Result<EncodedSecret, Error> {
-        if self.details.text("password_authentication") != "scram-sha-256" {
+        if self.password_authentication() != PasswordAuthentication::ScramSha256 {
             return Ok(EncodedSecret {
                 password: Zeroizing::new(password.to_owned()),
                 ..EncodedSecret::default()
@@ -393,13 +398,18 @@ pub fn not_allowed(role: &str) -> Error {
     Error::refused(format!("{role:?} is not an allowed role"))
 }
 
-pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
-    named::list(ctx, mount, &CONNECTION_RECORDS, query)
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
+    named::list(ctx, mount, &CONNECTION_RECORDS, request.query)
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<ConnectionResponse>, Error> {
+    let name = request.param("name");
     let found = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&found.value.shown()).into())
+    Ok(Reply::of(&found.value.shown()))
 }
 
 /// Stores a connection's settings. Unless `verify_connection` is false, a login with the settings must
@@ -407,15 +417,16 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
+    payload: Payload<'_, ConnectionRequest>,
 ) -> Result<PlanOutcome, Error> {
+    let name = request.param("name");
     named::check_name(name)?;
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let before = before.map(|before| before.value);
     let ignored = before.as_ref().and_then(Connection::ignored_ca);
-    let mut connection = configured(ctx, name, before, request.body)?;
+    let mut connection = configured(ctx, name, before, payload)?;
     connection.enforce_ca_unless(ignored.as_ref());
 
     // The test login must not share the connection pool of the stored settings. The next revision is not
@@ -424,7 +435,8 @@ pub fn write(
     check_key_file(&connection.details, &system)?;
     username::check(ctx, &connection.username_template()?)?;
 
-    if Usage::parse(request.body)?.verify_connection.get()?.unwrap_or(true) {
+    let (_, _, usage, ..) = payload.split();
+    if usage.parse()?.verify_connection.get()?.unwrap_or(true) {
         match request.changed() {
             None => {
                 return Ok(PlanOutcome::change(Txn::default(), Box::new(ExternalChange::login(system))));
@@ -468,9 +480,10 @@ fn configured(
     ctx: &mut Context<'_>,
     name: &str,
     before: Option<Connection>,
-    body: &Map<String, Value>,
+    payload: Payload<'_, ConnectionRequest>,
 ) -> Result<Connection, Error> {
-    let plugin = Plugin::parse(body)?.plugin_name;
+    let (plugin, _, usage, _, password_settings, _) = payload.split();
+    let plugin = plugin.parse()?.plugin_name;
     let mut connection = match before {
         Some(before) if plugin.is_empty() || plugin == before.plugin => before,
         Some(_) => {
@@ -495,10 +508,10 @@ fn configured(
     let dialect = connection.dialect()?;
 
     // Apply the general settings.
-    if let Some(allowed) = Usage::parse(body)?.allowed_roles {
+    if let Some(allowed) = usage.parse()?.allowed_roles {
         connection.allowed_roles = allowed;
     }
-    let given = PasswordSettings::parse(body)?;
+    let given = password_settings.parse()?;
     if let Some(statements) = given.root_rotation_statements.or(given.root_credentials_rotate_statements) {
         connection.root_rotation_statements = statements;
     }
@@ -510,7 +523,7 @@ fn configured(
     }
 
     // All other fields are details of the database.
-    for (field, value) in given_details(body) {
+    for (field, value) in given_details(payload.json()) {
         let is_schedule = ROOT_SCHEDULE.contains(&field.as_str());
         if is_schedule && !given.disable_automated_rotation && !is_unset(value) {
             return Err(Error::invalid(format!(
@@ -535,9 +548,9 @@ fn configured(
     if Value::Object(connection.details.0.clone()).to_string().len() > DETAILS_BYTES_MAX {
         return Err(Error::invalid(format!("the settings have at most {DETAILS_BYTES_MAX} bytes")));
     }
-    match connection.details.text("password_authentication").as_str() {
-        "" | "password" | "scram-sha-256" => Ok(connection),
-        _ => Err(Error::invalid("password_authentication must be password or scram-sha-256")),
+    match connection.password_authentication().known_or(PasswordAuthentication::Password) {
+        Some(_) => Ok(connection),
+        None => Err(Error::invalid("password_authentication must be password or scram-sha-256")),
     }
 }
 
@@ -600,7 +613,8 @@ fn is_unset(value: &Value) -> bool {
 
 /// Deletes a connection. If it still has users with leases, it is kept as a retired connection, because those
 /// users could not be revoked without it.
-pub fn delete(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = request.param("name");
     let mut txn = mount.guarded_txn(ctx);
     if let Some(found) = load(ctx, mount.uuid(), name)? {
         let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
@@ -657,12 +671,8 @@ pub fn clear_retired(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>
 }
 
 /// Closes the connections to a database by storing its settings unchanged: a new revision gets new connections.
-pub fn reset(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    request: &Request<'_>,
-) -> Result<PlanOutcome, Error> {
+pub fn reset(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let name = request.param("name");
     let found = load(ctx, mount.uuid(), name)?.ok_or_else(|| unknown(name))?;
     let system = found.value.system(found.revision + 1)?;
     match request.changed() {
@@ -679,12 +689,15 @@ pub fn reset(
 }
 
 /// Like [`reset`], for all databases of a plugin, and without testing the login.
-pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan, Error> {
+pub fn reload(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan<Reloaded>, Error> {
+    let plugin = request.param("plugin_name");
     let below = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let mut txn = mount.guarded_txn(ctx);
     let mut names = Vec::new();
     for name in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
-        if let Some(found) = load(ctx, mount.uuid(), &name)?.filter(|found| found.value.plugin == plugin) {
+        if let Some(found) =
+            load(ctx, mount.uuid(), &name)?.filter(|found| found.value.plugin.as_str() == plugin)
+        {
             let key = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&name]);
             txn.require(key.clone(), found.revision);
             stored::put(ctx, &mut txn, &key, &name, &found.value, 0)?;
@@ -692,7 +705,7 @@ pub fn reload(ctx: &mut Context<'_>, mount: &Mount, plugin: &str) -> Result<Plan
         }
     }
 
-    let mut reply = Reply::legacy(&Reloaded { connections: names.clone(), count: names.len() });
+    let mut reply = Reply::of(&Reloaded { connections: names.clone(), count: names.len() });
     reply
         .warnings
         .extend(names.is_empty().then(|| "no connections were found with this plugin_name".to_owned()));

@@ -1,29 +1,27 @@
 //! The fields of `config/NAME`. The database's own details are described here, but not parsed: they are
 //! stored as given, and the dialect interprets them.
 
-use conclave_schema::field::{Field, Groups, boolean, choice, duration, integer, object, secret, text};
-use conclave_schema::{Deferred, Request};
+use conclave_schema::field::{Field, boolean, choice, duration, integer, object, secret, text};
+use conclave_schema::payload::FieldGroup;
+use conclave_schema::{Choice, Deferred, OneOf, Request};
 
+use crate::dialect::PluginName;
 use crate::statement::statements;
 
-pub const FIELDS: Groups = &[
-    Plugin::FIELDS,
-    LOGIN_DETAILS,
-    Usage::FIELDS,
-    USERNAME_TEMPLATE,
-    PasswordSettings::FIELDS,
-    OTHER_DETAILS,
-];
+pub type ConnectionRequest = (Plugin, LoginDetails, Usage, UsernameTemplate, PasswordSettings, OtherDetails);
 
-pub const PLUGINS: &str = "postgresql-database-plugin mysql-database-plugin mysql-aurora-database-plugin \
-    mysql-rds-database-plugin mysql-legacy-database-plugin mongodb-database-plugin redis-database-plugin \
-    valkey-database-plugin";
+/// The values of `password_authentication`: the form in which PostgreSQL is sent a new password.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum PasswordAuthentication {
+    Password,
+    #[api(rename = "scram-sha-256")]
+    ScramSha256,
+}
 
 #[derive(Request)]
 pub struct Plugin {
     /// The kind of database. A new connection needs it, and keeps it.
-    #[api(choice = PLUGINS)]
-    pub plugin_name: String,
+    pub plugin_name: OneOf<PluginName>,
 }
 
 #[derive(Request)]
@@ -50,34 +48,46 @@ pub struct PasswordSettings {
     pub disable_automated_rotation: bool,
 }
 
-const LOGIN_DETAILS: &[Field] = &[
-    text("connection_url", "Where the database is. `{{username}}` and `{{password}}` are filled in."),
-    text("username", "The user that the cluster logs in as."),
-    secret("password", "The password of that user."),
-];
+pub struct LoginDetails;
 
-const USERNAME_TEMPLATE: &[Field] = &[text("username_template", "Template for the names of new users.")];
+impl FieldGroup for LoginDetails {
+    const FIELDS: &'static [Field] = &[
+        text("connection_url", "Where the database is. `{{username}}` and `{{password}}` are filled in."),
+        text("username", "The user that the cluster logs in as."),
+        secret("password", "The password of that user."),
+    ];
+}
 
-const OTHER_DETAILS: &[Field] = &[
-    integer("max_open_connections", "Connections at a time, up to 100. Default: 4."),
-    duration("max_connection_lifetime", "How long one connection is reused. Default: no limit."),
-    boolean("disable_escaping", "Put username and password into the URL without percent-encoding."),
-    text("tls_ca", "Not for Redis: authorities of the server's certificate, in PEM."),
-    text("tls_certificate", "PostgreSQL: the client's certificate, in PEM."),
-    secret("private_key", "PostgreSQL: the key of that certificate, in PEM."),
-    choice(
-        "password_authentication",
-        "password scram-sha-256",
-        "PostgreSQL: whether new passwords are sent as they are, or hashed. Default: `password`.",
-    ),
-    secret("tls_certificate_key", "MySQL, MongoDB: the client's certificate and its key, in PEM."),
-    text("tls_server_name", "MySQL: the name that the server's certificate must have."),
-    boolean("tls_skip_verify", "MySQL: accept any certificate of the server."),
-    text("write_concern", "MongoDB: JSON text with `wmode`, `w`, `wtimeout` or `j`."),
-    text("host", "Redis: the host, in place of `connection_url`."),
-    integer("port", "Redis: the port. Default: 6379."),
-    boolean("tls", "Redis: connect with TLS."),
-    boolean("insecure_tls", "Redis: accept any certificate of the server."),
-    text("ca_cert", "Redis: authorities of the server's certificate, in PEM."),
-    object("connection_details", "The database's own settings in one object, as a read shows them."),
-];
+pub struct UsernameTemplate;
+
+impl FieldGroup for UsernameTemplate {
+    const FIELDS: &'static [Field] = &[text("username_template", "Template for the names of new users.")];
+}
+
+pub struct OtherDetails;
+
+impl FieldGroup for OtherDetails {
+    const FIELDS: &'static [Field] = &[
+        integer("max_open_connections", "Connections at a time, up to 100. Default: 4."),
+        duration("max_connection_lifetime", "How long one connection is reused. Default: no limit."),
+        boolean("disable_escaping", "Put username and password into the URL without percent-encoding."),
+        text("tls_ca", "Not for Redis: authorities of the server's certificate, in PEM."),
+        text("tls_certificate", "PostgreSQL: the client's certificate, in PEM."),
+        secret("private_key", "PostgreSQL: the key of that certificate, in PEM."),
+        choice(
+            "password_authentication",
+            PasswordAuthentication::NAMES,
+            "PostgreSQL: whether new passwords are sent as they are, or hashed. Default: `password`.",
+        ),
+        secret("tls_certificate_key", "MySQL, MongoDB: the client's certificate and its key, in PEM."),
+        text("tls_server_name", "MySQL: the name that the server's certificate must have."),
+        boolean("tls_skip_verify", "MySQL: accept any certificate of the server."),
+        text("write_concern", "MongoDB: JSON text with `wmode`, `w`, `wtimeout` or `j`."),
+        text("host", "Redis: the host, in place of `connection_url`."),
+        integer("port", "Redis: the port. Default: 6379."),
+        boolean("tls", "Redis: connect with TLS."),
+        boolean("insecure_tls", "Redis: accept any certificate of the server."),
+        text("ca_cert", "Redis: authorities of the server's certificate, in PEM."),
+        object("connection_details", "The database's own settings in one object, as a read shows them."),
+    ];
+}

@@ -8,6 +8,7 @@ pub mod redis;
 
 use conclave_kernel::Error;
 use conclave_kernel::external_change::{ExternalSystem, Protocol};
+use conclave_schema::Choice;
 use zeroize::Zeroizing;
 
 pub use self::details::Details;
@@ -19,6 +20,27 @@ pub type Statements = Vec<Zeroizing<String>>;
 /// All supported dialects.
 static DIALECTS: &[&dyn Dialect] =
     &[&postgresql::POSTGRESQL, &mysql::MYSQL, &mysql::MYSQL_LEGACY, &redis::Redis, &mongodb::MongoDb];
+
+/// The values of `plugin_name`.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum PluginName {
+    #[api(rename = "postgresql-database-plugin")]
+    PostgreSql,
+    #[api(rename = "mysql-database-plugin")]
+    MySql,
+    #[api(rename = "mysql-aurora-database-plugin")]
+    MySqlAurora,
+    #[api(rename = "mysql-rds-database-plugin")]
+    MySqlRds,
+    #[api(rename = "mysql-legacy-database-plugin")]
+    MySqlLegacy,
+    #[api(rename = "mongodb-database-plugin")]
+    MongoDb,
+    #[api(rename = "redis-database-plugin")]
+    Redis,
+    #[api(rename = "valkey-database-plugin")]
+    Valkey,
+}
 
 /// The values that statements may contain about a user. Unknown values are empty.
 #[derive(Clone, Copy, Default)]
@@ -36,7 +58,7 @@ pub struct User<'a> {
 /// dialect's defaults are used.
 pub trait Dialect: Sync {
     /// Returns the values of `plugin_name` that select this dialect.
-    fn plugins(&self) -> &'static [&'static str];
+    fn plugins(&self) -> &'static [PluginName];
 
     fn protocol(&self) -> Protocol;
 
@@ -102,9 +124,11 @@ pub trait Dialect: Sync {
 
 /// Returns the dialect for a `plugin_name`.
 pub fn of(plugin: &str) -> Result<&'static dyn Dialect, Error> {
-    let found = DIALECTS.iter().copied().find(|dialect| dialect.plugins().contains(&plugin));
+    let found = PluginName::from_name(plugin)
+        .and_then(|name| DIALECTS.iter().copied().find(|dialect| dialect.plugins().contains(&name)));
     found.ok_or_else(|| {
-        let known: Vec<&str> = DIALECTS.iter().flat_map(|dialect| dialect.plugins()).copied().collect();
+        let known: Vec<&str> =
+            DIALECTS.iter().flat_map(|dialect| dialect.plugins()).map(|name| name.name()).collect();
         Error::invalid(format!("there is no plugin_name {plugin:?}: use one of {}", known.join(", ")))
     })
 }
@@ -116,7 +140,7 @@ pub fn no_creation() -> Error {
 
 /// The dialect of an SQL database, whose statements have placeholders such as `{{name}}`.
 pub struct Sql {
-    pub plugins: &'static [&'static str],
+    pub plugins: &'static [PluginName],
     pub protocol: Protocol,
     pub details: &'static [&'static str],
     pub username_template: &'static str,
@@ -147,7 +171,7 @@ impl Sql {
 }
 
 impl Dialect for Sql {
-    fn plugins(&self) -> &'static [&'static str] {
+    fn plugins(&self) -> &'static [PluginName] {
         self.plugins
     }
 

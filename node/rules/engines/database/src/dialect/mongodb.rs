@@ -6,7 +6,7 @@ use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use super::{Details, Dialect, Statements, User, no_creation};
+use super::{Details, Dialect, PluginName, Statements, User, no_creation};
 use crate::statement;
 
 pub struct MongoDb;
@@ -61,8 +61,8 @@ fn read(given: &[String]) -> Result<(String, Value), Error> {
 }
 
 impl Dialect for MongoDb {
-    fn plugins(&self) -> &'static [&'static str] {
-        &["mongodb-database-plugin"]
+    fn plugins(&self) -> &'static [PluginName] {
+        &[PluginName::MongoDb]
     }
 
     fn protocol(&self) -> Protocol {

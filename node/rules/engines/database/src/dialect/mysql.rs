@@ -3,10 +3,10 @@
 
 use conclave_kernel::external_change::Protocol;
 
-use super::Sql;
+use super::{PluginName, Sql};
 
 pub static MYSQL: Sql = Sql {
-    plugins: &["mysql-database-plugin", "mysql-aurora-database-plugin", "mysql-rds-database-plugin"],
+    plugins: &[PluginName::MySql, PluginName::MySqlAurora, PluginName::MySqlRds],
     protocol: Protocol::MySql,
     details: DETAILS,
     username_template: r#"{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 10) (.RoleName | truncate 10) (random 20) (unix_time) | truncate 32 }}"#,
@@ -16,7 +16,7 @@ pub static MYSQL: Sql = Sql {
 
 /// The dialect for MySQL before 5.7, where names have at most 16 characters.
 pub static MYSQL_LEGACY: Sql = Sql {
-    plugins: &["mysql-legacy-database-plugin"],
+    plugins: &[PluginName::MySqlLegacy],
     protocol: Protocol::MySql,
     details: DETAILS,
     username_template: r#"{{ printf "v-%s-%s-%s" (.RoleName | truncate 4) (random 20) | truncate 16 }}"#,

@@ -3,10 +3,10 @@
 use conclave_kernel::external_change::Protocol;
 use conclave_kernel::external_change::connection_url::{ConnectionUrl, POSTGRESQL_PARAMETERS, Parameter};
 
-use super::Sql;
+use super::{PluginName, Sql};
 
 pub static POSTGRESQL: Sql = Sql {
-    plugins: &["postgresql-database-plugin"],
+    plugins: &[PluginName::PostgreSql],
     protocol: Protocol::PostgreSql,
     details: &["password_authentication", "tls_ca", "tls_certificate", "private_key"],
     username_template: USERNAME_TEMPLATE,

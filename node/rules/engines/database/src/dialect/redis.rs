@@ -8,7 +8,7 @@ use serde_json::json;
 use url::Url;
 use zeroize::Zeroizing;
 
-use super::{Details, Dialect, Statements, User};
+use super::{Details, Dialect, PluginName, Statements, User};
 
 pub struct Redis;
 
@@ -24,8 +24,8 @@ fn whole_url(details: &Details) -> Option<Zeroizing<String>> {
 }
 
 impl Dialect for Redis {
-    fn plugins(&self) -> &'static [&'static str] {
-        &["redis-database-plugin", "valkey-database-plugin"]
+    fn plugins(&self) -> &'static [PluginName] {
+        &[PluginName::Redis, PluginName::Valkey]
     }
 
     fn protocol(&self) -> Protocol {

@@ -5,11 +5,18 @@ use std::collections::BTreeMap;
 use conclave_api::database::LastRotation;
 use conclave_api::rotation::{RotationSchedule, ScheduleRequest};
 use conclave_credentials::dynamic_user::Secrets;
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use zeroize::Zeroizing;
 
 use crate::credential::CredentialSettings;
 use crate::statement::statements;
+
+/// The values of `credential_type` that a static role can have.
+#[derive(Clone, Copy, Choice)]
+pub enum StaticCredentialKind {
+    Password,
+    RsaPrivateKey,
+}
 
 #[derive(Request)]
 #[api(ignored = "name self_managed_password rotation_policy disable_automated_rotation")]
@@ -28,8 +35,7 @@ pub struct StaticRoleRequest {
     #[api(with = statements)]
     pub rotation_statements: Option<Vec<String>>,
     /// What is rotated. Default: `password`.
-    #[api(choice = "password rsa_private_key")]
-    pub credential_type: String,
+    pub credential_type: OneOf<StaticCredentialKind>,
     /// For passwords `password_policy`; for keys `key_bits`.
     pub credential_config: Option<BTreeMap<String, String>>,
     /// Log in as the user to see that the password works. Default: true.

@@ -17,9 +17,11 @@ use conclave_credentials::{followers, named};
 use conclave_kernel::backend::StaticCredentials;
 use conclave_kernel::failing::{self, Work};
 use conclave_kernel::time::agreed_time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Query, Reply, Request, Stored, due, stored};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, due, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::input::bounded;
+use conclave_schema::list::Keys;
+use conclave_schema::{OneOf, Payload};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -160,11 +162,16 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
     stored::load(ctx.view, ctx.barrier, &key(ctx, mount_uuid, name), 0)
 }
 
-pub fn list(ctx: &Context<'_>, mount: &Mount, query: &Query) -> Result<Plan, Error> {
-    named::list(ctx, mount, &STATIC_ROLE_RECORDS, query)
+pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
+    named::list(ctx, mount, &STATIC_ROLE_RECORDS, request.query)
 }
 
-pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<StaticRoleResponse>, Error> {
+    let name = request.param("name");
     let role = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?.value;
     let data = StaticRoleResponse {
         settings: role.settings(),
@@ -176,11 +183,16 @@ pub fn read(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error>
         failures: role.rotation.failure.as_ref().map(|failure| failure.times),
         failure: role.rotation.failure.map(|failure| failure.message),
     };
-    Ok(Reply::legacy(&data).into())
+    Ok(Reply::of(&data))
 }
 
 /// Responds with the current username and password.
-pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn read_credentials(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<StaticAccount>, Error> {
+    let name = request.param("name");
     let unknown = || Error::invalid(format!("unknown role: {name}"));
     let found = load(ctx, mount.uuid(), name)?.ok_or_else(unknown)?;
     verification::check_after_promotion(ctx, mount, name, &found)?;
@@ -196,7 +208,7 @@ pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<
         schedule: role.schedule.to_response(),
         last_rotation: role.last_rotation(ctx),
     };
-    Ok(Reply::legacy(&data).into())
+    Ok(Reply::of(&data))
 }
 
 /// Creates a static role, or changes its settings. A new role's password is rotated at once, unless the
@@ -204,9 +216,10 @@ pub fn read_credentials(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
+    payload: Payload<'_, StaticRoleRequest>,
 ) -> Result<PlanOutcome, Error> {
+    let name = request.param("name");
     if let Some(changed) = request.changed() {
         return rotation::finish(ctx, mount, name, changed);
     }
@@ -216,8 +229,8 @@ pub fn write(
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map(|before| before.value).unwrap_or_default();
-    let given = StaticRoleRequest::parse(request.body)?;
-    configure(&mut role, &given, request.body)?;
+    let given = payload.parse()?;
+    configure(&mut role, &given, payload.json())?;
     role.plan_rotation(ctx)?;
     let connection = checked_connection(ctx, mount, name, &role)?;
 
@@ -338,9 +351,11 @@ fn configure(
     }
     role.verification.configure(given)?;
 
-    let before = role.credential.name();
-    role.credential.configure(&given.credential_type, given.credential_config.clone())?;
-    if !is_new && role.credential.name() != before {
+    let before = role.credential.kind();
+    // The type is read as for a dynamic role, so that `client_certificate` gets its own error below.
+    let kind = OneOf::from_text(given.credential_type.as_str());
+    role.credential.configure(&kind, given.credential_config.clone())?;
+    if !is_new && role.credential.kind() != before {
         return Err(Error::invalid("credential_type cannot be changed: make another static role"));
     }
     match role.credential {
@@ -355,7 +370,12 @@ fn configure(
 }
 
 /// Deletes a static role. The user stays in the database, and keeps the last password.
-pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    Ok(Plan { txn: plan_deletion(ctx, mount, request.param("name"))?, reply: Reply::no_content() })
+}
+
+/// Returns a transaction that deletes a role, and its entries in the indexes of due and failing work.
+fn plan_deletion(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Txn, Error> {
     let mut txn = Txn::default();
     if let Some(mut found) = load(ctx, mount.uuid(), name)? {
         let key = key(ctx, mount.uuid(), name);
@@ -365,7 +385,7 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Erro
         found.value.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
         txn.delete(due::key(ctx.barrier, found.value.due_ms, &rotation::item(mount.uuid(), name)));
     }
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(txn)
 }
 
 /// Stores a role, and makes it fall due at `due_ms`. Also lists the role's failures, and adds the event for

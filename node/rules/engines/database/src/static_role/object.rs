@@ -15,8 +15,8 @@ pub const OBJECT: ObjectType = ObjectType { patterns: &["static-roles/{name}"], 
 
 impl StaticRole {
     fn has_same_users(&self, other: &Self) -> bool {
-        (&self.db_name, &self.username, &self.alternate_username, self.credential.name())
-            == (&other.db_name, &other.username, &other.alternate_username, other.credential.name())
+        (&self.db_name, &self.username, &self.alternate_username, self.credential.kind())
+            == (&other.db_name, &other.username, &other.alternate_username, other.credential.kind())
     }
 
     /// Returns this role's settings, combined with the passwords and the rotation state of `other`.

@@ -12,6 +12,7 @@
 //! A database that is busy may set the password, and then have no connection left to verify it. The old password
 //! is then most likely dead, so the new one is served. The old one is kept until a check has a verdict.
 
+use conclave_api::rotation::ConsumerReport;
 use conclave_credentials::consumers::{Consumers, Report};
 use conclave_credentials::{followers, memo, password, records};
 use conclave_kernel::backend::NextRotation;
@@ -22,6 +23,7 @@ use conclave_kernel::{
     Barrier, Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, hold, stored,
 };
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -205,13 +207,9 @@ fn begin(
 }
 
 /// Handles `rotate-role/NAME`: rotates the password now, and responds with the result.
-pub fn rotate(
-    ctx: &mut Context<'_>,
-    mount: &Mount,
-    name: &str,
-    changed: Option<&ChangeResult>,
-) -> Result<PlanOutcome, Error> {
-    if let Some(changed) = changed {
+pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<PlanOutcome, Error> {
+    let name = request.param("name");
+    if let Some(changed) = request.changed() {
         return finish(ctx, mount, name, changed);
     }
 
@@ -291,7 +289,7 @@ pub fn finish(
         (Step::Commit(_), Err(message)) if is_new => {
             // Delete the new role, as if it had never been requested.
             let message = format!("the password of the static role could not be set: {message}");
-            PlanOutcome::Denied(static_role::delete(ctx, mount, name)?.txn, Error::Upstream(message))
+            PlanOutcome::Denied(static_role::plan_deletion(ctx, mount, name)?, Error::Upstream(message))
         }
         (Step::Commit(txn), Err(message)) => {
             let message = format!(
@@ -605,10 +603,11 @@ fn retire(
 pub fn report(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    name: &str,
     request: &Request<'_>,
+    payload: Payload<'_, ConsumerReport>,
 ) -> Result<Plan, Error> {
-    let report = Report::parse(request.body)?;
+    let name = request.param("name");
+    let report = Report::parse(payload.json())?;
     let found = static_role::load(ctx, mount.uuid(), name)?;
     let mut found = found.filter(|found| found.value.confirmed_by_consumers).ok_or(Error::NotFound)?;
     let role = &mut found.value;
@@ -632,7 +631,8 @@ pub fn report(
 
 /// Handles `confirm-rotation/NAME`: the caller confirms that all consumers have the new password, so the
 /// previous password is revoked now.
-pub fn confirm(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub fn confirm(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+    let name = request.param("name");
     let found = static_role::load(ctx, mount.uuid(), name)?;
     let mut found = found.ok_or_else(|| Error::invalid("no static role found for role name"))?;
     let Some(previous) = &mut found.value.rotation.previous else { return Ok(Reply::no_content().into()) };

@@ -12,6 +12,7 @@ use conclave_kernel::object::{Object, ObjectType};
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::list::Keys;
 use conclave_schema::{Choice, Encode, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 
@@ -135,7 +136,11 @@ pub(crate) fn is_about(path: &str) -> bool {
     path.strip_prefix(AREA).is_some_and(|rest| rest.starts_with('/'))
 }
 
-pub(crate) fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub(crate) fn list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<Keys>, Error> {
     named::list(ctx, mount, &RECORDS, request.query)
 }
 
