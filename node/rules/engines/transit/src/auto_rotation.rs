@@ -56,6 +56,7 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
                 // The key has too many versions. Postpone it, so that it does not block the others until it
                 // is trimmed.
                 Err(Error::TooLarge(_)) => {
+                    txn.require(key::record_key(ctx.barrier, mount, &due.name), found.revision);
                     schedule::note(
                         ctx,
                         &mut txn,

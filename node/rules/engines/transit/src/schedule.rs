@@ -39,13 +39,8 @@ pub fn note(
     };
     stored::put(ctx, txn, &at, name, &Due { name: name.to_owned(), at_ms }, 0)?;
 
-    let at = NEXT_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
-    let next = stored::load::<Next>(ctx.view, ctx.barrier, &at, 0)?;
-    // Require the record even if it is not rewritten: a concurrent search for the next due key cannot see
-    // this key yet, and may move the time past it.
-    txn.require(at.clone(), next.as_ref().map_or(0, |next| next.revision));
-    if next.is_none_or(|next| at_ms < next.value.at_ms) {
-        stored::put(ctx, txn, &at, NEXT, &Next { at_ms }, 0)?;
-    }
-    Ok(())
+    // Make the leader search for the earliest time again. This write also fails a concurrent search, which
+    // cannot see this key yet and would move the time past it. Requiring the record's revision would not.
+    let next_key = NEXT_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    stored::put(ctx, txn, &next_key, NEXT, &Next { at_ms: 0 }, 0)
 }

@@ -343,6 +343,28 @@ fn a_key_is_rotated_when_it_is_due_and_no_earlier() {
     assert_eq!(ask(&mut harness, "keys/x", &json!({ "auto_rotate_period": "1m" })).status, 400);
 }
 
+#[test]
+fn a_key_that_is_created_during_a_search_for_the_next_rotation_is_rotated_on_time() {
+    const OVER_A_DAY_MS: u64 = 25 * 3_600_000;
+    let mut harness = harness();
+    ask(&mut harness, "keys/old", &json!({ "auto_rotate_period": "24h" }));
+    harness.housekeep();
+    ask(&mut harness, "keys/old/config", &json!({ "auto_rotate_period": 0 }));
+    harness.now_ms += OVER_A_DAY_MS;
+
+    // The search finds no key to rotate. Before it commits, a key is created.
+    let table = harness.table();
+    let (mount, _) = table.resolve("t/keys").unwrap();
+    let search = crate::auto_rotation::next_batch(&mut harness.context(), mount).unwrap().unwrap();
+    assert_eq!(ask(&mut harness, "keys/new", &json!({ "auto_rotate_period": "24h" })).status, 200);
+    assert!(harness.view.apply(&search).is_err());
+
+    harness.housekeep();
+    harness.now_ms += OVER_A_DAY_MS;
+    harness.housekeep();
+    assert_eq!(harness.send("GET t/keys/new").data["latest_version"], 2);
+}
+
 /// CVE-2026-55776: of OpenBao's keys some combination of options ended the server.
 #[test]
 fn any_options_of_a_key_make_one_that_works_or_are_refused() {
