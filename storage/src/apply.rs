@@ -45,13 +45,17 @@ pub fn apply<K: Keyspace>(keyspace: &mut K, index: u64, batch: &Batch) -> Result
     let mut next = Position { index, write: 0 };
     for txn in batch.txns() {
         outcomes.push(apply_txn(keyspace, counts, next, time_ms, txn)?);
-        next.write = next.write.saturating_add(u32::try_from(txn.writes.len()).unwrap_or(u32::MAX));
+
+        // Writes are numbered through the whole entry, including those of transactions that conflict.
+        let writes = u32::try_from(txn.writes.len()).unwrap_or(u32::MAX);
+        next.write = next.write.saturating_add(writes);
     }
 
     counts.write(keyspace, index)?;
     Ok(Response { outcomes, revision: index })
 }
 
+/// Deletes the oldest records that have expired at `time_ms`, up to [`EXPIRED_RECORDS_PER_BATCH_MAX`].
 fn drop_expired<K: Keyspace>(keyspace: &mut K, counts: &mut Counts, time_ms: u64) -> Result<(), K::Error> {
     for (_, key) in keyspace.due(time_ms, EXPIRED_RECORDS_PER_BATCH_MAX)? {
         if remove(keyspace, key.clone())?.is_some() {
@@ -75,7 +79,7 @@ fn apply_txn<K: Keyspace>(
         if counted::is_count(&precondition.key) {
             counts.write(keyspace, first.index)?;
         }
-        if !planted::is(Bug::PreconditionsIgnored) && !holds(keyspace, time_ms, precondition)? {
+        if !planted::is(Bug::PreconditionsIgnored) && !precondition_holds(keyspace, time_ms, precondition)? {
             return Ok(Outcome::Conflict { precondition: position });
         }
     }
@@ -95,11 +99,16 @@ fn apply_txn<K: Keyspace>(
 
 /// Whether the record has the revision that the precondition requires. An absent or expired record has
 /// revision 0.
-fn holds<K: Keyspace>(keyspace: &mut K, time_ms: u64, precondition: &Precondition) -> Result<bool, K::Error> {
+fn precondition_holds<K: Keyspace>(
+    keyspace: &mut K,
+    time_ms: u64,
+    precondition: &Precondition,
+) -> Result<bool, K::Error> {
     let record = keyspace.record(&precondition.key)?.filter(|record| record.is_live_at(time_ms));
     Ok(record.map_or(0, |record| record.revision()) == precondition.revision)
 }
 
+/// Replaces or deletes one record, and keeps the hash, the counts and the expiry index in step with it.
 fn apply_write<K: Keyspace>(
     keyspace: &mut K,
     counts: &mut Counts,
@@ -114,13 +123,14 @@ fn apply_write<K: Keyspace>(
     }
 
     let before = remove(keyspace, key.clone())?;
-    if before.is_some() != value.is_some() {
+    let is_created_or_deleted = before.is_some() != value.is_some();
+    if is_created_or_deleted {
         counts.update(keyspace, key, value.is_some())?;
     }
-    keyspace.changed(at, key, before, value.as_deref());
+    keyspace.note_change(at, key, before, value.as_deref());
 
     let Some(sealed) = value else { return Ok(()) };
-    let revision = if planted::is(Bug::RevisionsRounded) { faulty::rounded(index) } else { index };
+    let revision = if planted::is(Bug::RevisionsRounded) { faulty::round_index(index) } else { index };
     let record = EncodedRecord::new(revision, *expires_at_ms, sealed);
     keyspace.summary().hash.add(key, record.as_stored());
     if *expires_at_ms != 0 {

@@ -61,7 +61,10 @@ impl CacheBudget {
 
     /// The memory for compiled policies, entities and groups.
     pub fn rights_bytes(self) -> usize {
-        (self.bytes / 16 * 6 - 4 * self.memtable_bytes()).min(self.bytes / 4)
+        // Blocks, records and changes take 10/16 of the budget. The rest is shared with the memtables.
+        let shared_bytes = self.bytes / 16 * 6;
+        let all_memtables_bytes = 4 * self.memtable_bytes();
+        (shared_bytes - all_memtables_bytes).min(self.bytes / 4)
     }
 
     /// The size of one memtable. Log and state together write to three memtables of this size, and two of

@@ -97,7 +97,8 @@ impl ChangeFeed {
 
     /// Collects changed keys until the result is dropped. Entries that are being applied at this moment may be left out.
     pub fn collect_keys(&self, is_wanted: fn(&[u8]) -> bool) -> Arc<ChangedKeys> {
-        let (collector, mut collectors) = (Arc::new(ChangedKeys::new(is_wanted)), self.collectors.lock());
+        let collector = Arc::new(ChangedKeys::new(is_wanted));
+        let mut collectors = self.collectors.lock();
         collectors.retain(|known| known.strong_count() > 0);
         collectors.push(Arc::downgrade(&collector));
         collector
@@ -155,7 +156,10 @@ impl ChangeFeed {
 
     /// Forgets all changes, because the state was replaced by a snapshot as of `index`.
     pub(crate) fn skip_to(&self, index: u64) {
-        self.collectors().iter().for_each(|collector| collector.miss());
+        for collector in self.collectors() {
+            collector.mark_missed();
+        }
+
         let start = Position::end_of(index);
         *self.recent.lock() = Recent { complete_after: start, end: start, ..Recent::default() };
         self.added.send_modify(|count| *count += 1);
@@ -172,9 +176,12 @@ impl ChangeFeed {
         let changes: Vec<_> = recent.changes.range(first..).take(max).cloned().collect();
 
         // A watcher may come from a node that is further ahead, and its position must not move back.
-        let is_all = first + changes.len() == recent.changes.len();
-        let end =
-            if is_all { recent.end.max(position) } else { changes.last().map_or(position, |last| last.at) };
+        let has_reached_end = first + changes.len() == recent.changes.len();
+        let end = if has_reached_end {
+            recent.end.max(position)
+        } else {
+            changes.last().map_or(position, |last| last.at)
+        };
         Ok((changes, end))
     }
 
@@ -198,6 +205,7 @@ impl ChangeFeed {
 pub(crate) struct PendingChanges<'f> {
     feed: &'f ChangeFeed,
     changes: Vec<Change>,
+    /// Each collector of keys, with the changed keys that it wants.
     keys: Vec<(Arc<ChangedKeys>, Vec<Vec<u8>>)>,
 }
 
@@ -209,8 +217,10 @@ impl<'f> PendingChanges<'f> {
 
     /// Remembers a changed key for each collector that wants it.
     pub fn note_key(&mut self, key: &[u8]) {
-        for (_, keys) in self.keys.iter_mut().filter(|(collector, _)| (collector.is_wanted)(key)) {
-            keys.push(key.to_vec());
+        for (collector, keys) in &mut self.keys {
+            if (collector.is_wanted)(key) {
+                keys.push(key.to_vec());
+            }
         }
     }
 
@@ -229,7 +239,8 @@ impl<'f> PendingChanges<'f> {
         if planted::is(Bug::ChangeUntold) && at.index.is_multiple_of(16) {
             return;
         }
-        // Copied, because a slice would keep the whole log entry in memory.
+
+        // The key and the values are copied, because a slice would keep the whole log entry in memory.
         self.changes.push(Change {
             at,
             time_ms,
@@ -239,8 +250,11 @@ impl<'f> PendingChanges<'f> {
         });
     }
 
+    /// Hands the buffered keys and changes to their readers. `index` is the last entry that was applied.
     pub fn publish(self, index: u64) {
-        self.keys.into_iter().for_each(|(collector, keys)| collector.add(keys));
+        for (collector, keys) in self.keys {
+            collector.add(keys);
+        }
         self.feed.add(self.changes, index);
     }
 }

@@ -28,13 +28,15 @@ impl ChangedKeys {
 
     pub(crate) fn add(&self, changed: Vec<Vec<u8>>) {
         let mut keys = self.keys.lock();
-        if let Some(keys) = &mut *keys {
-            keys.extend(changed);
+        let Some(collected) = &mut *keys else { return };
+        collected.extend(changed);
+        if collected.len() > KEYS_MAX {
+            *keys = None;
         }
-        keys.take_if(|keys| keys.len() > KEYS_MAX);
     }
 
-    pub(crate) fn miss(&self) {
+    /// Makes the next [`ChangedKeys::take`] report that keys were missed.
+    pub(crate) fn mark_missed(&self) {
         *self.keys.lock() = None;
     }
 }

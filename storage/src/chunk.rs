@@ -42,11 +42,16 @@ pub struct Chunk<'a> {
     /// Entries that this chunk adds to the expiry index (`true`) or removes from it (`false`).
     expiries: BTreeMap<(u64, Bytes), bool>,
     progress: Progress,
+    /// The newest membership among the applied entries.
     membership: Option<StoredMembership>,
+    /// The state hashes to store, each with its log index.
     hashes: Vec<(u64, [u8; HASH_BYTES])>,
     floor: ExpiryFloor,
+    /// Whether this chunk's first entry is the first of a stream from Raft; see [`Chunk::check_order`].
     begins_stream: bool,
+    /// The number of applied entries.
     entries: usize,
+    /// The size of the keys and records that were read or written.
     bytes: usize,
     changes: Option<PendingChanges<'a>>,
 }
@@ -129,11 +134,11 @@ impl<'a> Chunk<'a> {
         let unknown: HashSet<&Bytes, DefaultHashBuilder> =
             written.filter(|key| !self.records.contains_key(*key)).collect();
         self.records.reserve(unknown.len());
-        self.state.for_each_record(unknown, |key, record| self.loaded(key.clone(), record))
+        self.state.for_each_record(unknown, |key, record| self.remember_stored(key.clone(), record))
     }
 
     /// Remembers a record as it was before this chunk.
-    fn loaded(&mut self, key: Bytes, record: Option<EncodedRecord>) {
+    fn remember_stored(&mut self, key: Bytes, record: Option<EncodedRecord>) {
         let bytes_before = stored_bytes(record.as_ref());
         self.bytes += key.len() + bytes_before;
         self.records.insert(key, Slot { bytes_before, record, changed: false });
@@ -144,7 +149,8 @@ impl<'a> Chunk<'a> {
     /// index only has to increase.
     fn check_order(&self, index: u64) -> Result<(), StorageError> {
         let Some(last) = self.progress.last_applied.as_ref().map(LogId::index) else { return Ok(()) };
-        let in_order = if self.begins_stream && self.entries == 0 { index > last } else { index == last + 1 };
+        let is_first_of_stream = self.begins_stream && self.entries == 0;
+        let in_order = if is_first_of_stream { index > last } else { index == last + 1 };
         if in_order {
             return Ok(());
         }
@@ -180,22 +186,24 @@ impl<'a> Chunk<'a> {
         state.deleted_bytes.fetch_add(self.records.values().map(shrunk_by).sum(), Ordering::Relaxed);
 
         let changed = self.records.into_iter().filter(|(_, slot)| slot.changed);
-        let change = |(key, slot): (Bytes, Slot)| RecordUpdate {
+        let to_update = |(key, slot): (Bytes, Slot)| RecordUpdate {
             key,
             latest: slot.record,
             existed: slot.bytes_before > 0,
         };
-        let mut changed: Vec<RecordUpdate> = changed.map(change).collect();
-        // Sorted, because neighbouring keys share most of their search path in RocksDB's skip list.
+        let mut changed: Vec<RecordUpdate> = changed.map(to_update).collect();
+        // The keys are sorted, because neighbouring keys share most of their search path in RocksDB's skip list.
         changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
 
-        let (records, expiry) = (state.records(), state.expiry());
+        let records = state.records();
         for RecordUpdate { key, latest, .. } in &changed {
             match latest {
                 Some(record) => batch.put(records, key, record.as_stored()),
                 None => batch.delete(records, key),
             }
         }
+
+        let expiry = state.expiry();
         for ((time_ms, key), present) in self.expiries {
             let index_key = index_key(time_ms, &key);
             if present {
@@ -228,7 +236,8 @@ impl<'a> Chunk<'a> {
     fn set(&mut self, key: Bytes, record: Option<EncodedRecord>) {
         self.bytes += key.len() + stored_bytes(record.as_ref());
         let slot = self.records.entry(key).or_default();
-        (slot.record, slot.changed) = (record, true);
+        slot.record = record;
+        slot.changed = true;
     }
 }
 
@@ -244,8 +253,8 @@ impl Keyspace for Chunk<'_> {
             return Ok(slot.record.clone());
         }
         let record = self.state.record(key)?;
-        // Remembered, because the next transactions usually require the same records.
-        self.loaded(Bytes::copy_from_slice(key), record.clone());
+        // The record is remembered, because the next transactions usually require the same records.
+        self.remember_stored(Bytes::copy_from_slice(key), record.clone());
         Ok(record)
     }
 
@@ -260,7 +269,7 @@ impl Keyspace for Chunk<'_> {
         self.set(key, None);
     }
 
-    fn changed(&mut self, at: Position, key: &[u8], before: Option<EncodedRecord>, after: Option<&[u8]>) {
+    fn note_change(&mut self, at: Position, key: &[u8], before: Option<EncodedRecord>, after: Option<&[u8]>) {
         let time_ms = self.progress.summary.time_ms;
         let Some(changes) = &mut self.changes else { return };
         changes.note_key(key);
@@ -283,7 +292,7 @@ impl Keyspace for Chunk<'_> {
             return Ok(Vec::new());
         }
 
-        let mut merged = MergedExpiries::from(self)?;
+        let mut merged = MergedExpiries::new(self)?;
         let mut due = Vec::new();
         let mut next = merged.next()?;
         while let Some(entry) = next.take_if(|(time, _)| *time <= time_ms && due.len() < limit) {
@@ -309,12 +318,13 @@ struct MergedExpiries<'a> {
 }
 
 impl<'a> MergedExpiries<'a> {
-    fn from(chunk: &'a Chunk<'_>) -> Result<Self, StorageError> {
+    fn new(chunk: &'a Chunk<'_>) -> Result<Self, StorageError> {
         let mut stored = chunk.state.db().iterate(chunk.state.expiry(), ReadOptions::default());
         stored.seek(index_key(chunk.floor.0, &[]));
         Ok(Self { stored, pending: chunk.expiries.range((chunk.floor.0, Bytes::new())..).peekable() })
     }
 
+    /// Returns the next entry in the order of expiry times.
     fn next(&mut self) -> Result<Option<(u64, Bytes)>, StorageError> {
         loop {
             let stored = self.stored.key().map(parse_index_key).transpose()?;

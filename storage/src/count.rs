@@ -31,7 +31,7 @@ impl Counts {
             let number = match self.0.entry(count_key) {
                 Entry::Occupied(changed) => changed.into_mut(),
                 Entry::Vacant(unchanged) => {
-                    let number = stored(keyspace, unchanged.key())?;
+                    let number = read_stored(keyspace, unchanged.key())?;
                     unchanged.insert(number)
                 }
             };
@@ -42,8 +42,11 @@ impl Counts {
 
     /// Whether the count is below the limit. An expired record counts until it is deleted.
     pub fn holds<K: Keyspace>(&self, keyspace: &mut K, limit: &Limit) -> Result<bool, K::Error> {
-        let changed = self.0.get(&limit.count_key[..]).copied();
-        Ok(changed.map_or_else(|| stored(keyspace, &limit.count_key), Ok)? < limit.fewer_than)
+        let number = match self.0.get(&limit.count_key[..]) {
+            Some(changed) => *changed,
+            None => read_stored(keyspace, &limit.count_key)?,
+        };
+        Ok(number < limit.fewer_than)
     }
 
     /// Writes the counts that the entry at `index` has changed.
@@ -66,6 +69,6 @@ impl Counts {
 }
 
 /// Reads the stored value of the count at `key`. A count without a record is 0.
-fn stored<K: Keyspace>(keyspace: &mut K, key: &[u8]) -> Result<u64, K::Error> {
+fn read_stored<K: Keyspace>(keyspace: &mut K, key: &[u8]) -> Result<u64, K::Error> {
     Ok(counted::number(keyspace.record(key)?.as_ref().map(EncodedRecord::sealed)))
 }

@@ -118,7 +118,8 @@ impl Changes {
         match self {
             Self::Rocks(batch) => batch.put_cf(family.rocks(), key, value),
             Self::Custom(changes) => {
-                let (key, value) = (key.as_ref().to_vec(), value.as_ref().to_vec());
+                let key = key.as_ref().to_vec();
+                let value = value.as_ref().to_vec();
                 changes.push(Change::Put { family: family.custom(), key, value });
             }
         }
@@ -138,7 +139,8 @@ impl Changes {
         match self {
             Self::Rocks(batch) => batch.delete_range_cf(family.rocks(), from.as_ref(), to.as_ref()),
             Self::Custom(changes) => {
-                let (from, to) = (from.as_ref().to_vec(), to.as_ref().to_vec());
+                let from = from.as_ref().to_vec();
+                let to = to.as_ref().to_vec();
                 changes.push(Change::DeleteRange { family: family.custom(), from, to });
             }
         }
@@ -173,8 +175,10 @@ fn point_read() -> ReadOptions {
 static POINT_READ: LazyLock<ReadOptions> = LazyLock::new(point_read);
 
 impl Db {
+    /// Returns the column family of this name.
+    ///
     /// # Panics
-    /// The instance has no such family. It was opened with all families.
+    /// The instance has no such family. That is a bug, because an instance is opened with all of its families.
     pub fn family(&self, name: &'static str) -> Family<'_> {
         match self {
             Self::Rocks(db) => {
@@ -185,6 +189,7 @@ impl Db {
         }
     }
 
+    /// Begins an empty batch of changes for this instance.
     pub fn changes(&self) -> Changes {
         match self {
             Self::Rocks(_) => Changes::Rocks(WriteBatch::default()),
@@ -201,6 +206,7 @@ impl Db {
         }
     }
 
+    /// Reads a value without copying it out of RocksDB's cache.
     pub fn get(&self, family: Family<'_>, key: &[u8]) -> Result<Option<Value<'_>>, StorageError> {
         match self {
             Self::Rocks(db) => Ok(db.get_pinned_cf(family.rocks(), key)?.map(Value::Rocks)),
@@ -208,6 +214,7 @@ impl Db {
         }
     }
 
+    /// Reads a copy of a value, without filling the block cache.
     pub fn read_owned(&self, family: Family<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         match self {
             Self::Rocks(db) => Ok(db.get_cf_opt(family.rocks(), key, &POINT_READ)?),
@@ -279,6 +286,7 @@ impl Db {
         }
     }
 
+    /// Writes a consistent copy of the instance into `folder`, which must not exist yet.
     pub fn checkpoint(&self, folder: &Path) -> Result<(), StorageError> {
         match self {
             Self::Rocks(db) => {
@@ -328,7 +336,7 @@ impl DbSnapshot<'_> {
     }
 }
 
-/// Iterates over a family in key order. It must be positioned first.
+/// Iterates over a family in key order. A new iterator has no position until one of its `seek` methods is called.
 pub enum Rows<'a> {
     Rocks(DBRawIterator<'a>),
     Custom { rows: Arc<BTreeMap<Vec<u8>, Vec<u8>>>, at: Option<Vec<u8>> },

@@ -11,6 +11,7 @@ pub struct DiskLatency(Mutex<Samples>);
 
 #[derive(Debug, Default)]
 struct Samples {
+    /// The durations of the last syncs, newest first.
     syncs: [Duration; 3],
     syncing_since: Option<Instant>,
     applying_since: Option<Instant>,

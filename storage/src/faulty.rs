@@ -10,7 +10,7 @@ const EMPTIED_EVERY: u64 = 8;
 const ROUNDED_TO: u64 = 4;
 
 /// Drops the transactions of some entries, for [`conclave_faults::Bug::ReplayedRecordEmptied`].
-pub fn emptied(entry: Entry) -> Entry {
+pub fn empty_some_entries(entry: Entry) -> Entry {
     match entry.payload {
         EntryPayload::Normal(_) if entry.log_id.index().is_multiple_of(EMPTIED_EVERY) => {
             Entry { payload: EntryPayload::Blank, ..entry }
@@ -32,6 +32,6 @@ pub fn local_clock_ms() -> u64 {
 }
 
 /// Rounds an index down, for [`conclave_faults::Bug::RevisionsRounded`].
-pub fn rounded(index: u64) -> u64 {
+pub fn round_index(index: u64) -> u64 {
     index - index % ROUNDED_TO
 }

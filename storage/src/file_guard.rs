@@ -49,6 +49,7 @@ impl SmallFiles {
 pub struct InstanceFiles {
     folder: PathBuf,
     small: SmallFiles,
+    /// An open descriptor of each live table file.
     tables: BTreeMap<PathBuf, File>,
     manifest: Option<Manifest>,
     /// Path, inode and length of the newest write-ahead log.
@@ -75,10 +76,12 @@ impl InstanceFiles {
         }
 
         // The file `CURRENT` names the manifest that is in use.
-        let current = self.small.guard(&self.folder.join("CURRENT"), restored)?;
+        let current_path = self.folder.join("CURRENT");
+        let current = self.small.guard(&current_path, restored)?;
         if current.is_empty() {
-            return Err(lost(&self.folder.join("CURRENT"), "it was deleted or emptied"));
+            return Err(loss_error(&current_path, "it was deleted or emptied"));
         }
+
         let path = self.folder.join(String::from_utf8_lossy(current).trim());
         let number = |path: &Path| path.to_str()?.rsplit('-').next()?.parse::<u64>().ok();
         let manifest = match &mut self.manifest {
@@ -86,8 +89,8 @@ impl InstanceFiles {
             // `CURRENT` names an earlier manifest than before, so an older copy was written over it.
             Some(known) if number(&path) < number(&known.path) => {
                 let line = format!("{}\n", known.path.file_name().unwrap_or_default().display());
-                restore(&self.folder.join("CURRENT"), &mut line.as_bytes())?;
-                restored.push(self.folder.join("CURRENT"));
+                restore(&current_path, &mut line.as_bytes())?;
+                restored.push(current_path);
                 known
             }
             other => other.insert(Manifest::open(path)?),
@@ -104,6 +107,7 @@ impl InstanceFiles {
         self.tables.retain(|path, _| live.contains_key(path));
 
         for (path, bytes) in live {
+            // A table that is intact needs only a fresh descriptor. Any other table is deleted or too short.
             let is_deleted = match File::open(&path) {
                 Ok(file) if file.metadata()?.len() < bytes => false,
                 Ok(file) => {
@@ -120,9 +124,11 @@ impl InstanceFiles {
             }
 
             if !is_deleted {
-                return Err(lost(&path, "it was emptied or cut short"));
+                return Err(loss_error(&path, "it was emptied or cut short"));
             }
-            let Some(file) = self.tables.get_mut(&path) else { return Err(lost(&path, "it was deleted")) };
+            let Some(file) = self.tables.get_mut(&path) else {
+                return Err(loss_error(&path, "it was deleted"));
+            };
             file.rewind()?;
             restore(&path, file)?;
             restored.push(path);
@@ -189,11 +195,12 @@ impl Manifest {
     fn open(path: PathBuf) -> Result<Self, UpkeepError> {
         match File::options().read(true).write(true).open(&path) {
             Ok(open) => Ok(Self { path, open, content: Vec::new() }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(lost(&path, "it was deleted")),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(loss_error(&path, "it was deleted")),
             Err(error) => Err(StorageError::io("open", &path)(error).into()),
         }
     }
 
+    /// Restores the manifest if it was emptied, overwritten or deleted, and updates the copy in memory.
     fn guard(&mut self, restored: &mut Vec<PathBuf>) -> Result<(), UpkeepError> {
         // Compare the open file with the copy: rewrite it if it lost content, and remember what RocksDB has
         // appended.
@@ -204,7 +211,7 @@ impl Manifest {
             self.open.read_to_end(&mut found)?;
             if !found.starts_with(&self.content) {
                 let rewritten = self.open.write_all_at(&self.content, 0).and_then(|()| self.open.sync_data());
-                rewritten.map_err(|error| lost(&self.path, error))?;
+                rewritten.map_err(|error| loss_error(&self.path, error))?;
                 restored.push(self.path.clone());
             }
             self.content.extend_from_slice(found.get(self.content.len()..).unwrap_or_default());
@@ -224,22 +231,26 @@ impl Manifest {
 }
 
 /// Returns the error for a lost file that cannot be put back.
-pub fn lost(path: &Path, reason: impl Display) -> UpkeepError {
+pub fn loss_error(path: &Path, reason: impl Display) -> UpkeepError {
     UpkeepError::Lost(io::Error::other(format!("{}: {reason}", path.display())))
 }
 
 /// Puts back a lost file.
 fn restore(path: &Path, content: &mut impl io::Read) -> Result<(), UpkeepError> {
-    write_with_folder(path, content).map_err(|error| lost(path, error))
+    write_with_folder(path, content).map_err(|error| loss_error(path, error))
 }
 
 /// Writes a file durably, also if its folder is gone.
 fn write_with_folder(path: &Path, content: &mut impl io::Read) -> io::Result<()> {
-    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    if let Some(folder) = path.parent() {
+        fs::create_dir_all(folder)?;
+    }
+
     let draft = path.with_file_name("restoring");
     let mut file = File::create(&draft)?;
     io::copy(content, &mut file)?;
     file.sync_all()?;
+
     fs::rename(draft, path)?;
     durable::sync_parent(path)
 }

@@ -21,6 +21,8 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 pub struct DirectoryLock(#[expect(dead_code, reason = "the open file is the lock")] File);
 
 impl DirectoryLock {
+    /// Locks the directory, and waits a moment if it is locked already.
+    ///
     /// # Errors
     /// [`StorageError::InUse`] when it is already held.
     pub fn take(directory: &Path) -> Result<Self, StorageError> {
@@ -50,10 +52,12 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// Wraps a folder that stays after its last use, unless it is retired.
     pub fn kept(path: PathBuf) -> Self {
         Self { path, retired: AtomicBool::new(false) }
     }
 
+    /// Wraps a folder that is removed after its last use.
     pub fn temporary(path: PathBuf) -> Self {
         Self { path, retired: AtomicBool::new(true) }
     }

@@ -42,7 +42,8 @@ pub fn check(folder: &Path, last: u64) -> Result<(), StorageError> {
     // Earlier releases have no mark, and a power cut may tear it.
     let ([synced, inverted], []) = content.as_chunks() else { return Ok(()) };
     let synced = u64::from_be_bytes(*synced);
-    if synced != !u64::from_be_bytes(*inverted) || synced <= last {
+    let is_torn = synced != !u64::from_be_bytes(*inverted);
+    if is_torn || synced <= last {
         return Ok(());
     }
 

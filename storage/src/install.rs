@@ -47,7 +47,7 @@ impl StateFolder {
         let active = folder_name(generation);
         let path = self.path.join(&active);
         if matches!(self.backing, Backing::Rocks(_)) {
-            // Checked here, because RocksDB would leave a new folder of that name behind.
+            // A missing folder is reported here, because RocksDB would leave a new folder of that name behind.
             if !create && !path.exists() {
                 return Err(StorageError::damaged(format!("{} is missing", path.display())));
             }
@@ -73,7 +73,9 @@ impl StateFolder {
         if matches!(self.active(), Ok(Some(active)) if generations.contains(&active)) {
             return Ok(());
         }
-        generations.into_iter().max().map_or(Ok(()), |newest| self.set_active(newest))
+
+        let Some(newest) = generations.into_iter().max() else { return Ok(()) };
+        self.set_active(newest)
     }
 
     /// Installs a snapshot as the new state. The caller replaces the old instance with the returned one.
@@ -98,7 +100,8 @@ impl StateFolder {
         materialize(snapshot, &path)?;
         hit(Point::InstallFilled);
 
-        let state = StateDb::open(path, &self.backing, false).inspect_err(|_| self.forget(generation))?;
+        let state =
+            StateDb::open(path, &self.backing, false).inspect_err(|_| self.remove_generation(generation))?;
         // Before the pointer is written, every error retires the instance, which removes the folder.
         let progress = state.progress().inspect_err(|_| state.retire())?;
         if progress.last_applied != meta.last_log_id {
@@ -121,11 +124,12 @@ impl StateFolder {
         Ok(Arc::new(state))
     }
 
-    fn forget(&self, generation: u64) {
+    fn remove_generation(&self, generation: u64) {
         // A folder that cannot be removed now is removed at the next start.
         let _ = files::remove_all(&self.path.join(folder_name(generation)));
     }
 
+    /// Returns the generation that the pointer names, or `None` if there is no pointer.
     fn active(&self) -> Result<Option<u64>, StorageError> {
         let pointer = self.pointer();
         let Some(content) = files::read_if_exists(&pointer)? else { return Ok(None) };

@@ -20,7 +20,13 @@ pub trait Keyspace {
     fn delete(&mut self, key: Bytes);
 
     /// Called for each write of a transaction, for the change feed. It must not change the state.
-    fn changed(&mut self, _at: Position, _key: &[u8], _before: Option<EncodedRecord>, _after: Option<&[u8]>) {
+    fn note_change(
+        &mut self,
+        _at: Position,
+        _key: &[u8],
+        _before: Option<EncodedRecord>,
+        _after: Option<&[u8]>,
+    ) {
     }
 
     /// Adds the record at `key` to the expiry index.

@@ -37,21 +37,17 @@ const ENTRIES_PER_FSYNC: &str = "conclave_log_entries_per_fsync";
 
 /// A writer whose writes are in RocksDB but not yet on disk.
 enum Waiter {
-    /// `end`: the index after the last entry.
-    Append {
-        entries: usize,
-        end: u64,
-        done: IOFlushed<TypeConfig>,
-    },
-    Write {
-        done: oneshot::Sender<io::Result<()>>,
-    },
+    /// An append of this many `entries`. `end` is the index after the last of them.
+    Append { entries: usize, end: u64, done: IOFlushed<TypeConfig> },
+    /// Any other write that its caller waits for, such as a vote.
+    Write { done: oneshot::Sender<io::Result<()>> },
     /// A purge, whose sync no caller waits for.
     Purge,
 }
 
+/// Writes to the log, and has its writes synced.
 pub struct LogIo {
-    disk: Arc<MarkedLog>,
+    log: Arc<MarkedLog>,
     failure: Failure,
     synced: SyncNotifier,
     // Both are `None` only in `drop`: closing the queue ends the thread.
@@ -69,35 +65,39 @@ impl LogIo {
     /// Starts the thread that syncs the log, or a task for a custom disk. `end` is the index after the log's
     /// last entry.
     pub fn start(db: Arc<Db>, end: u64) -> Result<Self, StorageError> {
-        let disk = Arc::new(MarkedLog::new(db)?);
+        let log = Arc::new(MarkedLog::new(db)?);
         let failure = Failure::default();
-        let seen = failure.clone();
         let synced = SyncNotifier::new(end);
-        let reached = synced.clone();
 
-        if let Db::Custom(instance) = &*disk.db {
+        if let Db::Custom(instance) = &*log.db {
             let (queue, waiting) = mpsc::channel(QUEUE_WRITES_MAX);
-            tokio::spawn(run_custom(Arc::clone(instance), Arc::clone(&disk.latency), waiting, seen, reached));
-            return Ok(Self { disk, failure, synced, queue: Some(Queue::Task(queue)), thread: None });
+            let latency = Arc::clone(&log.latency);
+            tokio::spawn(run_custom(Arc::clone(instance), latency, waiting, failure.clone(), synced.clone()));
+            return Ok(Self { log, failure, synced, queue: Some(Queue::Task(queue)), thread: None });
         }
 
         let (queue, waiting) = sync_channel(QUEUE_WRITES_MAX);
-        let marked = Arc::clone(&disk);
+        let sync_until_closed = {
+            let log = Arc::clone(&log);
+            let failure = failure.clone();
+            let synced = synced.clone();
+            move || run(&log, &waiting, &failure, &synced)
+        };
         let thread = thread::Builder::new()
             .name("log-io".to_owned())
-            .spawn(move || run(&marked, &waiting, &seen, &reached))
+            .spawn(sync_until_closed)
             .map_err(|source| StorageError::Io { what: "start the log thread".to_owned(), source })?;
-        Ok(Self { disk, failure, synced, queue: Some(Queue::Thread(queue)), thread: Some(thread) })
+        Ok(Self { log, failure, synced, queue: Some(Queue::Thread(queue)), thread: Some(thread) })
     }
 
     /// Begins a batch for the log, with its mark.
     pub fn changes(&self) -> Changes {
-        self.disk.changes()
+        self.log.changes()
     }
 
     /// Writes a batch without a sync. An error stops the log.
     pub fn write(&self, batch: Changes) -> io::Result<()> {
-        self.disk.write(batch).map_err(|error| self.fail(&error))
+        self.log.write(batch).map_err(|error| self.fail(&error))
     }
 
     /// Returns the error that stopped the log, if there was one.
@@ -111,10 +111,10 @@ impl LogIo {
     }
 
     pub fn latency(&self) -> &Arc<DiskLatency> {
-        &self.disk.latency
+        &self.log.latency
     }
 
-    /// Up to which entry the log is durable.
+    /// Returns the notifier that tells up to which entry the log is durable.
     pub fn synced(&self) -> &SyncNotifier {
         &self.synced
     }
@@ -122,11 +122,11 @@ impl LogIo {
     /// Calls `done` when all earlier writes, up to `end`, are durable.
     pub fn append(&self, entries: usize, end: u64, done: IOFlushed<TypeConfig>) {
         if planted::is(Bug::AckBeforeFsync) {
-            self.synced.reached(end);
+            self.synced.mark_synced(end);
             return done.io_completed(Ok(()));
         }
         if let Err(Waiter::Append { done, .. }) = self.send(Waiter::Append { entries, end, done }) {
-            done.io_completed(Err(stopped()));
+            done.io_completed(Err(thread_ended_error()));
         }
     }
 
@@ -134,16 +134,17 @@ impl LogIo {
     pub async fn sync(&self) -> io::Result<()> {
         let (done, synced) = oneshot::channel();
         if self.send(Waiter::Write { done }).is_err() {
-            return Err(stopped());
+            return Err(thread_ended_error());
         }
-        synced.await.map_err(|_| stopped())?
+        synced.await.map_err(|_| thread_ended_error())?
     }
 
     /// Requests a sync for a purge, without waiting for it.
     pub fn sync_purge(&self) -> io::Result<()> {
-        self.send(Waiter::Purge).map_err(|_| stopped())
+        self.send(Waiter::Purge).map_err(|_| thread_ended_error())
     }
 
+    /// Queues a waiter for the next sync. Hands the waiter back if the queue does not take it.
     fn send(&self, waiting: Waiter) -> Result<(), Waiter> {
         let queue = self.queue.as_ref().expect("the queue is taken only by drop");
         match queue {
@@ -168,7 +169,7 @@ impl Drop for LogIo {
 struct MarkedLog {
     db: Arc<Db>,
     /// RocksDB's sequence number of the last durable write.
-    reached: AtomicU64,
+    synced_sequence: AtomicU64,
     /// The padding and the high-water mark exist only on RocksDB.
     padding: Option<WalPadding>,
     high_water: Option<HighWaterMark>,
@@ -186,7 +187,7 @@ impl MarkedLog {
 
         // Opening the database has flushed all its data to tables.
         let marked = Self {
-            reached: AtomicU64::new(db.last_sequence()),
+            synced_sequence: AtomicU64::new(db.last_sequence()),
             db,
             padding,
             high_water,
@@ -195,7 +196,7 @@ impl MarkedLog {
 
         if matches!(*marked.db, Db::Rocks(_)) {
             // The file must begin with a mark, which identifies its first write.
-            marked.mark()?;
+            marked.write_mark()?;
             marked.sync()?;
         }
         Ok(marked)
@@ -203,12 +204,12 @@ impl MarkedLog {
 
     fn changes(&self) -> Changes {
         let mut changes = self.db.changes();
-        changes.put_log_data(&torn::mark(self.reached.load(Ordering::Acquire)));
+        changes.put_log_data(&torn::mark(self.synced_sequence.load(Ordering::Acquire)));
         changes
     }
 
     /// Writes a mark with the last synced sequence number, without any other data.
-    fn mark(&self) -> Result<(), StorageError> {
+    fn write_mark(&self) -> Result<(), StorageError> {
         self.write(self.changes())
     }
 
@@ -220,9 +221,11 @@ impl MarkedLog {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
+        // The sequence number is read first, because the sync need not cover writes that arrive during it.
         let written = self.db.last_sequence();
         self.db.sync()?;
-        self.reached.fetch_max(written, Ordering::AcqRel);
+
+        self.synced_sequence.fetch_max(written, Ordering::AcqRel);
         if let Some(high_water) = &self.high_water {
             high_water.raise(written);
         }
@@ -231,11 +234,11 @@ impl MarkedLog {
 }
 
 /// Runs the log thread: syncs once for each group of waiting writers, until the queue is closed.
-fn run(disk: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: &SyncNotifier) {
+fn run(log: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: &SyncNotifier) {
     let mut next = None;
-    while let Some(first) = next.take().or_else(|| next_waiter(waiting, &disk.latency)) {
+    while let Some(first) = next.take().or_else(|| next_waiter(waiting, &log.latency)) {
         let group: Vec<Waiter> = std::iter::once(first).chain(waiting.try_iter()).collect();
-        let result = sync(disk, &group, failure);
+        let result = sync_group(log, &group, failure);
         let is_synced = result.is_ok();
         notify(group, result, synced);
 
@@ -244,12 +247,12 @@ fn run(disk: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: 
         next = waiting.try_recv().ok();
         if next.is_none()
             && is_synced
-            && let Err(error) = disk.mark()
+            && let Err(error) = log.write_mark()
         {
             failure.set(&error);
         }
 
-        if is_synced && let Some(padding) = &disk.padding {
+        if is_synced && let Some(padding) = &log.padding {
             padding.refill();
         }
     }
@@ -295,7 +298,7 @@ fn notify(group: Vec<Waiter>, result: Result<(), String>, synced: &SyncNotifier)
         Waiter::Write { .. } | Waiter::Purge => None,
     });
     match (&result, end) {
-        (Ok(()), Some(end)) => synced.reached(end),
+        (Ok(()), Some(end)) => synced.mark_synced(end),
         (Ok(()), None) => {}
         (Err(_), _) => synced.stop(),
     }
@@ -311,19 +314,20 @@ fn notify(group: Vec<Waiter>, result: Result<(), String>, synced: &SyncNotifier)
     }
 }
 
-fn sync(disk: &MarkedLog, group: &[Waiter], failure: &Failure) -> Result<(), String> {
+/// Syncs the log once for a group of writers, unless the log has failed before. An error stops the log.
+fn sync_group(log: &MarkedLog, group: &[Waiter], failure: &Failure) -> Result<(), String> {
     if planted::is(Bug::SyncErrorIgnored) {
-        drop(disk.sync());
+        drop(log.sync());
         return Ok(());
     }
 
     failure.check().map_err(|error| error.to_string())?;
-    disk.latency.begin_sync();
+    log.latency.begin_sync();
     hit(Point::LogSync);
-    disk.sync().map_err(|error| failure.set(&error).to_string())?;
+    log.sync().map_err(|error| failure.set(&error).to_string())?;
     hit(Point::LogSynced);
 
-    metrics::histogram!(FSYNC_SECONDS).record(disk.latency.end_sync().as_secs_f64());
+    metrics::histogram!(FSYNC_SECONDS).record(log.latency.end_sync().as_secs_f64());
     let entries: usize = group
         .iter()
         .map(|waiter| match waiter {
@@ -337,7 +341,7 @@ fn sync(disk: &MarkedLog, group: &[Waiter], failure: &Failure) -> Result<(), Str
     Ok(())
 }
 
-fn stopped() -> io::Error {
+fn thread_ended_error() -> io::Error {
     io::Error::other("the log thread has ended")
 }
 
@@ -347,9 +351,13 @@ struct Failure(Arc<OnceLock<String>>);
 
 impl Failure {
     fn check(&self) -> io::Result<()> {
-        self.0.get().map_or(Ok(()), |why| Err(StorageError::Stopped(why.clone()).into()))
+        match self.0.get() {
+            Some(why) => Err(StorageError::Stopped(why.clone()).into()),
+            None => Ok(()),
+        }
     }
 
+    /// Records `error` unless an earlier error is recorded. Returns the first error.
     fn set(&self, error: &dyn std::error::Error) -> io::Error {
         let why = self.0.get_or_init(|| {
             tracing::error!(%error, "the log cannot be written; this node stops");

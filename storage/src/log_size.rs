@@ -20,6 +20,7 @@ pub struct LogSize {
 /// Consecutive entries, up to the next piece.
 #[derive(Debug, Clone, Copy)]
 struct Piece {
+    /// The index of the piece's first entry.
     first: u64,
     bytes: u64,
 }
@@ -39,7 +40,11 @@ impl LogSize {
             newest += piece.bytes;
             newest >= bytes
         })?;
-        pieces.front().filter(|oldest| oldest.first < first_kept.first)?;
+
+        let has_older_entries = pieces.front().is_some_and(|oldest| oldest.first < first_kept.first);
+        if !has_older_entries {
+            return None;
+        }
         first_kept.first.checked_sub(1)
     }
 

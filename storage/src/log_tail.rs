@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::types::Entry;
 
 /// Approximate limit for the encoded size of the entries in memory. The newest entry is always cached.
-/// Small, so that an entry is freed while the processor's cache still has it.
+/// The limit is small, so that an entry is freed while the processor's cache still has it.
 const BYTES_MAX: usize = 512 * 1024;
 
 /// Consecutive entries up to the log's last one, or none.

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use crate::durable;
 
-/// Has a line with the hash of each marker that was removed from its folder.
+/// The name of the file that has a line with the hash of each marker that was removed from its folder.
 const ENDED_FILE: &str = "ended-markers";
 /// The length of a marker's beginning, which has its ID.
 const BEGINNING_BYTES: usize = 48;
@@ -32,6 +32,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     durable::remove(path)
 }
 
+/// Adds the marker at `path` to the file of ended markers, unless it is absent, empty or has ended already.
 fn note_end(path: &Path) -> io::Result<()> {
     let Some(content) = read(path)?.filter(|content| !content.is_empty()) else { return Ok(()) };
     let mut ended = File::options().create(true).append(true).open(path.with_file_name(ENDED_FILE))?;
@@ -39,6 +40,7 @@ fn note_end(path: &Path) -> io::Result<()> {
     ended.sync_all()
 }
 
+/// Identifies a marker by its beginning, which stays the same when the rest of its content changes.
 fn hash(content: &[u8]) -> String {
     blake3::hash(&content[..content.len().min(BEGINNING_BYTES)]).to_string()
 }

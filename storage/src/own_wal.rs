@@ -63,6 +63,7 @@ impl Deref for StampedDb {
 /// The write-ahead logs that RocksDB would replay, oldest first.
 pub struct Replayed {
     pub own: Vec<PathBuf>,
+    /// The write-ahead logs whose stamp differs from the saved stamp.
     foreign: Vec<PathBuf>,
 }
 
@@ -76,7 +77,8 @@ impl Replayed {
         for path in torn::write_ahead_logs_from(directory, oldest)? {
             let bytes = fs::read(&path).map_err(StorageError::io("read", &path))?;
             let stamp = torn::end_of_first_batch(&bytes, STAMP_BYTES).filter(|end| is_stamp(end));
-            if saved.is_some() && stamp.is_some() && stamp != saved {
+            let is_foreign = saved.is_some() && stamp.is_some() && stamp != saved;
+            if is_foreign {
                 found.foreign.push(path);
             } else {
                 found.own.push(path);

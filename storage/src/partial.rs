@@ -55,9 +55,10 @@ impl Partial {
                 files::remove_all(&path)?;
                 continue;
             }
+
             // Mark every file as unverified: the node may have stopped because one of them is damaged.
             for name in files::names_in(&path)? {
-                let unverified = path.join(format!("{}{UNVERIFIED_SUFFIX}", id_of(&name)));
+                let unverified = path.join(format!("{}{UNVERIFIED_SUFFIX}", file_id(&name)));
                 fs::rename(path.join(name), &unverified)
                     .map_err(StorageError::io("rename to", &unverified))?;
             }
@@ -74,7 +75,8 @@ impl Partial {
         let Some(folder) = self.folder() else { return Ok(BTreeMap::new()) };
         let length = |name: &String| {
             let path = folder.join(name);
-            Ok((id_of(name).to_owned(), path.metadata().map_err(StorageError::io("examine", &path))?.len()))
+            let metadata = path.metadata().map_err(StorageError::io("examine", &path))?;
+            Ok((file_id(name).to_owned(), metadata.len()))
         };
         files::names_in(&folder)?.iter().map(length).collect()
     }
@@ -86,7 +88,7 @@ impl Partial {
         index: u64,
         continued: impl Iterator<Item = &'f SnapshotFile>,
     ) -> Result<PathBuf, StorageError> {
-        let folder = self.folder_of(index);
+        let folder = self.folder_for(index);
         match self.folder() {
             Some(earlier) => fs::rename(earlier, &folder).map_err(StorageError::io("rename to", &folder))?,
             None => files::create_directory(&folder)?,
@@ -95,7 +97,7 @@ impl Partial {
 
         let continued: BTreeSet<String> = continued.map(snapshot_file_id).collect();
         for name in files::names_in(&folder)? {
-            if !continued.contains(id_of(&name)) {
+            if !continued.contains(file_id(&name)) {
                 files::remove_all(&folder.join(name))?;
             }
         }
@@ -104,20 +106,21 @@ impl Partial {
 
     /// Removes the received files. A folder that cannot be removed now is found again at the next start.
     pub fn remove(&self) -> Result<(), StorageError> {
-        let index = self.index.lock().take();
-        index.map_or(Ok(()), |index| files::remove_all(&self.folder_of(index)))
+        let Some(index) = self.index.lock().take() else { return Ok(()) };
+        files::remove_all(&self.folder_for(index))
     }
 
     /// Returns the folder if it still exists. An operator may have deleted it to free disk space.
     fn folder(&self) -> Option<PathBuf> {
-        self.index().map(|index| self.folder_of(index)).filter(|folder| folder.is_dir())
+        self.index().map(|index| self.folder_for(index)).filter(|folder| folder.is_dir())
     }
 
-    fn folder_of(&self, index: u64) -> PathBuf {
+    fn folder_for(&self, index: u64) -> PathBuf {
         self.incoming.join(format!("{FOLDER_PREFIX}{index}"))
     }
 }
 
-fn id_of(name: &str) -> &str {
+/// Returns the [`snapshot_file_id`] in the name of a received file, whether that is verified or not.
+fn file_id(name: &str) -> &str {
     name.strip_suffix(UNVERIFIED_SUFFIX).unwrap_or(name)
 }

@@ -39,7 +39,9 @@ pub struct PendingProposals {
 
 #[derive(Default)]
 struct Waiters {
+    /// The number that was last given to a transaction.
     last_number: u64,
+    /// The waiting callers, by the numbers of their transactions.
     handles: HashMap<u64, Waiter>,
     /// The leader of the last entry that was applied.
     applied: Rank,
@@ -150,8 +152,9 @@ impl PendingProposals {
             return true;
         }
         let mut waiting = self.waiting.lock();
-        let waiter = waiting.handles.get_mut(&txn.number);
-        waiter.map(|waiter| waiter.claimed = true).is_some()
+        let Some(waiter) = waiting.handles.get_mut(&txn.number) else { return false };
+        waiter.claimed = true;
+        true
     }
 
     /// Reports that a transaction was certainly not appended. Has no effect for transactions of other nodes.
@@ -167,14 +170,14 @@ impl PendingProposals {
     }
 
     /// Returns the transactions of `entry` that this node proposed.
-    pub(crate) fn own(&self, entry: &Entry) -> OwnTxns {
+    pub(crate) fn own_txns(&self, entry: &Entry) -> OwnTxns {
         let EntryPayload::Normal(batch) = &entry.payload else { return OwnTxns::new() };
         let is_own = |(_, txn): &(usize, &Txn)| txn.proposer == self.proposer;
         batch.txns().iter().enumerate().filter(is_own).map(|(position, txn)| (position, txn.number)).collect()
     }
 
     /// Reports an applied entry. To be called in the order of the log, once readers can see its effect.
-    pub(crate) fn applied(&self, leader: LeaderId, own: &OwnTxns, outcomes: &[Outcome]) {
+    pub(crate) fn report_applied(&self, leader: LeaderId, own: &OwnTxns, outcomes: &[Outcome]) {
         for (position, number) in own {
             if let Some(outcome) = outcomes.get(*position) {
                 self.resolve(*number, ProposalOutcome::Applied(outcome.clone()));
@@ -186,16 +189,19 @@ impl PendingProposals {
         let mut waiting = self.waiting.lock();
         if rank > waiting.applied {
             waiting.applied = rank;
-            let passed = waiting.handles.extract_if(|_, waiter| waiter.rank < rank);
-            passed.for_each(|(_, waiter)| drop(waiter.sender.send(ProposalOutcome::Discarded)));
+            for (_, waiter) in waiting.handles.extract_if(|_, waiter| waiter.rank < rank) {
+                let _gone = waiter.sender.send(ProposalOutcome::Discarded);
+            }
         }
     }
 
     /// Reports that entries were skipped, so that the outcomes of their transactions stay unknown.
-    pub(crate) fn skipped(&self, applied: Option<LeaderId>) {
+    pub(crate) fn report_skipped(&self, applied: Option<LeaderId>) {
         let mut waiting = self.waiting.lock();
         waiting.applied = waiting.applied.max(applied.map(Rank::from).unwrap_or_default());
-        waiting.handles.drain().for_each(|(_, waiter)| drop(waiter.sender.send(ProposalOutcome::Unknown)));
+        for (_, waiter) in waiting.handles.drain() {
+            let _gone = waiter.sender.send(ProposalOutcome::Unknown);
+        }
     }
 
     fn resolve(&self, number: u64, outcome: ProposalOutcome) {
@@ -237,8 +243,8 @@ mod tests {
     }
 
     fn apply(pending: &PendingProposals, entry: &Entry, outcomes: &[Outcome]) {
-        let own = pending.own(entry);
-        pending.applied(*entry.log_id.committed_leader_id(), &own, outcomes);
+        let own = pending.own_txns(entry);
+        pending.report_applied(*entry.log_id.committed_leader_id(), &own, outcomes);
     }
 
     const DONE: Outcome = Outcome::Applied { revision: 7 };
@@ -289,7 +295,7 @@ mod tests {
     fn a_snapshot_leaves_the_fate_open() {
         let pending = PendingProposals::new(None);
         let handle = pending.register(&mut Txn::default(), leader(1)).unwrap();
-        pending.skipped(Some(leader(3)));
+        pending.report_skipped(Some(leader(3)));
         assert_eq!(handle.give_up(), ProposalOutcome::Unknown);
         assert!(pending.register(&mut Txn::default(), leader(2)).is_none());
     }

@@ -62,7 +62,7 @@ impl StateReader {
     /// Runs `read` on a consistent view, which includes at least all entries that were applied
     /// before this call.
     pub fn view<T>(&self, read: impl FnOnce(&StateView<'_>) -> T) -> T {
-        // Read before the snapshot is taken, so that the time is not ahead of it.
+        // The time is read before the snapshot is taken, so that it is not ahead of the snapshot.
         let time_ms = self.shared.applied_time_ms();
         let state = self.shared.state();
         read(&StateView::new(&state, time_ms))
@@ -104,7 +104,8 @@ impl StateReader {
     /// Returns the index of the last applied entry that is also synced, so that this node keeps it after a
     /// power cut.
     pub fn durable_index(&self) -> u64 {
-        let (applied, unsynced) = (self.applied_index(), self.shared.on_disk.unsynced());
+        let applied = self.applied_index();
+        let unsynced = self.shared.sync_waiter.unsynced();
         if unsynced.contains(&applied) { unsynced.start.saturating_sub(1) } else { applied }
     }
 
@@ -179,7 +180,7 @@ impl StateReader {
     /// The size of the state's files, in bytes.
     pub fn state_files_bytes(&self) -> u64 {
         let state = self.shared.state();
-        sum(state.db(), &[state.records(), state.expiry(), state.meta()], LIVE_FILES)
+        sum_property(state.db(), &[state.records(), state.expiry(), state.meta()], LIVE_FILES)
     }
 
     /// The memory that cached records take.
@@ -195,14 +196,15 @@ impl StateReader {
         let log_families = [log.family(rocks::ENTRIES), log.family(rocks::META)];
 
         let mut values =
-            vec![("state_records_estimated", sum(state.db(), &state_families[..1], ESTIMATE_KEYS))];
+            vec![("state_records_estimated", sum_property(state.db(), &state_families[..1], ESTIMATE_KEYS))];
         for (property, state_name, log_name) in PROPERTIES {
-            values.push((state_name, sum(state.db(), &state_families, property)));
-            values.push((log_name, sum(log, &log_families, property)));
+            values.push((state_name, sum_property(state.db(), &state_families, property)));
+            values.push((log_name, sum_property(log, &log_families, property)));
         }
+
         // All families share one cache, so its size is read once.
-        values
-            .push(("block_cache_bytes", sum(state.db(), &state_families[..1], "rocksdb.block-cache-usage")));
+        let block_cache_bytes = sum_property(state.db(), &state_families[..1], "rocksdb.block-cache-usage");
+        values.push(("block_cache_bytes", block_cache_bytes));
         values
     }
 }
@@ -223,7 +225,7 @@ const PROPERTIES: [(&str, &str, &str); 6] = [
     ("rocksdb.background-errors", "state_background_errors", "log_background_errors"),
 ];
 
-fn sum(db: &Db, families: &[Family<'_>], property: &str) -> u64 {
+fn sum_property(db: &Db, families: &[Family<'_>], property: &str) -> u64 {
     families.iter().map(|family| db.property(*family, property)).sum()
 }
 
@@ -253,15 +255,16 @@ impl<'a> StateView<'a> {
     /// Watches all records whose keys begin with `prefix`, starting from this view. `None`: the
     /// state has changed since.
     pub fn watch(&self, prefix: &[u8]) -> Option<Arc<PrefixWatch>> {
-        let watch = self.state.watched().watch(prefix);
-        // Registered first, so that no change is missed.
-        self.since.filter(|since| self.state.record_cache().is_current(*since)).map(|_| watch)
+        // The watch is registered before the version is checked, so that no change between the two is missed.
+        let watch = self.state.prefix_watches().watch(prefix);
+        let since = self.since?;
+        self.state.record_cache().is_current(since).then_some(watch)
     }
 
     /// Whether none of the watched records has changed: earlier results are valid for this view, or
     /// for a newer one.
     pub fn is_unchanged(&self, watch: &Arc<PrefixWatch>) -> bool {
-        self.state.watched().is_unchanged(watch)
+        self.state.prefix_watches().is_unchanged(watch)
     }
 
     /// The cluster's time of this view, in Unix milliseconds: never later than that of the last
@@ -272,7 +275,10 @@ impl<'a> StateView<'a> {
 
     /// The exact last entry that this view includes.
     pub fn progress(&self) -> Result<Progress, StorageError> {
-        self.snapshot.as_ref().map_or_else(|| self.state.progress(), |at| self.state.progress_at(at))
+        match &self.snapshot {
+            Some(at) => self.state.progress_at(at),
+            None => self.state.progress(),
+        }
     }
 
     pub fn state_hash(&self) -> Result<StateHashAt, StorageError> {
@@ -333,7 +339,7 @@ impl<'a> StateView<'a> {
         mut write: impl FnMut(&[u8], &StoredRecord) -> Result<(), E>,
     ) -> Result<u64, E> {
         let mut count = 0;
-        for_each(self.scan(self.state.records()), |key, stored| {
+        for_each_row(self.scan(self.state.records()), |key, stored| {
             let record = StoredRecord::decode(stored)?;
             if record.is_live_at(self.time_ms()) {
                 write(key, &record)?;
@@ -368,13 +374,16 @@ impl<'a> StateView<'a> {
         // Recompute the hash and the counts from the records. For each count, `counts` has the expected
         // number minus the stored one.
         let mut counts: BTreeMap<Vec<u8>, i128> = BTreeMap::new();
-        for_each(self.scan(self.state.records()), |key, stored| {
+        for_each_row(self.scan(self.state.records()), |key, stored| {
             hash.add(key, stored);
             report.records += 1;
             let record = StoredRecord::decode(stored)?;
             report.expiring += u64::from(record.expires_at_ms != 0);
+
             if counted::is_counted(key) {
-                counted::counts_of(key).for_each(|count| *counts.entry(count).or_default() += 1);
+                for count_key in counted::counts_of(key) {
+                    *counts.entry(count_key).or_default() += 1;
+                }
             } else if counted::is_count(key) {
                 *counts.entry(key.to_vec()).or_default() -= i128::from(counted::number(Some(&record.sealed)));
             }
@@ -390,7 +399,7 @@ impl<'a> StateView<'a> {
 
         // The expiry index must list exactly the records that expire, each with its own time.
         let mut indexed = 0;
-        for_each(self.scan(self.state.expiry()), |index_key, _| {
+        for_each_row(self.scan(self.state.expiry()), |index_key, _| {
             let (expires_at_ms, key) = parse_index_key(index_key)?;
             let record = self.record(&key)?;
             if record.is_none_or(|record| record.expires_at_ms() != expires_at_ms) {
@@ -422,7 +431,7 @@ impl<'a> StateView<'a> {
     }
 }
 
-fn for_each<E: From<StorageError>>(
+fn for_each_row<E: From<StorageError>>(
     mut stored: Rows<'_>,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
@@ -455,6 +464,7 @@ impl Cursor<'_> {
         self.first_live()
     }
 
+    /// Returns the record at the iterator's position, after stepping over any that have expired.
     fn first_live(&mut self) -> Result<Option<(Vec<u8>, StoredRecord)>, StorageError> {
         while let Some((key, stored)) = self.records.item() {
             let record = StoredRecord::decode(stored)?;

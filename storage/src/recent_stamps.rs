@@ -28,10 +28,11 @@ impl Slot {
     const EMPTY: Self = Self { version: None, key: Vec::new(), stamp: None };
 }
 
-/// The stamp that this thread has cached for `key` at this version of the state.
+/// Returns the stamp that this thread has cached for `key` at this version of the state. `None` is a cache
+/// miss, and `Some(None)` says that there is no record at the key.
 pub fn get(version: CacheVersion, key: &[u8]) -> Option<Option<Stamp>> {
     TABLE.with_borrow(|table| {
-        let slot = &table[slot_of(key)];
+        let slot = &table[slot_index(key)];
         (slot.version == Some(version) && slot.key == key).then_some(slot.stamp)
     })
 }
@@ -42,14 +43,15 @@ pub fn insert(version: CacheVersion, key: &[u8], stamp: Option<Stamp>) {
         return;
     }
     TABLE.with_borrow_mut(|table| {
-        let slot = &mut table[slot_of(key)];
-        (slot.version, slot.stamp) = (Some(version), stamp);
+        let slot = &mut table[slot_index(key)];
+        slot.version = Some(version);
+        slot.stamp = stamp;
         key.clone_into(&mut slot.key);
     });
 }
 
 /// Chooses the slot by the key's last byte. That byte is well distributed, because a key is a single kind
 /// byte or ends in a hash.
-fn slot_of(key: &[u8]) -> usize {
+fn slot_index(key: &[u8]) -> usize {
     key.last().map_or(0, |last| usize::from(*last) % SLOTS)
 }

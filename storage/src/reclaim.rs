@@ -62,10 +62,13 @@ impl Reclaimer {
         // The state is compacted only after a burst of deletions has ended.
         let state = reader.shared().state();
         let deleted = state.deleted_bytes.load(Ordering::Relaxed);
-        let is_quiet = deleted.abs_diff(std::mem::replace(&mut self.deleted, deleted)) < QUIET_BYTES;
+        let is_quiet = deleted.abs_diff(self.deleted) < QUIET_BYTES;
+        self.deleted = deleted;
+
         let live = reader.state_files_bytes();
-        let is_unknown = is_short && !self.has_compacted_state && has_room(live, free_bytes);
-        if !is_quiet || !(is_unknown || is_due(deleted, live)) {
+        let may_have_old_garbage = is_short && !self.has_compacted_state && has_room(live, free_bytes);
+        let is_worthwhile = may_have_old_garbage || is_due(deleted, live);
+        if !is_quiet || !is_worthwhile {
             return Ok(false);
         }
 
@@ -86,7 +89,8 @@ impl Reclaimer {
         let Db::Rocks(rocks) = log else { return Ok(()) };
 
         let appended = reader.log_size().appended_bytes();
-        let is_quiet = appended - std::mem::replace(&mut self.appended, appended) < QUIET_BYTES;
+        let is_quiet = appended - self.appended < QUIET_BYTES;
+        self.appended = appended;
 
         let sizes = table_sizes(rocks)?;
         let live = sizes.iter().sum::<u64>() + unflushed_bytes(log, &rocks::LOG_FAMILIES);
@@ -109,9 +113,11 @@ fn has_room(rewritten_bytes: u64, free_bytes: u64) -> bool {
     rewritten_bytes.min(MANUAL_COMPACTION_BYTES_MAX) + MEMTABLE_BYTES_MAX as u64 <= free_bytes
 }
 
+/// Flushes these families, and rewrites their table files without the deleted data.
 fn compact(db: &Db, families: &[&'static str]) -> Result<(), StorageError> {
     let Db::Rocks(rocks) = db else { return Ok(()) };
     db.flush(families)?;
+
     let mut options = CompactOptions::default();
     options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
     for family in families.iter().filter_map(|name| rocks.cf_handle(name)) {
@@ -151,9 +157,11 @@ pub fn reserved_bytes(reader: &StateReader) -> Result<u64, StorageError> {
         let Db::Rocks(rocks) = db else { continue };
         let unflushed = unflushed_bytes(db, families);
         let live: u64 = table_sizes(rocks)?.iter().sum();
+
         // Table files that are not live, such as the output of a running compaction, already occupy space.
         let taken = files::bytes_below(rocks.path(), "sst").saturating_sub(live);
-        reserved += (unflushed + (live + unflushed).min(compaction_max)).saturating_sub(taken);
+        let compaction = (live + unflushed).min(compaction_max);
+        reserved += (unflushed + compaction).saturating_sub(taken);
         reserved += unallocated_wal_bytes(rocks)?;
     }
     Ok(reserved)

@@ -156,8 +156,8 @@ impl RecordCache {
         Ok(stamp)
     }
 
-    /// The newest record at `key` if it is cached. For the writer, which need not cache a record
-    /// that it will change.
+    /// Returns the newest record at `key` if it is cached, and loads nothing. The writer uses this, because it
+    /// need not cache a record that it will change.
     pub fn peek(&self, key: &[u8]) -> Option<CachedRecord> {
         self.records.get(key)
     }
@@ -190,7 +190,8 @@ impl RecordCache {
                 continue;
             }
             let key = Vec::from(key);
-            if existed && latest.is_some() && self.fits(&key, &latest) && self.mark_used(&key) {
+            let is_overwrite = existed && latest.is_some();
+            if is_overwrite && self.fits(&key, &latest) && self.mark_used(&key) {
                 self.records.insert(key, latest);
             } else {
                 // A reader may have reserved the slot, and must not fill it with the old record.
@@ -205,10 +206,12 @@ impl RecordCache {
     /// Remembers that the writer has used the key. Returns whether it had done so recently.
     fn mark_used(&self, key: &[u8]) -> bool {
         let hash = self.hasher.hash_one(key);
-        let (slot, fingerprint) = (hash as usize % USED_KEYS, (hash >> 32) as u32);
+        let slot = hash as usize % USED_KEYS;
+        let fingerprint = (hash >> 32) as u32;
         self.used_keys[slot].swap(fingerprint, Ordering::Relaxed) == fingerprint
     }
 
+    /// Whether the record is small enough to be cached.
     fn fits(&self, key: &[u8], latest: &CachedRecord) -> bool {
         key.len() + latest.as_ref().map_or(0, |record| record.as_stored().len()) <= self.entry_bytes_max
     }

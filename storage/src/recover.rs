@@ -150,6 +150,7 @@ pub fn newest_membership(opened: &Opened) -> Result<StoredMembership, StorageErr
 
     let mut newest = StoredMembership::clone(&opened.reader.membership());
     let Some(last) = opened.log.last() else { return Ok(newest) };
+
     // An empty state also reports 0 as its applied index, but has not applied entry 0.
     let mut next = if newest.log_id().is_some() { applied + 1 } else { 0 };
     while next <= last.index() {

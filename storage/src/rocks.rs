@@ -102,7 +102,7 @@ pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<StampedDb,
 /// Checks the log's write-ahead logs, and removes what must not be replayed. This comes before RocksDB opens
 /// the files, because afterwards it would ignore a missing write-ahead log that an operator puts back.
 fn prepare_log(path: &Path) -> Result<(), StorageError> {
-    let Flushed { sequence, oldest_wal } = flushed(path)?;
+    let Flushed { sequence, oldest_wal } = read_flushed(path)?;
     let wals = Replayed::find(path, oldest_wal)?;
     let is_checked = !planted::is(Bug::LogLossAccepted) && !planted::is(Bug::LogHoleAccepted);
 
@@ -172,12 +172,16 @@ pub fn check_new_files(folder: &Path) -> Result<(), StorageError> {
 /// Discards the write-ahead logs of other copies, and the writes that come after a gap. RocksDB would apply both
 /// without noticing. The state loses nothing by this, because Raft's log has its writes.
 pub fn drop_after_gap(path: &Path) -> Result<(), StorageError> {
-    let Flushed { sequence, oldest_wal } = flushed(path)?;
+    let Flushed { sequence, oldest_wal } = read_flushed(path)?;
     let wals = Replayed::find(path, oldest_wal)?;
     wals.remove_foreign()?;
 
-    let beyond = torn::reach(&wals.own, sequence)?.beyond_gap;
-    beyond.iter().rev().try_for_each(|(file, at)| torn::cut(file, *at))
+    // The newest file is cut first. If this is interrupted, the next start finds the same gap again.
+    let beyond_gap = torn::reach(&wals.own, sequence)?.beyond_gap;
+    for (file, at) in beyond_gap.iter().rev() {
+        torn::cut(file, *at)?;
+    }
+    Ok(())
 }
 
 /// How far an instance's table files reach.
@@ -190,17 +194,17 @@ struct Flushed {
 }
 
 /// Reads how far the instance's table files reach. Changes no data.
-fn flushed(path: &Path) -> Result<Flushed, StorageError> {
+fn read_flushed(path: &Path) -> Result<Flushed, StorageError> {
     if !path.join("CURRENT").exists() {
         return Ok(Flushed::default());
     }
 
     // RocksDB mistakes `OPTIONS-000007.gz` for `OPTIONS-000007`, and then fails to find that file. Nothing
     // needs the content of either, so such files are removed.
-    for name in
-        files::names_in(path)?.iter().filter(|name| name.starts_with("OPTIONS-") && name.contains('.'))
-    {
-        files::remove_all(&path.join(name))?;
+    for name in files::names_in(path)? {
+        if name.starts_with("OPTIONS-") && name.contains('.') {
+            files::remove_all(&path.join(name))?;
+        }
     }
 
     // RocksDB cannot be told to ignore write-ahead logs, so it gets files of zeros instead. They have the
@@ -221,7 +225,8 @@ fn flushed(path: &Path) -> Result<Flushed, StorageError> {
     // read-only instance.
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_max_file_opening_threads(1);
-    let db = DB::open_for_read_only(&options, path, false).map_err(of_opening)?;
+
+    let db = DB::open_for_read_only(&options, path, false).map_err(classify_open_error)?;
     let oldest_wal = db.property_int_value("rocksdb.min-log-number-to-keep")?.unwrap_or_default();
     Ok(Flushed { sequence: db.latest_sequence_number(), oldest_wal })
 }
@@ -234,11 +239,11 @@ fn open(options: &Options, path: &Path, families: Vec<(&str, Options)>) -> Resul
 
     let families = families.into_iter().chain([(DEFAULT_COLUMN_FAMILY_NAME, unused)]);
     let descriptors = families.map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
-    StampedDb::begin(DB::open_cf_descriptors(options, path, descriptors).map_err(of_opening)?)
+    StampedDb::begin(DB::open_cf_descriptors(options, path, descriptors).map_err(classify_open_error)?)
 }
 
 /// Classifies an error from opening an instance: as damaged data, or as another error of RocksDB.
-fn of_opening(error: rocksdb::Error) -> StorageError {
+fn classify_open_error(error: rocksdb::Error) -> StorageError {
     match error.kind() {
         ErrorKind::Corruption | ErrorKind::InvalidArgument => StorageError::Damaged(error.into_string()),
         // A file of the instance is missing, which RocksDB reports as an IO error.
@@ -275,6 +280,8 @@ fn meta_options(memory: &Memory) -> Options {
     options
 }
 
+/// Returns the options of a column family. `point_lookups` adds Bloom filters, for a family that is mostly
+/// read by key.
 fn family_options(memory: &Memory, point_lookups: bool) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&memory.blocks);

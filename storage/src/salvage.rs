@@ -33,7 +33,7 @@ enum Repair {
 /// # Errors
 /// The damage, if no repair helps. Or the disk's error.
 pub fn open_copy(source: &Path, copy: &Path) -> Result<(Opened, Option<String>), StorageError> {
-    let damage = match attempt(source, copy, None) {
+    let damage = match open_repaired_copy(source, copy, None) {
         Ok(opened) => return Ok((opened, None)),
         Err(error) if error.is_damage() || matches!(error, StorageError::Format { .. }) => error,
         Err(error) => return Err(error),
@@ -49,7 +49,7 @@ pub fn open_copy(source: &Path, copy: &Path) -> Result<(Opened, Option<String>),
     // Try each repair, and choose the one whose log reaches furthest. In a tie, the later repair wins.
     let mut best = None;
     for repair in [Repair::RebuildLog, Repair::RebuildState, Repair::AcceptLoss] {
-        match attempt(source, copy, Some(repair)).map(|opened| opened.log.last()) {
+        match open_repaired_copy(source, copy, Some(repair)).map(|opened| opened.log.last()) {
             Ok(Some(last)) if best.is_none_or(|(known, _)| known <= last) => best = Some((last, repair)),
             Err(error) if !error.is_damage() => return Err(error),
             Ok(_) | Err(_) => {}
@@ -57,11 +57,11 @@ pub fn open_copy(source: &Path, copy: &Path) -> Result<(Opened, Option<String>),
     }
 
     let Some((_, repair)) = best else { return Err(StorageError::Damaged(damage)) };
-    Ok((attempt(source, copy, Some(repair))?, Some(damage)))
+    Ok((open_repaired_copy(source, copy, Some(repair))?, Some(damage)))
 }
 
 /// Makes a fresh copy of `source`, applies the repair if there is one, and opens and scrubs the copy.
-fn attempt(source: &Path, copy: &Path, repair: Option<Repair>) -> Result<Opened, StorageError> {
+fn open_repaired_copy(source: &Path, copy: &Path, repair: Option<Repair>) -> Result<Opened, StorageError> {
     files::remove_all(copy)?;
     files::create_directory(copy)?;
     for name in [format::FILE, "log", "state", "snapshots", EPOCH_FILE] {
@@ -69,7 +69,7 @@ fn attempt(source: &Path, copy: &Path, repair: Option<Repair>) -> Result<Opened,
     }
 
     if let Some(repair) = repair {
-        apply(repair, copy)?;
+        apply_repair(repair, copy)?;
     }
 
     let opened = Store::open(copy, &Options::default())?;
@@ -77,7 +77,7 @@ fn attempt(source: &Path, copy: &Path, repair: Option<Repair>) -> Result<Opened,
     Ok(opened)
 }
 
-fn apply(repair: Repair, copy: &Path) -> Result<(), StorageError> {
+fn apply_repair(repair: Repair, copy: &Path) -> Result<(), StorageError> {
     // Every repair restores the format and the state's pointer, and drops snapshots and the high-water mark.
     if !matches!(format::of(copy), Ok(Some(_))) {
         format::begin(copy)?;
@@ -104,6 +104,7 @@ fn apply(repair: Repair, copy: &Path) -> Result<(), StorageError> {
     }
 }
 
+/// Durably copies a file, or a folder with its content. Files that never change are linked if possible.
 fn copy_tree(from: &Path, to: &Path) -> Result<(), StorageError> {
     if from.is_dir() {
         files::create_directory(to)?;
@@ -112,9 +113,11 @@ fn copy_tree(from: &Path, to: &Path) -> Result<(), StorageError> {
         }
         return files::sync_directory(to);
     }
-    match from.file_name().filter(|_| from.exists()) {
-        Some(name) if is_immutable(&name.to_string_lossy()) => files::link_or_copy(from, to),
-        Some(_) => files::copy(from, to),
-        None => Ok(()),
+
+    // A missing file is left out, for the repairs to deal with.
+    if !from.exists() {
+        return Ok(());
     }
+    let Some(name) = from.file_name() else { return Ok(()) };
+    if is_immutable(&name.to_string_lossy()) { files::link_or_copy(from, to) } else { files::copy(from, to) }
 }

@@ -51,7 +51,7 @@ struct Inner {
     files: OnceLock<Vec<SnapshotFile>>,
     /// Held while checksums are computed, so that concurrent callers read the files once.
     reading: Mutex<()>,
-    /// Each [`SnapshotHold`] has a clone.
+    /// Counts the holds: each [`SnapshotHold`] has a clone of this.
     holds: Arc<()>,
     directory: Directory,
 }
@@ -75,16 +75,21 @@ pub struct SnapshotChunk {
 impl SnapshotData {
     pub(crate) fn new(manifest: Manifest, directory: Directory) -> Self {
         let Manifest { meta, id, files } = manifest;
-        Self::of(meta, id, files.into(), directory)
+        Self::from_parts(meta, id, files.into(), directory)
     }
 
-    /// A snapshot from a checkpoint, without checksums.
-    fn of_checkpoint(meta: SnapshotMeta, directory: Directory) -> Self {
+    /// Wraps a checkpoint, whose checksums are computed only when they are needed.
+    fn from_checkpoint(meta: SnapshotMeta, directory: Directory) -> Self {
         let id = snapshot_id(&meta);
-        Self::of(meta, id, OnceLock::new(), directory)
+        Self::from_parts(meta, id, OnceLock::new(), directory)
     }
 
-    fn of(meta: SnapshotMeta, id: String, files: OnceLock<Vec<SnapshotFile>>, directory: Directory) -> Self {
+    fn from_parts(
+        meta: SnapshotMeta,
+        id: String,
+        files: OnceLock<Vec<SnapshotFile>>,
+        directory: Directory,
+    ) -> Self {
         Self(Arc::new(Inner { meta, id, files, reading: Mutex::default(), holds: Arc::default(), directory }))
     }
 
@@ -160,9 +165,11 @@ impl SnapshotData {
     }
 }
 
+/// Reads a snapshot's files in chunks. The iteration ends after an error.
 struct Chunks {
     snapshot: SnapshotData,
     chunk_bytes_max: usize,
+    /// The position of the current file in [`SnapshotData::files`].
     file: usize,
     offset: u64,
     /// The offsets at which reading begins in the following files.
@@ -242,19 +249,20 @@ impl SnapshotStore {
             let path = folder.join(&name);
             let number = name.parse::<u64>().ok();
             let manifest = if number.is_some() && path.is_dir() { Manifest::read(&path)? } else { None };
-            let is_best = |found: &Manifest| {
-                is_wanted(found.meta.last_log_id.as_ref())
-                    && newest
-                        .as_ref()
-                        .is_none_or(|(_, known)| known.meta.last_log_id < found.meta.last_log_id)
+            let (Some(number), Some(manifest)) = (number, manifest) else {
+                files::remove_all(&path)?;
+                continue;
             };
-            match number.zip(manifest.filter(is_best)) {
-                Some(found) => {
-                    if let Some((older, _)) = newest.replace(found) {
-                        files::remove_all(&folder.join(folder_name(older)))?;
-                    }
-                }
-                None => files::remove_all(&path)?,
+
+            let last = &manifest.meta.last_log_id;
+            let is_newest = newest.as_ref().is_none_or(|(_, known)| known.meta.last_log_id < *last);
+            if !is_wanted(last.as_ref()) || !is_newest {
+                files::remove_all(&path)?;
+                continue;
+            }
+
+            if let Some((older, _)) = newest.replace((number, manifest)) {
+                files::remove_all(&folder.join(folder_name(older)))?;
             }
         }
 
@@ -325,9 +333,9 @@ impl SnapshotStore {
 
         // A cleanup job may have removed the empty folder.
         files::create_directory(&self.folder)?;
-        let directory = self.draft();
+        let directory = self.draft_folder();
         fill(&state, directory.path())?;
-        Ok(Draft::Unflushed { state, snapshot: SnapshotData::of_checkpoint(meta, directory) })
+        Ok(Draft::Unflushed { state, snapshot: SnapshotData::from_checkpoint(meta, directory) })
     }
 
     /// Turns a draft into a snapshot that may be reported to Raft.
@@ -351,7 +359,7 @@ impl SnapshotStore {
     /// Returns a snapshot that covers no entry and has no files. It stands in for a checkpoint that cannot be
     /// made now, because Raft stops if it gets no snapshot at all.
     pub fn placeholder(&self) -> SnapshotData {
-        SnapshotData::of_checkpoint(SnapshotMeta::default(), self.draft())
+        SnapshotData::from_checkpoint(SnapshotMeta::default(), self.draft_folder())
     }
 
     /// Releases the stored snapshot if it is older than `last`, because the log may be purged beyond it.
@@ -367,7 +375,9 @@ impl SnapshotStore {
     pub fn forget_unused(&self) -> bool {
         let is_used = |data: &Arc<Inner>| data.directory.is_kept() || Arc::strong_count(data) > 1;
         let unused = self.current.lock().take_if(|current| !is_used(&current.0));
+        // Dropping the checkpoint removes its files, so that happens after the lock is released.
         drop(unused);
+
         self.current.lock().as_ref().is_some_and(|current| !current.0.directory.is_kept())
     }
 
@@ -386,7 +396,7 @@ impl SnapshotStore {
             return self.keep(manifest, snapshot.path(), number);
         }
 
-        let draft = self.draft();
+        let draft = self.draft_folder();
         materialize(snapshot, draft.path())?;
         manifest.write(draft.path())?;
         self.keep(manifest, draft.path(), number)
@@ -418,8 +428,8 @@ impl SnapshotStore {
         Ok(SnapshotData::new(manifest, Directory::kept(path)))
     }
 
-    /// A folder for a checkpoint, which is removed after its last use or at the next start.
-    fn draft(&self) -> Directory {
+    /// Names a folder for a checkpoint, without creating it. The folder is removed after its last use or at the next start.
+    fn draft_folder(&self) -> Directory {
         let name = format!("{}{DRAFT_SUFFIX}", folder_name(take_number()));
         Directory::temporary(self.folder.join(name))
     }
@@ -434,10 +444,8 @@ fn take_number() -> u64 {
 pub enum Draft {
     /// The current snapshot already holds this state.
     Done(SnapshotData),
-    Unflushed {
-        state: Arc<StateDb>,
-        snapshot: SnapshotData,
-    },
+    /// The snapshot may be reported to Raft once `state` is flushed.
+    Unflushed { state: Arc<StateDb>, snapshot: SnapshotData },
 }
 
 /// Durably fills a new folder with the snapshot's files, so that RocksDB can open it without
@@ -445,7 +453,8 @@ pub enum Draft {
 pub fn materialize(snapshot: &SnapshotData, folder: &Path) -> Result<(), StorageError> {
     files::create_directory(folder)?;
     for SnapshotFile { name, .. } in snapshot.files()? {
-        let (from, to) = (snapshot.path().join(name), folder.join(name));
+        let from = snapshot.path().join(name);
+        let to = folder.join(name);
         if is_immutable(name) { files::link_or_copy(&from, &to)? } else { files::copy(&from, &to)? }
     }
     files::sync_directory(folder)
@@ -455,6 +464,7 @@ pub fn materialize(snapshot: &SnapshotData, folder: &Path) -> Result<(), Storage
 fn describe_files(folder: &Path) -> Result<Vec<SnapshotFile>, StorageError> {
     let mut names = files::names_in(folder)?;
     names.sort();
+
     let mut described = Vec::new();
     for name in names {
         let path = folder.join(&name);

@@ -78,8 +78,8 @@ impl SnapshotInbox {
 
         let slot = Slot::take(self.store.clone())?;
         let continued = files.iter().zip(&offsets).filter(|(_, offset)| **offset > 0).map(|(file, _)| file);
-        let folder =
-            self.store.partial.prepare(meta.last_log_id.as_ref().map_or(0, LogId::index), continued)?;
+        let index = meta.last_log_id.as_ref().map_or(0, LogId::index);
+        let folder = self.store.partial.prepare(index, continued)?;
         check_room(&folder, bytes_needed(&files, &offsets))?;
         hit(Point::IncomingBegin);
 
@@ -182,12 +182,13 @@ impl SnapshotWriter {
     /// Opens the next file that lacks content, and completes those before it.
     fn open_next(&mut self) -> Result<(), StorageError> {
         while let Some(announced) = self.manifest.files.get(self.position) {
-            let (offset, bytes) = (self.offsets[self.position], announced.bytes);
+            let offset = self.offsets[self.position];
+            let bytes = announced.bytes;
             let mismatch = || StorageError::snapshot("a file does not go on where it ends here");
 
             // A file that an earlier transfer has verified is skipped, if the sender skips it too.
             if let Ok(verified) = verified_path(&self.folder, announced).metadata() {
-                if (verified.len(), offset) != (bytes, bytes) {
+                if verified.len() != bytes || offset != bytes {
                     files::remove_all(&verified_path(&self.folder, announced))?;
                     return Err(mismatch());
                 }

@@ -85,6 +85,7 @@ impl Progress {
         record.encode_to_vec()
     }
 
+    /// Decodes the stored progress. A state without that record has applied nothing.
     pub fn decode(bytes: Option<&[u8]>) -> Result<Self, StorageError> {
         let Some(bytes) = bytes else { return Ok(Self::default()) };
         let record = ProgressRecord::decode(bytes)
@@ -108,7 +109,7 @@ pub struct StateDb {
     db: Db,
     directory: Directory,
     record_cache: RecordCache,
-    watched: PrefixWatches,
+    prefix_watches: PrefixWatches,
     /// The bytes by which records have shrunk or been deleted since the instance was opened, or last
     /// compacted as a whole.
     pub deleted_bytes: AtomicU64,
@@ -121,7 +122,7 @@ impl StateDb {
             db,
             directory: Directory::kept(path),
             record_cache: RecordCache::new(backing.budget().record_bytes()),
-            watched: PrefixWatches::default(),
+            prefix_watches: PrefixWatches::default(),
             deleted_bytes: AtomicU64::default(),
         })
     }
@@ -152,14 +153,17 @@ impl StateDb {
         &self.record_cache
     }
 
-    pub fn watched(&self) -> &PrefixWatches {
-        &self.watched
+    pub fn prefix_watches(&self) -> &PrefixWatches {
+        &self.prefix_watches
     }
 
     /// Returns the newest record at `key`, from the cache if possible. Does not fill the cache: this is for
     /// the writer.
     pub fn record(&self, key: &[u8]) -> Result<Option<EncodedRecord>, StorageError> {
-        self.record_cache.peek(key).map_or_else(|| self.stored_record(key), Ok)
+        match self.record_cache.peek(key) {
+            Some(cached) => Ok(cached),
+            None => self.stored_record(key),
+        }
     }
 
     /// As [`StateDb::record`] for each key, in any order, but faster for records that do not exist.
@@ -192,7 +196,7 @@ impl StateDb {
         let write = |changed: &[RecordUpdate]| {
             // At this point the cache already reports a change, so a reader that begins to watch
             // now notices it.
-            self.watched.change(changed.iter().map(|changed| &changed.key[..]));
+            self.prefix_watches.mark_changed(changed.iter().map(|changed| &changed.key[..]));
             self.db.write(batch)
         };
         self.record_cache.change(write, changed)
@@ -244,7 +248,7 @@ pub struct SharedState {
     pub recent_outcomes: Mutex<RecentOutcomes>,
     pub latest_vote: Arc<LatestVote>,
     pub log_size: Arc<LogSize>,
-    pub on_disk: SyncWaiter,
+    pub sync_waiter: SyncWaiter,
     pub disk_latency: Arc<DiskLatency>,
     /// The log's database instance, for reading its properties, and for flushes and compactions.
     pub log: Arc<Db>,
@@ -274,7 +278,7 @@ impl SharedState {
             recent_outcomes: Mutex::new(RecentOutcomes::new(progress.index())),
             latest_vote: log_store.latest_vote(),
             log_size: log_store.size(),
-            on_disk: log_store.on_disk(),
+            sync_waiter: log_store.sync_waiter(),
             disk_latency: log_store.latency(),
             log,
             _lock: lock,

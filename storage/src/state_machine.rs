@@ -48,9 +48,16 @@ pub struct StateMachine {
     snapshots: Arc<SnapshotStore>,
     progress: Progress,
     floor: ExpiryFloor,
-    on_disk: SyncWaiter,
+    sync_waiter: SyncWaiter,
     /// The error after which nothing may be applied any more.
     failure: Option<String>,
+}
+
+/// What the pending proposals must learn of an applied entry.
+struct EntryReport {
+    leader: LeaderId,
+    own: OwnTxns,
+    outcomes: Vec<Outcome>,
 }
 
 impl StateMachine {
@@ -59,9 +66,17 @@ impl StateMachine {
         folder: StateFolder,
         snapshots: Arc<SnapshotStore>,
         progress: Progress,
-        on_disk: SyncWaiter,
+        sync_waiter: SyncWaiter,
     ) -> Self {
-        Self { shared, folder, snapshots, progress, floor: ExpiryFloor::default(), on_disk, failure: None }
+        Self {
+            shared,
+            folder,
+            snapshots,
+            progress,
+            floor: ExpiryFloor::default(),
+            sync_waiter,
+            failure: None,
+        }
     }
 
     /// Applies `first`, and the following entries that are ready and have an index below `end`, until one
@@ -80,16 +95,17 @@ impl StateMachine {
         let mut chunk = Chunk::new(&state, self.progress, self.floor, begins_stream)
             .with_change_feed(&self.shared.changes);
         let mut answers: Vec<(ApplyResponder<TypeConfig>, Response)> = Vec::new();
-        let mut resolved: Vec<(LeaderId, OwnTxns, Vec<Outcome>)> = Vec::new();
+        let mut reports: Vec<EntryReport> = Vec::new();
         let mut txns = Vec::new();
 
         // Apply the entries in memory. Their results are held back until the chunk is written.
         let mut next = Some(first);
         while let Some((entry, responder)) = next.take() {
-            let own = self.shared.pending_proposals.own(&entry);
+            let own = self.shared.pending_proposals.own_txns(&entry);
             let leader = *entry.log_id.committed_leader_id();
             let index = entry.log_id.index();
             let ids = txn_ids(&entry);
+
             let mut response = chunk.apply(entry)?;
             let outcomes = ids.into_iter().zip(response.outcomes.iter().cloned());
             txns.extend(outcomes.map(|(id, outcome)| AppliedTxn { index, id, outcome }));
@@ -98,13 +114,15 @@ impl StateMachine {
             }
 
             // The first entry of a new leader also resolves proposals: those for earlier leaders are lost.
-            if !own.is_empty()
-                || Some(leader) != resolved.last().map_or(self.progress.leader(), |last| Some(last.0))
-            {
-                resolved.push((leader, own, response.outcomes.clone()));
+            let previous_leader = reports.last().map_or(self.progress.leader(), |last| Some(last.leader));
+            if !own.is_empty() || previous_leader != Some(leader) {
+                reports.push(EntryReport { leader, own, outcomes: response.outcomes.clone() });
             }
-            answers.extend(responder.map(|responder| (responder, response)));
+            if let Some(responder) = responder {
+                answers.push((responder, response));
+            }
 
+            // Go on only with an entry that is ready now, so that the applied entries do not wait for it.
             if chunk.is_full() {
                 break;
             }
@@ -115,7 +133,7 @@ impl StateMachine {
             next = ready.transpose().map_err(log_unreadable)?;
         }
 
-        // Write the chunk. Views can include it as soon as it is written, so it is announced first.
+        // Write the chunk. Views can include it as soon as it is written, so its last index is announced first.
         self.shared.announce(chunk.last_index());
         if planted::is(Bug::AppliedToldEarly) {
             self.shared.publish_applied(chunk.progress());
@@ -130,16 +148,18 @@ impl StateMachine {
             self.shared.publish_membership(membership);
         }
         if let Some(changes) = changes {
-            // Published before the writers are answered, so that a client finds its own change in the feed.
+            // The changes are published before the writers are answered, so that a client finds its own
+            // change in the feed.
             changes.publish(self.progress.index());
         }
         self.shared.publish_applied(&self.progress);
         hit(Point::ChunkPublished);
 
         // Report the outcomes, now that readers can see their effects.
-        self.shared.recent_outcomes.lock().add(txns, self.progress.leader().map_or(0, |leader| leader.term));
-        for (leader, own, outcomes) in resolved {
-            self.shared.pending_proposals.applied(leader, &own, &outcomes);
+        let term = self.progress.leader().map_or(0, |leader| leader.term);
+        self.shared.recent_outcomes.lock().add(txns, term);
+        for EntryReport { leader, own, outcomes } in reports {
+            self.shared.pending_proposals.report_applied(leader, &own, &outcomes);
         }
         for (responder, response) in answers {
             responder.send(response);
@@ -158,26 +178,36 @@ impl StateMachine {
         // membership, so the entry must survive a power cut.
         let must_wait =
             matches!(entry.payload, EntryPayload::Membership(_)) || planted::is(Bug::ApplyWaitsForDisk);
-        let may_pass = |on_disk: &SyncWaiter| !must_wait && on_disk.unsynced().contains(&index);
+        let may_apply_unsynced =
+            |sync_waiter: &SyncWaiter| !must_wait && sync_waiter.unsynced().contains(&index);
 
         // A disk that has been fast gets a short time to finish the sync.
-        if may_pass(&self.on_disk) && self.shared.disk_latency.sustained() < DiskLatency::NOTICEABLE {
-            let _seen_below =
-                tokio::time::timeout(DiskLatency::NOTICEABLE, self.on_disk.wait_for(index)).await;
+        if may_apply_unsynced(&self.sync_waiter)
+            && self.shared.disk_latency.sustained() < DiskLatency::NOTICEABLE
+        {
+            // The result is ignored, because the log's progress is checked again below.
+            let _synced_or_late =
+                tokio::time::timeout(DiskLatency::NOTICEABLE, self.sync_waiter.wait_for(index)).await;
         }
 
         // If the entry is still not synced, record that the state gets ahead of the log.
-        self.progress.unsynced_from = may_pass(&self.on_disk).then(|| self.on_disk.unsynced().start);
-        match self.progress.unsynced_from {
-            Some(_) => Ok(index + 1),
-            None => self.on_disk.wait_for(index).await,
+        if may_apply_unsynced(&self.sync_waiter) {
+            self.progress.unsynced_from = Some(self.sync_waiter.unsynced().start);
+            return Ok(index + 1);
         }
+
+        self.progress.unsynced_from = None;
+        self.sync_waiter.wait_for(index).await
     }
 
     fn check_running(&self) -> Result<(), StorageError> {
-        self.failure.clone().map_or(Ok(()), |why| Err(StorageError::Stopped(why)))
+        match &self.failure {
+            Some(why) => Err(StorageError::Stopped(why.clone())),
+            None => Ok(()),
+        }
     }
 
+    /// Stops the state machine for good, and converts the error for Raft.
     fn fail(&mut self, error: StorageError) -> io::Error {
         let why = error.to_string();
         tracing::error!(error = %why, "the state cannot be written; this node stops");
@@ -213,7 +243,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut begins_stream = true;
         while let Some(first) = entries.next().await {
             let first = first.map_err(log_unreadable).map_err(|error| self.fail(error))?;
-            if begins_stream && self.shared.pending_proposals.own(&first.0).is_empty() {
+            if begins_stream && self.shared.pending_proposals.own_txns(&first.0).is_empty() {
                 // The entry's clients wait at another node, so let the tasks that send to that node run
                 // first.
                 tokio::task::yield_now().await;
@@ -247,8 +277,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// Creates the checkpoint in this call, while nothing is applied, so that it matches Raft's
     /// last applied entry.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (snapshots, state) = (self.snapshots.clone(), self.shared.state());
-        let draft = blocking(move || snapshots.checkpoint(state)).await;
+        let snapshots = self.snapshots.clone();
+        let state = self.shared.state();
+        let draft = run_disk_work(move || snapshots.checkpoint(state)).await;
         SnapshotBuilder { snapshots: self.snapshots.clone(), draft: Some(draft), may_wait: false }
     }
 
@@ -259,14 +290,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         self.check_running()?;
 
-        let (folder, snapshots, meta) = (self.folder.clone(), self.snapshots.clone(), meta.clone());
+        let folder = self.folder.clone();
+        let snapshots = self.snapshots.clone();
+        let meta = meta.clone();
         let install = move || {
             let state: Arc<StateDb> = folder.install(&snapshots, &meta, &snapshot)?;
-            let (progress, membership) = (state.progress()?, state.membership()?);
+            let progress = state.progress()?;
+            let membership = state.membership()?;
             Ok((state, progress, membership))
         };
         let before = self.progress.summary;
-        let (state, progress, membership) = blocking(install).await.map_err(|error| self.fail(error))?;
+        let (state, progress, membership) = run_disk_work(install).await.map_err(|error| self.fail(error))?;
         hit(Point::InstallDone);
 
         // Continue from the installed state.
@@ -286,7 +320,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.shared.changes.skip_to(self.progress.index());
         *self.shared.recent_outcomes.lock() = RecentOutcomes::new(self.progress.index());
         self.shared.publish_applied(&self.progress);
-        self.shared.pending_proposals.skipped(self.progress.leader());
+        self.shared.pending_proposals.report_skipped(self.progress.leader());
         Ok(())
     }
 
@@ -301,8 +335,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Ok(None);
         }
 
-        let (snapshots, state) = (self.snapshots.clone(), self.shared.state());
-        let made = match blocking(move || snapshots.finish(snapshots.checkpoint(state)?)).await {
+        let snapshots = self.snapshots.clone();
+        let state = self.shared.state();
+        let made = match run_disk_work(move || snapshots.finish(snapshots.checkpoint(state)?)).await {
             Err(error @ StorageError::NoNewFiles { .. }) => {
                 tracing::warn!(%error, "a snapshot is postponed");
                 return Ok(Some(self.snapshots.placeholder().into_snapshot()));
@@ -343,8 +378,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let draft =
             self.draft.take().ok_or_else(|| io::Error::other("a snapshot builder builds only once"))??;
         loop {
-            let (snapshots, draft) = (self.snapshots.clone(), draft.clone());
-            match blocking(move || snapshots.finish(draft)).await {
+            let snapshots = self.snapshots.clone();
+            let draft = draft.clone();
+            match run_disk_work(move || snapshots.finish(draft)).await {
                 Err(StorageError::NoNewFiles { .. }) if self.may_wait => {
                     tokio::time::sleep(NEW_FILES_PAUSE).await;
                 }
@@ -355,7 +391,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 /// Runs disk work off the runtime's worker threads.
-async fn blocking<T: Send + 'static>(
+async fn run_disk_work<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, StorageError> {
     crate::blocking(work)

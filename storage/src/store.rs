@@ -81,7 +81,8 @@ impl Store {
         let _lock = DirectoryLock::take(directory)?;
         files::create_directory(aside)?;
         for name in OWN_NAMES {
-            let (from, to) = (directory.join(name), aside.join(name));
+            let from = directory.join(name);
+            let to = aside.join(name);
             if to.exists() {
                 files::remove_all(&from)?;
             } else if from.exists() {
@@ -115,11 +116,14 @@ impl Store {
 
         let log_db = Arc::new(backing.open_log(&directory.join("log"), is_new)?);
         let log = LogStore::open(log_db.clone(), lock.clone())?;
+
         let budget = backing.budget();
         let folder = StateFolder::new(directory.join("state"), backing);
         let state = folder.open(is_new)?;
-        let (progress, membership) = (state.progress()?, state.membership()?);
+        let progress = state.progress()?;
+        let membership = state.membership()?;
 
+        // A directory gets its format last. Without a format, it may only be empty.
         if is_new {
             if !log.is_empty() || progress.last_applied.is_some() {
                 return Err(StorageError::damaged("the file FORMAT is missing, although there is data"));
@@ -142,11 +146,17 @@ impl Store {
         )?);
         check_agreement(&log, progress.last_applied.as_ref(), &snapshots)?;
 
-        let on_disk = log.on_disk();
+        let sync_waiter = log.sync_waiter();
         let shared = Arc::new(SharedState::new(state, &progress, membership, log_db, &log, lock, budget));
         Ok(Opened {
             log,
-            state_machine: StateMachine::new(shared.clone(), folder, snapshots.clone(), progress, on_disk),
+            state_machine: StateMachine::new(
+                shared.clone(),
+                folder,
+                snapshots.clone(),
+                progress,
+                sync_waiter,
+            ),
             reader: StateReader::new(shared),
             inbox: SnapshotInbox::new(snapshots),
         })
@@ -182,11 +192,14 @@ fn check_agreement(
 
     let current = snapshots.current();
     let snapshot = current.as_ref().and_then(|snapshot| snapshot.meta().last_log_id.as_ref());
+
     // A snapshot that was just installed may be ahead of the log. Other applied entries were
     // durable in the log before: if they are missing, the node may have acknowledged them and lost
     // them.
     let last = log.last();
-    if let Some(applied) = applied.filter(|applied| last.as_ref().max(snapshot) < Some(*applied)) {
+    if let Some(applied) = applied
+        && last.as_ref().max(snapshot) < Some(applied)
+    {
         return Err(StorageError::damaged(format!(
             "the log ends with entry {}, although entry {} was applied",
             last.map_or(0, |last| last.index()),

@@ -19,7 +19,7 @@ pub struct SupersededStore(Opened);
 
 impl SupersededStore {
     /// Opens the folder, and applies all remaining entries of its log. It is no longer known which of them
-    /// were committed, and any of them may have been acknowledged. `disk` is that of a simulation.
+    /// were committed, and any of them may have been acknowledged. `disk` replaces RocksDB in a simulation.
     pub fn open(folder: &Path, disk: Option<Arc<dyn Disk>>) -> Result<Self, StorageError> {
         if format::of(folder)?.is_none() {
             return Err(StorageError::damaged("the file FORMAT is missing"));
@@ -29,8 +29,11 @@ impl SupersededStore {
             None => Store::open(folder, &Options { cache: CacheBudget::SMALLEST })?,
             Some(disk) => Store::open_with_disk(folder, disk)?,
         });
+
+        // A log that is purged beyond the applied entries belongs to a snapshot that was never installed.
         let shared = store.0.reader.shared();
-        let (state, first) = (shared.state(), shared.applied_index() + 1);
+        let state = shared.state();
+        let first = shared.applied_index() + 1;
         if store.first_index() > first {
             return Err(StorageError::Snapshot("the node was installing one when it stopped".into()));
         }
@@ -39,7 +42,8 @@ impl SupersededStore {
             let mut chunk = Chunk::new(&state, state.progress()?, ExpiryFloor::default(), false);
             chunk.apply(entry)?;
             shared.announce(chunk.last_index());
-            shared.publish_applied(&chunk.commit()?.progress);
+            let applied = chunk.commit()?;
+            shared.publish_applied(&applied.progress);
             Ok(())
         })?;
         Ok(store)
@@ -69,8 +73,8 @@ impl SupersededStore {
         from: u64,
         mut visit: impl FnMut(Entry) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let (mut next, end) =
-            (from.max(self.first_index()), self.0.log.last().map_or(0, |last| last.index() + 1));
+        let mut next = from.max(self.first_index());
+        let end = self.0.log.last().map_or(0, |last| last.index() + 1);
         while next < end {
             let entries = self.0.log.read(next, end, READ_BYTES_MAX)?;
             let last =

@@ -33,12 +33,12 @@ impl SyncNotifier {
         Self(watch::Sender::new(Ends { written: end, synced: end, stopped: false }))
     }
 
-    pub fn on_disk(&self) -> SyncWaiter {
+    pub fn waiter(&self) -> SyncWaiter {
         SyncWaiter(self.0.subscribe())
     }
 
     /// Reports that entries before `end` are written, but not yet synced.
-    pub fn wrote(&self, end: u64) {
+    pub fn mark_written(&self, end: u64) {
         self.0.send_if_modified(|ends| {
             ends.written = end;
             // Wakes nobody: waiters only wait for syncs.
@@ -47,18 +47,19 @@ impl SyncNotifier {
     }
 
     /// Reports that entries before `end` are durable.
-    pub fn reached(&self, end: u64) {
+    pub fn mark_synced(&self, end: u64) {
         self.0.send_modify(|ends| ends.synced = end);
     }
 
     /// Reports that the log was durably truncated at `end`.
-    pub fn cut(&self, end: u64) {
+    pub fn mark_truncated(&self, end: u64) {
         self.0.send_modify(|ends| {
             ends.written = end;
             ends.synced = ends.synced.min(end);
         });
     }
 
+    /// Reports that a sync has failed, so that no more entries will become durable.
     pub fn stop(&self) {
         self.0.send_modify(|ends| ends.stopped = true);
     }
@@ -77,9 +78,9 @@ impl SyncWaiter {
     /// # Errors
     /// The log has stopped.
     pub async fn wait_for(&mut self, index: u64) -> io::Result<u64> {
-        let is_there = |ends: &Ends| ends.stopped || index < ends.synced || index >= ends.written;
+        let is_decided = |ends: &Ends| ends.stopped || index < ends.synced || index >= ends.written;
         let stopped = || io::Error::from(StorageError::Stopped("the log has stopped".to_owned()));
-        let ends = *self.0.wait_for(is_there).await.map_err(|_| stopped())?;
+        let ends = *self.0.wait_for(is_decided).await.map_err(|_| stopped())?;
 
         if index < ends.synced {
             return Ok(ends.synced);
@@ -102,36 +103,36 @@ mod tests {
     #[test]
     fn what_is_written_is_waited_for_until_it_is_synced() {
         let log = SyncNotifier::new(3);
-        let mut on_disk = log.on_disk();
+        let mut on_disk = log.waiter();
         assert_eq!(now(&mut on_disk, 2), Some(3));
-        log.wrote(6);
+        log.mark_written(6);
         assert_eq!((now(&mut on_disk, 2), now(&mut on_disk, 3), now(&mut on_disk, 5)), (Some(3), None, None));
-        log.reached(5);
+        log.mark_synced(5);
         assert_eq!((now(&mut on_disk, 4), now(&mut on_disk, 5)), (Some(5), None));
-        log.reached(6);
+        log.mark_synced(6);
         assert_eq!(now(&mut on_disk, 5), Some(6));
     }
 
     #[test]
     fn what_takes_the_place_of_what_was_cut_off_is_waited_for_again() {
         let log = SyncNotifier::new(9);
-        let mut on_disk = log.on_disk();
-        log.cut(5);
-        log.wrote(7);
+        let mut on_disk = log.waiter();
+        log.mark_truncated(5);
+        log.mark_written(7);
         assert_eq!((now(&mut on_disk, 4), now(&mut on_disk, 5)), (Some(5), None));
-        log.reached(7);
+        log.mark_synced(7);
         assert_eq!(now(&mut on_disk, 6), Some(7));
     }
 
     #[test]
     fn nobody_waits_for_a_log_that_has_stopped() {
         let log = SyncNotifier::new(1);
-        let mut on_disk = log.on_disk();
-        log.wrote(2);
+        let mut on_disk = log.waiter();
+        log.mark_written(2);
         log.stop();
         assert!(on_disk.wait_for(1).now_or_never().unwrap().is_err());
         assert_eq!(now(&mut on_disk, 0), Some(1));
-        let mut orphan = SyncNotifier::new(0).on_disk();
+        let mut orphan = SyncNotifier::new(0).waiter();
         assert!(orphan.wait_for(0).now_or_never().is_some());
     }
 }

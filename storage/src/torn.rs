@@ -69,26 +69,30 @@ pub fn drop_torn_end(files: &[PathBuf], flushed: u64) -> Result<(), StorageError
         let bytes = fs::read(path).map_err(StorageError::io("read", path))?;
         for item in (Records { bytes: &bytes, at: 0 }) {
             match (item, &hole) {
+                // The batch continues the writes before it, or proves that those in between were durable.
                 (WalItem::Batch(batch), None)
                     if next == 0 || batch.sequence <= next || batch.proves(next) =>
                 {
                     next = batch.sequence + u64::from(batch.count);
                 }
+                // The batch comes after a gap in the sequence numbers.
                 (WalItem::Batch(batch), None) => {
                     hole = Some(Hole { file, at: batch.at, missing: next, is_unreadable: false });
                 }
+                // The missing write was durable, so no power cut has made the hole, and nothing may be dropped.
                 (WalItem::Batch(batch), Some(hole)) if batch.proves(hole.missing) => {
                     return if hole.is_unreadable {
-                        Err(damaged(&files[hole.file], hole.at))
+                        Err(unreadable_error(&files[hole.file], hole.at))
                     } else {
                         Ok(())
                     };
                 }
+                // These bytes may be an interrupted write. Any other unreadable bytes are damage.
                 (WalItem::Unreadable { at, torn: true }, None) => {
                     let missing = if next == 0 { flushed + 1 } else { next };
                     hole = Some(Hole { file, at, missing, is_unreadable: true });
                 }
-                (WalItem::Unreadable { at, torn: false }, None) => return Err(damaged(path, at)),
+                (WalItem::Unreadable { at, torn: false }, None) => return Err(unreadable_error(path, at)),
                 (WalItem::Padding { at }, None) => cut(path, at)?,
                 (_, Some(_)) => {}
             }
@@ -97,7 +101,7 @@ pub fn drop_torn_end(files: &[PathBuf], flushed: u64) -> Result<(), StorageError
 
     // Nothing proves that the missing write was durable, so drop everything from the hole on.
     let Some(Hole { file, at, .. }) = hole else { return Ok(()) };
-    // In reverse order: if this is interrupted, the next start finds the same hole again.
+    // The newest file is cut first. If this is interrupted, the next start finds the same hole again.
     for (later, path) in files.iter().enumerate().skip(file).rev() {
         cut(path, if later == file { at } else { 0 })?;
     }
@@ -124,6 +128,9 @@ pub struct Reach {
 /// sequence number in the instance's tables.
 pub fn reach(files: &[PathBuf], flushed: u64) -> Result<Reach, StorageError> {
     let whole = |files: &[PathBuf]| files.iter().map(|path| (path.clone(), 0)).collect::<Vec<_>>();
+
+    // `next` is the first sequence number that is not known yet, and `after_previous` is the number after the
+    // previous batch. They differ while the batches repeat writes that are in the tables.
     let mut next = flushed + 1;
     let mut after_previous = None;
     for (file, path) in files.iter().enumerate() {
@@ -134,6 +141,7 @@ pub fn reach(files: &[PathBuf], flushed: u64) -> Result<Reach, StorageError> {
                 let beyond_gap = [vec![(path.clone(), batch.at)], whole(&files[file + 1..])].concat();
                 return Ok(Reach { last: next - 1, beyond_gap, overlapping: None });
             }
+
             // Only the first file may begin with writes that are in the tables too.
             if file > 0 && batch.sequence < after_previous.unwrap_or(next) {
                 return Ok(Reach {
@@ -171,7 +179,7 @@ pub fn end_of_first_batch(bytes: &[u8], length: usize) -> Option<Vec<u8>> {
     }
 }
 
-fn damaged(path: &Path, at: usize) -> StorageError {
+fn unreadable_error(path: &Path, at: usize) -> StorageError {
     StorageError::damaged(format!(
         "{} is unreadable from byte {at} on, which was synced \
         before",
@@ -217,10 +225,13 @@ enum WalItem {
     },
 }
 
+/// What the beginning of one of RocksDB's write batches says.
 struct Batch {
+    /// The batch's offset in its file.
     at: usize,
     /// The sequence number of its first write.
     sequence: u64,
+    /// The number of writes, each of which takes a sequence number.
     count: u32,
     /// The sequence number in the batch's mark. Batches that earlier versions wrote have no mark.
     synced: Option<u64>,
@@ -232,6 +243,7 @@ impl Batch {
         self.synced.is_none_or(|synced| synced >= sequence)
     }
 
+    /// Parses the first bytes, `start`, of the batch at the offset `at`.
     fn parse(at: usize, start: &[u8]) -> Option<Self> {
         let (header, writes) = start.split_at_checked(BATCH_HEADER_BYTES)?;
         let (sequence, count) = header.split_at(8);
@@ -288,7 +300,7 @@ impl<'a> Records<'a> {
         // The checksum covers the type and the content.
         let checksum = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
         let end = at + HEADER_BYTES + length;
-        let matches = masked(crc32c::crc32c(&self.bytes[at + HEADER_BYTES - 1..end])) == checksum;
+        let matches = mask_checksum(crc32c::crc32c(&self.bytes[at + HEADER_BYTES - 1..end])) == checksum;
         matches.then_some(Record { content, begins, ends, end })
     }
 
@@ -312,7 +324,7 @@ impl<'a> Records<'a> {
 
     /// Skips the invalid record at the current offset, and reports the batch that starts at `began` as
     /// unreadable.
-    fn unreadable(&mut self, began: usize) -> WalItem {
+    fn skip_unreadable(&mut self, began: usize) -> WalItem {
         let at = self.at;
         let length =
             self.bytes.get(at + 4..at + 6).map_or(0, |length| u16::from_le_bytes([length[0], length[1]]));
@@ -344,7 +356,7 @@ impl Iterator for Records<'_> {
             }
 
             // A record must begin a batch exactly if no batch is open.
-            let Some(record) = self.record(self.at) else { return Some(self.unreadable(began)) };
+            let Some(record) = self.record(self.at) else { return Some(self.skip_unreadable(began)) };
             if record.begins != batch.is_none() {
                 if !record.begins {
                     self.skip(self.at);
@@ -352,6 +364,7 @@ impl Iterator for Records<'_> {
                 return Some(WalItem::Unreadable { at: began, torn: false });
             }
 
+            // Only the batch's first bytes are needed, but they may be spread over several records.
             let (_, start) = batch.get_or_insert_with(|| (began, Vec::new()));
             let wanted = BATCH_START_BYTES.saturating_sub(start.len()).min(record.content.len());
             start.extend_from_slice(&record.content[..wanted]);
@@ -365,7 +378,7 @@ impl Iterator for Records<'_> {
 }
 
 /// Masks a checksum as RocksDB does, because data that contains checksums also has one of its own.
-fn masked(checksum: u32) -> u32 {
+fn mask_checksum(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
@@ -477,7 +490,7 @@ mod tests {
         content.extend(mark(synced));
         let mut checked = vec![1];
         checked.extend(&content);
-        let mut record = masked(crc32c::crc32c(&checked)).to_le_bytes().to_vec();
+        let mut record = mask_checksum(crc32c::crc32c(&checked)).to_le_bytes().to_vec();
         record.extend((content.len() as u16).to_le_bytes());
         record.extend(checked);
         record

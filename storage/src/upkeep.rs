@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::db::Db;
 use crate::error::{StorageError, UpkeepError};
-use crate::file_guard::{InstanceFiles, SmallFiles, lost};
+use crate::file_guard::{InstanceFiles, SmallFiles, loss_error};
 use crate::reader::StateReader;
 use crate::store::EPOCH_FILE;
 use crate::{files, format, high_water, install, rocks, torn};
@@ -27,8 +27,8 @@ pub struct Upkeep {
     log: InstanceFiles,
     state: InstanceFiles,
     /// The log's sequence number in the last round, and at its last flush.
-    seen: u64,
-    flushed: u64,
+    seen_sequence: u64,
+    flushed_sequence: u64,
     idle_rounds: u32,
     rounds_until_flush: u32,
 }
@@ -46,8 +46,8 @@ impl Upkeep {
             small: SmallFiles::default(),
             log: InstanceFiles::default(),
             state: InstanceFiles::default(),
-            seen: 0,
-            flushed: 0,
+            seen_sequence: 0,
+            flushed_sequence: 0,
             idle_rounds: 0,
             rounds_until_flush: 0,
         }
@@ -66,7 +66,8 @@ impl Upkeep {
         let sequence = log.last_sequence();
         self.idle_rounds = self.idle_rounds.saturating_add(1);
         self.rounds_until_flush = self.rounds_until_flush.saturating_sub(1);
-        if std::mem::replace(&mut self.seen, sequence) != sequence {
+        if self.seen_sequence != sequence {
+            self.seen_sequence = sequence;
             self.idle_rounds = 0;
             let _deleted_or_failing = files::sync_file(&rocks.path().join(high_water::FILE));
         }
@@ -79,13 +80,12 @@ impl Upkeep {
 
         let mut restored = self.guard()?;
 
-        if has_room
-            && self.flushed != sequence
-            && self.idle_rounds >= IDLE_ROUNDS
-            && self.rounds_until_flush == 0
-        {
+        // Flush an idle log, so that its write-ahead log does not stay the only copy of its last writes.
+        let has_unflushed_writes = self.flushed_sequence != sequence;
+        let is_flush_due = self.idle_rounds >= IDLE_ROUNDS && self.rounds_until_flush == 0;
+        if has_room && has_unflushed_writes && is_flush_due {
             self.reader.shared().log.flush(&rocks::LOG_FAMILIES)?;
-            self.flushed = sequence;
+            self.flushed_sequence = sequence;
             self.rounds_until_flush = FLUSH_ROUNDS_MIN;
             restored.extend(self.guard()?);
         }
@@ -126,7 +126,10 @@ impl Upkeep {
         }
 
         let errors = outcomes.into_iter().filter_map(Result::err);
-        errors.min_by_key(|error| !matches!(error, UpkeepError::Lost(_))).map_or(Ok(restored), Err)
+        match errors.min_by_key(|error| !matches!(error, UpkeepError::Lost(_))) {
+            Some(error) => Err(error),
+            None => Ok(restored),
+        }
     }
 }
 
@@ -138,6 +141,8 @@ fn guard_instance(
     restored: &mut Vec<PathBuf>,
 ) -> Result<(), UpkeepError> {
     let Db::Rocks(rocks) = db else { return Ok(()) };
+
+    // An error here is held back, because a flush may still save the data of the write-ahead log.
     let outcome = files.guard(rocks, restored);
     let is_lost = match files.has_lost_wal() {
         Ok(is_lost) => is_lost,
@@ -151,12 +156,14 @@ fn guard_instance(
     let wals = rocks.path().join("*.log");
     match save_memtables(db, families) {
         Ok(()) => files.needs_flush = false,
-        Err(error) if is_lost => return Err(lost(&wals, error)),
+        Err(error) if is_lost => return Err(loss_error(&wals, error)),
         Err(error) => return outcome.and(Err(error.into())),
     }
     if is_lost {
         restored.push(wals);
     }
+
+    // The flush has created new files, which must be guarded too.
     files.guard(rocks, restored)
 }
 

@@ -27,7 +27,7 @@ pub struct WalPadding {
 }
 
 impl WalPadding {
-    /// `directory`: the folder of the log's RocksDB instance.
+    /// Creates the padding for the log's RocksDB instance in `directory`.
     pub fn new(directory: PathBuf) -> Self {
         Self { directory, used_bytes: AtomicUsize::new(0) }
     }

@@ -38,7 +38,8 @@ impl PrefixWatches {
     }
 
     /// Marks the prefixes of these keys as changed. Must be called before the records change.
-    pub fn change<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
+    pub fn mark_changed<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
+        // A watch leaves the list when it is marked, or when its reader has dropped it.
         self.0.lock().retain(|known| {
             let Some(watch) = known.upgrade() else { return false };
             let is_hit = keys.clone().any(|key| key.starts_with(&watch.prefix));
@@ -58,7 +59,7 @@ mod tests {
     fn a_part_is_the_same_until_something_in_it_changes() {
         let (watched, other) = (PrefixWatches::default(), PrefixWatches::default());
         let [a, b] = [b"a/", b"b/"].map(|prefix| watched.watch(prefix));
-        let change = |key: &[u8]| watched.change([key].into_iter());
+        let change = |key: &[u8]| watched.mark_changed([key].into_iter());
         change(b"a");
         assert!(watched.is_unchanged(&a) && !other.is_unchanged(&a));
         change(b"a/x");

@@ -63,6 +63,7 @@ struct Log {
     io: LogIo,
     db: Arc<Db>,
     memory: Mutex<MemoryState>,
+    /// The saved vote. A new term or candidate appears here only once it is synced.
     vote: Mutex<Option<Vote>>,
     latest_vote: Arc<LatestVote>,
     size: Arc<LogSize>,
@@ -132,12 +133,23 @@ impl LogStore {
     pub(crate) fn open(db: Arc<Db>, lock: Arc<DirectoryLock>) -> Result<Self, StorageError> {
         let size = Arc::new(LogSize::default());
         let memory = MemoryState { extent: read_extent(&db, &size)?, tail: Tail::default(), committed: None };
+
         let vote = read_meta::<log::Vote>(&db, VOTE_KEY)?.map(|vote| vote_from_proto(&vote));
         let latest_vote = Arc::new(LatestVote::default());
-        vote.iter().for_each(|vote| latest_vote.set(vote));
+        if let Some(vote) = &vote {
+            latest_vote.set(vote);
+        }
+
         let io = LogIo::start(db.clone(), memory.extent.end())?;
-        let (memory, vote) = (Mutex::new(memory), Mutex::new(vote));
-        let log = Log { io, db, memory, vote, latest_vote, size, _lock: lock };
+        let log = Log {
+            io,
+            db,
+            memory: Mutex::new(memory),
+            vote: Mutex::new(vote),
+            latest_vote,
+            size,
+            _lock: lock,
+        };
         Ok(Self { log: Arc::new(log) })
     }
 
@@ -153,12 +165,13 @@ impl LogStore {
         Arc::clone(self.log.io.latency())
     }
 
+    /// Whether the log was never written: it has no vote and no entry, not even a purged one.
     pub(crate) fn is_empty(&self) -> bool {
         self.log.vote.lock().is_none() && self.log.memory.lock().extent.last.is_none()
     }
 
-    pub(crate) fn on_disk(&self) -> SyncWaiter {
-        self.log.io.synced().on_disk()
+    pub(crate) fn sync_waiter(&self) -> SyncWaiter {
+        self.log.io.synced().waiter()
     }
 
     pub(crate) fn purged(&self) -> Option<LogId> {
@@ -179,8 +192,8 @@ impl LogStore {
         self.log.db.sync()
     }
 
-    /// Makes an empty log continue after `last`, as after a snapshot. Offline, like
-    /// [`LogStore::write_offline`].
+    /// Makes an empty log continue after `last`, as after a snapshot. The log must be opened again to see
+    /// that, as with [`LogStore::write_offline`].
     pub(crate) fn begin_after(&self, last: LogId) -> Result<(), StorageError> {
         let vote = Vote { leader_id: last.leader_id, committed: false };
         let mut batch = self.log.io.changes();
@@ -194,9 +207,11 @@ impl LogStore {
     /// entries that were applied before their sync, and no earlier ones. Blocks on the disk.
     pub(crate) fn resume_after(&self, applied: LogId, unsynced_from: u64) -> Result<(), StorageError> {
         let end = self.log.memory.lock().extent.end();
-        if self.is_empty() || !(unsynced_from..=applied.index()).contains(&end) {
+        let lacks_only_unsynced = (unsynced_from..=applied.index()).contains(&end);
+        if self.is_empty() || !lacks_only_unsynced {
             return Ok(());
         }
+
         self.purge_unsynced(applied)
             .map_err(|source| StorageError::Io { what: "shorten the log".to_owned(), source })?;
         self.log.db.sync()
@@ -220,10 +235,11 @@ impl LogStore {
     fn append_unsynced(&self, entries: impl IntoIterator<Item = Entry>) -> io::Result<(usize, u64)> {
         self.log.io.check()?;
         let mut memory = self.log.memory.lock();
+
+        // The batch is built on a copy of the extent, so that an error leaves the log as it was.
         let mut grown = memory.extent.clone();
         let mut batch = self.log.io.changes();
         let mut appended = Vec::new();
-
         for entry in entries {
             let index = entry.log_id.index();
             if grown.last.as_ref().is_some_and(|last| last.index() + 1 != index) {
@@ -233,11 +249,14 @@ impl LogStore {
             }
             grown.first.get_or_insert(index);
             grown.last = Some(entry.log_id);
+
             let encoded = encode_entry(&entry);
             batch.put(self.log.entries(), index.to_be_bytes(), &encoded);
             appended.push((entry, encoded.len()));
         }
         let count = appended.len();
+
+        // The committed ID is stored with the entries, so that it needs no write of its own.
         if let Some(id) = &memory.committed {
             batch.put(self.log.meta(), COMMITTED_KEY, log_id_to_proto(id).encode_to_vec());
         }
@@ -249,20 +268,23 @@ impl LogStore {
             hit(Point::CommittedWritten);
         }
 
+        // Readers can see the entries from here on, before they are synced.
         memory.extent = grown;
         for (entry, bytes) in &appended {
             self.log.size.append(entry.log_id.index(), *bytes as u64);
         }
         memory.tail.append(appended);
         let end = memory.extent.end();
-        self.log.io.synced().wrote(end);
+        self.log.io.synced().mark_written(end);
         Ok((count, end))
     }
 
+    /// Deletes the entries after `keep`, or all entries if it is `None`, without a sync.
     fn truncate_unsynced(&self, keep: Option<LogId>) -> io::Result<()> {
         self.log.io.check()?;
         let mut memory = self.log.memory.lock();
         let MemoryState { extent, tail, .. } = &mut *memory;
+
         let (Some(first), Some(last)) = (extent.first, extent.last) else { return Ok(()) };
         let from = keep.as_ref().map_or(0, |keep| keep.index() + 1).max(first);
         if from > last.index() {
@@ -274,6 +296,7 @@ impl LogStore {
         hit(Point::TruncateBegin);
         self.log.io.write(batch)?;
         hit(Point::TruncateWritten);
+
         tail.truncate(from);
         self.log.size.truncate(from);
         if from == first {
@@ -284,6 +307,8 @@ impl LogStore {
         Ok(())
     }
 
+    /// Deletes the entries up to and including `upto`, without a sync. If `upto` is beyond the last entry, the
+    /// log continues after `upto`.
     fn purge_unsynced(&self, upto: LogId) -> io::Result<()> {
         self.log.io.check()?;
         let mut memory = self.log.memory.lock();
@@ -297,9 +322,11 @@ impl LogStore {
             delete_entries(&mut batch, self.log.entries(), first, upto.index());
         }
         batch.put(self.log.meta(), PURGED_KEY, log_id_to_proto(&upto).encode_to_vec());
+
         hit(Point::PurgeBegin);
         self.log.io.write(batch)?;
         hit(Point::PurgeWritten);
+
         tail.purge(upto.index());
         self.log.size.purge(upto.index());
         if extent.last.as_ref().is_some_and(|last| last.index() > upto.index()) {
@@ -324,7 +351,6 @@ impl Log {
 
     /// Reads entries of `[start, end)`, at least the first, and further ones up to `bytes_max`.
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
-        // The iterator is created under the lock, so that it matches the extent.
         let memory = self.memory.lock();
         let (start, end) = memory.extent.intersect((start, end));
         if start >= end {
@@ -334,38 +360,46 @@ impl Log {
             return Ok(entries);
         }
 
+        // The iterator is created under the lock, so that it matches the extent.
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(end.to_be_bytes());
         let mut stored = self.db.iterate(self.entries(), options);
         drop(memory);
+
         let mut entries = Vec::new();
         let mut bytes = 0;
         stored.seek(start.to_be_bytes());
         for index in start..end {
-            let Some((key, value)) = stored.item() else {
-                stored.status()?;
-                return Err(hole(index));
-            };
-            if key != index.to_be_bytes() {
-                return Err(hole(index));
-            }
+            let value = entry_bytes_at(&stored, index)?;
             bytes += value.len();
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            let entry = decode_entry(value)?;
-            entries.push(if planted::is(Bug::ReplayedRecordEmptied) {
-                faulty::emptied(entry)
-            } else {
-                entry
-            });
+
+            let mut entry = decode_entry(value)?;
+            if planted::is(Bug::ReplayedRecordEmptied) {
+                entry = faulty::empty_some_entries(entry);
+            }
+            entries.push(entry);
             stored.next();
         }
         Ok(entries)
     }
 }
 
-fn hole(index: u64) -> StorageError {
+/// Returns the encoded entry at the iterator's position. Fails unless that is the entry at `index`.
+fn entry_bytes_at<'r>(stored: &'r Rows<'_>, index: u64) -> Result<&'r [u8], StorageError> {
+    let Some((key, value)) = stored.item() else {
+        stored.status()?;
+        return Err(hole_error(index));
+    };
+    if key != index.to_be_bytes() {
+        return Err(hole_error(index));
+    }
+    Ok(value)
+}
+
+fn hole_error(index: u64) -> StorageError {
     StorageError::damaged(format!("entry {index} is missing from the log"))
 }
 
@@ -381,7 +415,7 @@ fn decode_entry(bytes: &[u8]) -> Result<Entry, StorageError> {
     let Some((&ENTRY_FORMAT, body)) = bytes.split_first() else {
         return Err(StorageError::damaged("a log entry has an unknown format"));
     };
-    // One copy of the whole entry; its keys and values are then slices of it.
+    // The whole entry is copied once, and its keys and values are then slices of that copy.
     let entry = log::Entry::decode(bytes::Bytes::copy_from_slice(body))
         .map_err(|error| StorageError::damaged(format!("a log entry cannot be decoded: {error}")))?;
     Ok(entry_from_proto(entry)?)
@@ -407,17 +441,21 @@ fn read_meta<M: Message + Default>(db: &Db, key: &[u8]) -> Result<Option<M>, Sto
     Ok(Some(message))
 }
 
+/// Finds the range of entries on disk, and checks that it has no hole at either end. Also fills `size`.
 fn read_extent(db: &Db, size: &LogSize) -> Result<Extent, StorageError> {
     let purged = read_meta::<log::LogId>(db, PURGED_KEY)?.map(|id| log_id_from_proto(&id));
+
     let mut stored = db.iterate(entries_family(db), ReadOptions::default());
     stored.seek_to_first();
     let first = stored.value().map(decode_entry).transpose()?.map(|entry| entry.log_id.index());
+
     stored.seek_to_last();
     if planted::is(Bug::LastRecordForgotten) && stored.key() > Some(&[0; 8]) {
         stored.prev();
     }
     let last = stored.value().map(decode_entry).transpose()?.map(|entry| entry.log_id);
     stored.status()?;
+
     if let (Some(first), Some(last)) = (first, &last) {
         check_tail(stored, first, last.index(), size)?;
     }
@@ -436,16 +474,12 @@ fn check_tail(mut stored: Rows<'_>, first: u64, last: u64, size: &LogSize) -> Re
     if planted::is(Bug::LogHoleAccepted) {
         return Ok(());
     }
+
     let mut bytes_left = 2 * rocks::WAL_BYTES_MAX;
     for index in (first..=last).rev() {
-        let Some((key, value)) = stored.item() else {
-            stored.status()?;
-            return Err(hole(index));
-        };
-        if key != index.to_be_bytes() {
-            return Err(hole(index));
-        }
+        let value = entry_bytes_at(&stored, index)?;
         size.prepend(index, value.len() as u64);
+
         bytes_left = bytes_left.saturating_sub(value.len() as u64);
         if bytes_left == 0 {
             break;
@@ -484,8 +518,8 @@ impl RaftLogReader<TypeConfig> for LogReader {
         // The beginning was purged meanwhile. Sending the rest would leave a hole in the follower's
         // log. If the result is empty, Raft sends a heartbeat, learns the follower's last entry,
         // and sends a snapshot.
-        let follows_on = entries.first().is_none_or(|first| first.log_id.index() == start);
-        Ok(if follows_on { entries } else { Vec::new() })
+        let begins_at_start = entries.first().is_none_or(|first| first.log_id.index() == start);
+        Ok(if begins_at_start { entries } else { Vec::new() })
     }
 
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
@@ -496,17 +530,20 @@ impl RaftLogReader<TypeConfig> for LogReader {
         // The stream must return all entries that the log has now, or an error: if it just ended
         // early, Raft would assume that everything is applied.
         let (mut next, end) = log.memory.lock().extent.intersect(bounds(&range));
+
+        // The entries are read in pieces, so that a long replay needs little memory. An error ends the stream.
         let pieces = stream::iter(std::iter::from_fn(move || {
             if next >= end {
                 return None;
             }
             let piece = log.read(next, end, READ_BYTES_MAX).and_then(|entries| match entries.first() {
                 Some(first) if first.log_id.index() == next => Ok(entries),
-                _ => Err(hole(next)),
+                _ => Err(hole_error(next)),
             });
             next = piece.as_ref().map_or(end, |entries| next + entries.len() as u64);
             Some(piece)
         }));
+
         pieces.flat_map(|piece| {
             let (entries, error) = match piece {
                 Ok(entries) => (entries, None),
@@ -536,6 +573,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.log.io.check()?;
         self.log.latest_vote.set(vote);
+
         if planted::is(Bug::VoteInTwoWrites) {
             let mut term = self.log.io.changes();
             let mixed = faulty::new_term_old_candidate(vote, self.log.vote.lock().as_ref());
@@ -549,6 +587,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         hit(Point::VoteSave);
         self.log.io.write(batch)?;
         hit(Point::VoteWritten);
+
         // Only a new term or candidate needs a sync. The news that the saved candidate has won binds this
         // node to nothing new, and is synced with that leader's first entry.
         let is_new = self.vote().is_none_or(|saved| saved.leader_id != vote.leader_id);
@@ -556,6 +595,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.log.io.sync().await?;
         }
         hit(Point::VoteSynced);
+
         *self.log.vote.lock() = Some(*vote);
         Ok(())
     }
@@ -588,19 +628,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         self.truncate_unsynced(last_log_id)?;
         self.log.io.sync().await?;
+
         // All earlier writes are synced by now, and there are no later ones.
-        self.log.io.synced().cut(self.log.memory.lock().extent.end());
+        self.log.io.synced().mark_truncated(self.log.memory.lock().extent.end());
         hit(Point::TruncateSynced);
         Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        let is_behind = self.last() < Some(log_id);
+        let is_beyond_log = self.last() < Some(log_id);
         self.purge_unsynced(log_id)?;
         self.log.io.sync_purge()?;
+
         // Wait for the sync only if a snapshot has passed the log, because that log must not reappear after a
         // power cut. Other purged entries may, and Raft sends no heartbeats while it waits here.
-        if is_behind || planted::is(Bug::PurgeBlocksRaft) {
+        if is_beyond_log || planted::is(Bug::PurgeBlocksRaft) {
             self.log.io.sync().await?;
         }
         Ok(())
