@@ -17,6 +17,7 @@ pub const fn number_of(term: u64) -> u64 {
     term >> ELECTION_BITS
 }
 
+/// Returns the lowest term of the epoch with this number.
 pub const fn first_term(number: u64) -> u64 {
     number << ELECTION_BITS
 }
@@ -35,20 +36,24 @@ impl EpochState {
         self.record.epoch.unwrap_or_default()
     }
 
+    /// Returns the highest epoch number that the node has entered or voted in.
     pub fn highest_ballot(&self) -> u64 {
         self.ballot.max(self.epoch().number)
     }
 
+    /// Whether the epoch is known to be final. A cluster's first epoch needs no promotion, and always is.
     pub fn is_committed(&self) -> bool {
         self.record.committed || self.epoch().number == 0
     }
 
     /// Returns the epoch in which the node sends and accepts messages, or `None` if the node has left it.
     pub fn active(&self) -> Option<Epoch> {
-        Some(self.epoch()).filter(|epoch| self.ballot <= epoch.number && self.record.departure.is_none())
+        let epoch = self.epoch();
+        let has_left = self.ballot > epoch.number || self.record.departure.is_some();
+        if has_left { None } else { Some(epoch) }
     }
 
-    /// Whether the node is in no promotion that may still fail.
+    /// Whether the node's epoch is committed, and the node has not left it.
     pub fn is_settled(&self) -> bool {
         self.is_committed() && self.active().is_some()
     }

@@ -26,6 +26,7 @@ pub(crate) enum Duty {
     HandingOver {
         left: Duration,
     },
+    /// The leader resigns at its next step.
     Resigning,
 }
 
@@ -39,10 +40,12 @@ impl Machine {
     /// [`Machine::end_change`] must follow.
     pub fn begin_change(&mut self, situation: &Situation) -> bool {
         self.observe(situation);
-        if self.stays_leader() {
-            self.role = Role::Leading(Duty::Changing);
+        if !self.stays_leader() {
+            return false;
         }
-        self.stays_leader()
+
+        self.role = Role::Leading(Duty::Changing);
+        true
     }
 
     /// Marks the end of a membership change. A handover that waits for the change becomes due.
@@ -84,13 +87,14 @@ impl Machine {
             // The leader is no longer a voter. It hands over to the fittest voter that answers, or resigns.
             Duty::Serving | Duty::Changing if !situation.raft.may_lead(self.node_id) => {
                 plant!(NonVoterLeads => return None);
-                situation
-                    .measured
-                    .reached
-                    .iter()
-                    .find_map(|member| self.transfer(situation, *member))
-                    .or(resignation)
+                for member in &situation.measured.reached {
+                    if let Some(transfer) = self.transfer(situation, *member) {
+                        return Some(transfer);
+                    }
+                }
+                resignation
             }
+            // The handover is due. If the successor cannot take over, this node goes on as any serving leader.
             Duty::AwaitingChange { successor, left } if left.is_zero() => {
                 self.role = Role::Leading(Duty::Serving);
                 self.transfer(situation, successor).or_else(|| self.lead(situation))

@@ -19,10 +19,10 @@ impl Situation {
         let own =
             self.epoch.is_committed().then(|| CommittedPrefix { epoch: Some(self.epoch.epoch()), index });
 
-        let founders = self.epoch.record.promotion.iter().flat_map(|promotion| &promotion.history);
+        let founders_history = self.epoch.record.promotion.iter().flat_map(|promotion| &promotion.history);
         // The prefixes of earlier epochs come from the founder's history. They are capped at this node's
         // commit index, because this node may not have all entries that the founder had.
-        let earlier = founders
+        let earlier = founders_history
             .flat_map(|history| &history.committed)
             .map(|prefix| CommittedPrefix { index: prefix.index.min(index), ..*prefix });
 
@@ -34,7 +34,8 @@ impl Situation {
         promotion.history.as_ref().map_or(0, |theirs| shared_index(&self.history(), theirs))
     }
 
-    /// Whether the promoted history can continue this log.
+    /// Whether the promoted history can continue this log: the entries that it lacks can still be truncated,
+    /// and this log is not ahead of the founder's.
     pub(crate) fn fits(&self, promotion: &Promotion, is_committed: bool) -> bool {
         plant!(PromotedFromBehind => return true);
         let can_truncate = self.raft.fixed_index <= self.shared_index(promotion);
@@ -82,7 +83,8 @@ pub fn leader_ends(last: Option<LogId>, entry_at: impl Fn(u64) -> Option<LogId>)
     // A binary search finds the first entry of `end`'s leader. The entry before it is the previous leader's
     // last.
     let end_before = |end: &LogId| {
-        let (mut low, mut first) = (0, end.index);
+        let mut low = 0;
+        let mut first = end.index;
         while low < first {
             let middle = low.midpoint(first);
             if entry_at(middle).is_some_and(|entry| (entry.term, entry.node_id) == (end.term, end.node_id)) {

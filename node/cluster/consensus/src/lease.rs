@@ -24,8 +24,10 @@ const STEP: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lease {
     node_id: u64,
+    /// The shortest lease, from this node's settings.
     least: Duration,
     is_fixed: bool,
+    /// The length that messages state at present.
     stated: Duration,
     /// For how long no message has stated less than `stated`. It counts up to `stated` at most.
     stated_for: Duration,
@@ -70,6 +72,7 @@ impl Lease {
 
         let steps = (distance * ROUND_TRIPS).as_millis() / STEP.as_millis();
         let length = LEASE_MAX.min(self.least + STEP * steps as u32);
+
         // The length grows at once. So that it does not follow jitter, it shrinks only by more than one step,
         // or when the distance is zero.
         if length > self.stated {

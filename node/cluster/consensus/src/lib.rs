@@ -121,6 +121,7 @@ impl Machine {
     pub fn advance(&mut self, elapsed: Duration) {
         self.promise.advance(elapsed);
         self.lease.advance(elapsed);
+
         let timers = [self.role.timer(), self.precedence.as_mut(), self.promoter.withdraws_in.as_mut()];
         for left in timers.into_iter().flatten() {
             *left = left.saturating_sub(elapsed);
@@ -142,9 +143,14 @@ impl Machine {
 
     /// Returns the time until another step is due if nothing changes, or `None` if no timer needs a step.
     pub fn timeout(&mut self, situation: &Situation) -> Option<Duration> {
-        let promised =
-            Some(self.promise.left()).filter(|left| situation.measured.is_leader_lost && !left.is_zero());
-        self.role.timer().copied().or(promised)
+        if let Some(left) = self.role.timer() {
+            return Some(*left);
+        }
+
+        // A node that has lost its leader may stand for election once its promise has run out.
+        let promise_left = self.promise.left();
+        let waits_for_promise = situation.measured.is_leader_lost && !promise_left.is_zero();
+        waits_for_promise.then_some(promise_left)
     }
 
     /// Panics if `action` breaks an invariant that a single node can check. It is better for a node to exit
@@ -172,6 +178,7 @@ impl Machine {
 }
 
 impl Role {
+    /// Returns the time that is left in this role, if the role has a time limit.
     fn timer(&mut self) -> Option<&mut Duration> {
         match self {
             Self::Following | Self::Leading(Duty::Serving | Duty::Changing | Duty::Resigning) => None,

@@ -33,6 +33,7 @@ pub struct Promise {
     /// The newest leader or candidate seen. Earlier leaders get no promise, because Raft refuses them, here
     /// or at a quorum.
     newest: LeaderId,
+    /// See [`Promise::after_restart`].
     after_restart: Duration,
 }
 
@@ -92,9 +93,12 @@ impl Promise {
     pub fn hold_vote(&mut self, candidate: LeaderId) -> Duration {
         plant!(VoteWithinLease => return Duration::ZERO);
         self.observe_vote(candidate);
+
+        // Only a promise to an earlier leader holds the vote back.
         if self.to >= Some(candidate) { Duration::ZERO } else { self.left }
     }
 
+    /// Records a leader or candidate that Raft has accepted, so that earlier leaders get no more promises.
     pub(crate) fn observe_vote(&mut self, candidate: LeaderId) {
         self.newest = self.newest.max(candidate);
     }

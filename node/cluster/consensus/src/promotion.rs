@@ -11,7 +11,7 @@ use std::time::Duration;
 use conclave_faults::plant;
 use conclave_proto::peer::{Departure, Epoch, EpochRecord, FoundEpochRequest, Promotion, Standing};
 
-use crate::epoch::{NUMBER_MAX, number_of};
+use crate::epoch::{EpochState, NUMBER_MAX, number_of};
 use crate::{Action, Machine, Situation};
 
 /// The standings of the members that have answered a survey, by node id.
@@ -123,12 +123,18 @@ impl Machine {
             self.promoter.withdraws_in = None;
         }
 
-        let input = self.promoter.input.take().filter(|_| !situation.is_fenced)?;
+        let input = self.promoter.input.take()?;
+        if situation.is_fenced {
+            return None;
+        }
+
         let action = match &*input {
             Input::Request(request) => enter(situation, self.draft(situation, request).ok()?, false),
-            Input::Heard { promotion, is_committed } => self.meet(situation, promotion, *is_committed)?,
+            Input::Heard { promotion, is_committed } => {
+                self.react_to_promotion(situation, promotion, *is_committed)?
+            }
             Input::Survey(standings) => {
-                return record_commit(situation).or_else(|| self.judge(situation, standings));
+                return record_commit(situation).or_else(|| self.react_to_survey(situation, standings));
             }
         };
 
@@ -149,7 +155,7 @@ impl Machine {
         request: &FoundEpochRequest,
     ) -> Result<Promotion, FoundingRefused> {
         let Situation { raft, epoch, measured, .. } = situation;
-        let voters = raft.effective.of_zone(&request.zone);
+        let voters = raft.effective.in_zone(&request.zone);
         if !voters.contains(&self.node_id) || situation.is_fenced {
             return Err(FoundingRefused::OtherZone);
         }
@@ -177,7 +183,12 @@ impl Machine {
 
     /// Reacts to another member's promotion by entering its epoch, if this node can. If it cannot, and that
     /// epoch is committed, the node departs.
-    fn meet(&self, situation: &Situation, promotion: &Promotion, is_committed: bool) -> Option<Action> {
+    fn react_to_promotion(
+        &self,
+        situation: &Situation,
+        promotion: &Promotion,
+        is_committed: bool,
+    ) -> Option<Action> {
         let own = &situation.epoch;
         let theirs = promotion.epoch();
         if theirs < own.epoch() || !(1..=NUMBER_MAX).contains(&theirs.number) {
@@ -189,26 +200,39 @@ impl Machine {
             let mut record = own.record.clone();
             record.committed |= is_committed;
             record.promotion.get_or_insert_with(|| promotion.clone());
-            return (record != own.record).then(|| Action::UpdateEpoch(Box::new(record)));
+            if record == own.record {
+                return None;
+            }
+            return Some(Action::UpdateEpoch(Box::new(record)));
         }
 
-        let is_free = theirs.number > own.epoch().number && theirs.number >= own.ballot;
+        // This node enters the epoch if its ballot allows that, it has no reason to stay, it is meant to vote
+        // there, and its log fits.
+        let outranks_ballot = theirs.number > own.epoch().number && theirs.number >= own.ballot;
         let is_willing = is_committed || !has_leader(situation);
-        if is_free
+        if outranks_ballot
             && is_willing
             && promotion.voters.contains(&self.node_id)
             && situation.fits(promotion, is_committed)
         {
-            return situation.takes_part.then(|| enter(situation, promotion.clone(), is_committed));
+            // The node's data may still turn out to be an older copy.
+            if !situation.takes_part {
+                return None;
+            }
+            return Some(enter(situation, promotion.clone(), is_committed));
         }
 
+        // A promotion that is not committed may still fail, and so fences no node.
         plant!(OldSiteNotFenced => return None);
-        is_committed.then(|| depart(situation, theirs, Some(promotion.clone())))
+        if !is_committed {
+            return None;
+        }
+        Some(depart(situation, theirs, Some(promotion.clone())))
     }
 
     /// Decides from a complete survey whether this node withdraws from its promotion, waits, or appends the
     /// epoch's first entry as its founder.
-    fn judge(&mut self, situation: &Situation, standings: &Standings) -> Option<Action> {
+    fn react_to_survey(&mut self, situation: &Situation, standings: &Standings) -> Option<Action> {
         let own = &situation.epoch;
         let epoch = own.epoch();
 
@@ -222,33 +246,21 @@ impl Machine {
         let has_entry = !own.is_committed()
             && situation.raft.last().is_some_and(|last| number_of(last.term) == epoch.number);
 
-        // Look for a rival, which is another epoch that has a leader.
-        let working =
-            standings.values().filter(|theirs| theirs.has_leader && Some(theirs.epoch()) != own.active());
-        // An epoch that this node knows to be superseded is no rival, because the node cannot return to it.
-        let working = working.filter(|theirs| theirs.epoch() >= own.record.last_committed());
-        if let Some(rival) = working.max_by_key(|theirs| (theirs.epoch(), theirs.promotion.is_some())) {
+        if let Some(rival) = find_rival(own, standings) {
             self.promoter.is_unopposed = false;
-            let is_due =
-                self.promoter.withdraws_in.get_or_insert(situation.measured.withdrawal_delay).is_zero();
-            // A voter that does not answer may have committed the entry with this node's help.
-            let is_missing = |voter: &u64| {
-                *voter != self.node_id && !standings.contains_key(voter) && rival.members.contains(voter)
-            };
-            if !is_due || has_entry && voters.iter().any(is_missing) {
+            let withdraws_in = self.promoter.withdraws_in.get_or_insert(situation.measured.withdrawal_delay);
+            if !withdraws_in.is_zero() {
                 return None;
             }
 
-            plant!(WithdrawalWhileAcknowledging => return Some(depart(situation, rival.epoch(), None)));
-            // As long as this node acknowledges entries, the survey may be outdated. So the node first leaves
-            // its epoch, and the next survey decides.
-            if own.active().is_some() {
-                return Some(Action::LeaveEpoch { number: epoch.number + 1, is_committed: false });
+            // A voter that does not answer may have committed the epoch's first entry with this node's help.
+            let is_missing = |voter: &u64| {
+                *voter != self.node_id && !standings.contains_key(voter) && rival.members.contains(voter)
+            };
+            if has_entry && voters.iter().any(is_missing) {
+                return None;
             }
-
-            // If the rival is another promotion, this node's log may have writes that the rival lacks.
-            let promotion = rival.promotion.clone().filter(|_| rival.epoch() > own.record.last_committed());
-            return Some(depart(situation, rival.epoch(), promotion));
+            return Some(withdraw(situation, rival));
         }
         self.promoter.withdraws_in = None;
 
@@ -262,19 +274,51 @@ impl Machine {
         let has_entered = |voter: &&u64| standings.get(voter).is_some_and(|theirs| theirs.epoch() == epoch);
         let is_elected =
             epoch.founder == self.node_id && 1 + voters.iter().filter(has_entered).count() > voters.len() / 2;
-        (is_elected && !is_outbid && !has_entry && own.active().is_some())
-            .then(|| Action::AppendMembership { voters: voters.to_vec() })
+        if is_elected && !is_outbid && !has_entry && own.active().is_some() {
+            return Some(Action::AppendMembership { voters: voters.to_vec() });
+        }
+        None
     }
+}
+
+/// Returns the standing of a member in the latest rival epoch. A rival is another epoch that has a leader.
+fn find_rival<'s>(own: &EpochState, standings: &'s Standings) -> Option<&'s Standing> {
+    standings
+        .values()
+        .filter(|theirs| theirs.has_leader && Some(theirs.epoch()) != own.active())
+        // An epoch that this node knows to be superseded is no rival, because the node cannot return to it.
+        .filter(|theirs| theirs.epoch() >= own.record.last_committed())
+        .max_by_key(|theirs| (theirs.epoch(), theirs.promotion.is_some()))
+}
+
+/// Returns the next of the two actions by which this node gives up its promotion in favour of `rival`.
+fn withdraw(situation: &Situation, rival: &Standing) -> Action {
+    plant!(WithdrawalWhileAcknowledging => return depart(situation, rival.epoch(), None));
+    let own = &situation.epoch;
+
+    // As long as this node acknowledges entries, the survey may be outdated. So the node first leaves its
+    // epoch, and the next survey decides.
+    if own.active().is_some() {
+        return Action::LeaveEpoch { number: own.epoch().number + 1, is_committed: false };
+    }
+
+    // If the rival is another promotion, this node's log may have writes that the rival lacks.
+    let is_other_promotion = rival.epoch() > own.record.last_committed();
+    let promotion = if is_other_promotion { rival.promotion.clone() } else { None };
+    depart(situation, rival.epoch(), promotion)
 }
 
 /// Returns the action that records the epoch as committed, once this node has applied the epoch's membership.
 pub(crate) fn record_commit(situation: &Situation) -> Option<Action> {
     let Situation { raft, epoch, is_fenced, .. } = situation;
     let is_applied = number_of(raft.applied_membership_term) == epoch.epoch().number;
-    (is_applied && !epoch.is_committed() && !is_fenced)
-        .then(|| Action::UpdateEpoch(Box::new(EpochRecord { committed: true, ..epoch.record.clone() })))
+    if !is_applied || epoch.is_committed() || *is_fenced {
+        return None;
+    }
+    Some(Action::UpdateEpoch(Box::new(EpochRecord { committed: true, ..epoch.record.clone() })))
 }
 
+/// Whether a quorum has lately confirmed a leader of this node, in an epoch that is settled.
 fn has_leader(situation: &Situation) -> bool {
     plant!(PromotedWhileAnswering => return false);
     situation.epoch.is_settled() && situation.measured.is_leader_confirmed
@@ -303,6 +347,7 @@ fn enter(situation: &Situation, promotion: Promotion, is_committed: bool) -> Act
     }))
 }
 
+/// Returns the action that fences this node because the cluster goes on in `epoch`.
 fn depart(situation: &Situation, epoch: Epoch, promotion: Option<Promotion>) -> Action {
     let shared_index = promotion.as_ref().map_or(0, |promotion| situation.shared_index(promotion));
     Action::Depart(Box::new(Departure { epoch: Some(epoch), promotion, shared_index }))

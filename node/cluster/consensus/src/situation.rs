@@ -81,7 +81,7 @@ impl Members {
     }
 
     /// Returns the members in `zone`. The empty name matches no member.
-    pub fn of_zone(&self, zone: &str) -> Vec<u64> {
+    pub fn in_zone(&self, zone: &str) -> Vec<u64> {
         let members = self.zones.iter().filter(|(_, theirs)| !zone.is_empty() && *theirs == zone);
         members.map(|(node_id, _)| *node_id).collect()
     }

@@ -20,6 +20,7 @@ pub fn extend(timeline: &mut Timeline, tenure: Tenure) {
         None => tenures.push(tenure),
     }
 
+    // Sorting puts the oldest tenures first, and those are dropped if there are too many.
     tenures.sort_by_key(leader);
     tenures.drain(..tenures.len().saturating_sub(TENURES_MAX));
 }
@@ -64,6 +65,7 @@ fn tenure_at(timeline: &Timeline, index: u64) -> Option<&Tenure> {
     timeline.tenures.iter().find(|tenure| (tenure.first_index..=tenure.last_index).contains(&index))
 }
 
+/// Returns the term and the node ID of the tenure's leader, by which tenures are ordered.
 fn leader(tenure: &Tenure) -> (u64, u64) {
     (tenure.term, tenure.node_id)
 }

@@ -47,6 +47,7 @@ pub struct Compared {
 /// How other nodes are reached for a comparison.
 pub enum Route<'a> {
     Tls(&'a LiveTls, &'a Names),
+    /// The transport of a simulation.
     Given(Arc<dyn Transport>),
 }
 
@@ -59,8 +60,8 @@ impl Route<'_> {
         request: CompareRequest,
         wait: Duration,
     ) -> Option<Compared> {
-        let asked = tokio::time::timeout(wait, self.ask(cluster_addr, request)).await.ok()?;
-        asked.inspect_err(|error| tracing::debug!(cluster_addr, %error, "a node's data is unknown")).ok()
+        let answer = tokio::time::timeout(wait, self.ask(cluster_addr, request)).await.ok()?;
+        answer.inspect_err(|error| tracing::debug!(cluster_addr, %error, "a node's data is unknown")).ok()
     }
 
     async fn ask(&self, cluster_addr: &str, request: CompareRequest) -> Result<Compared, BoxError> {
@@ -94,6 +95,7 @@ async fn connect(
     let node_id = PeerIdentity::from_certificate(certificate)?.node_id;
     let key = KeyPin::of(certificate)?;
 
+    // The channel gets this one connection, whose certificate was examined, and can open no other.
     let mut stream = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_origin: http::Uri| {
         std::future::ready(stream.take().ok_or_else(|| io::Error::other("the connection has ended")))

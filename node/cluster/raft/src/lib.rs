@@ -39,7 +39,7 @@ pub use read_index::{ReadIndex, ReadIndexError, ReadIndexService};
 pub use roster::Roster;
 pub use roster::deadlines::Deadlines;
 pub use roster::fence::Fence;
-pub use roster::incarnation::Rejection;
+pub use roster::incarnation::{Rejection, replaced_key};
 pub use roster::peer_book::PeerBook;
 pub use runtime::RaftRuntime;
 pub use server::Services;
@@ -58,4 +58,3 @@ pub(crate) type ServerMetricsWatch =
 
 #[cfg(test)]
 mod tests;
-pub use roster::incarnation::replaced_key;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_consensus::Machine;
+use conclave_node_certificates::{IdentityError, LiveTls};
 use conclave_runtime::dns::Names;
 use conclave_storage::types::{Fatal, RaftMetrics};
 use conclave_storage::{Opened, Raft, SnapshotInbox, StateReader};
@@ -50,7 +51,6 @@ use crate::transport::log_bound;
 use crate::transport::network::Network;
 use crate::transport::peers::Peers;
 use crate::transport::rollback_check::{self, ROLLBACK_CHECK_WAIT, StartupGate};
-use conclave_node_certificates::{IdentityError, LiveTls};
 
 /// How often an idle node confirms a read index. That refreshes its clock and its age for stale reads, and
 /// shows whether it is still a member.
@@ -120,6 +120,7 @@ pub struct RaftNode {
     pub fence: Arc<Fence>,
     pub book: Arc<PeerBook>,
     pub lease: Arc<LeaderLease>,
+    /// This start of the node, as it was before it took part.
     own: Incarnation,
     startup_gate: StartupGate,
     tls: Arc<LiveTls>,
@@ -141,12 +142,14 @@ impl RaftNode {
         let node_id = peer.node_id;
         let raft_config = options.config(peer.cluster_id.to_string())?;
 
+        // Read what the node keeps outside its storage.
         let fence = Arc::new(Fence::open(&data_dir, node_id)?);
         let book = Arc::new(PeerBook::open(&data_dir, node_id)?);
         let roster = Roster::new();
         roster.trust(tls.clone());
         roster.epochs.open(&data_dir, storage.log.vote()).map_err(StartError::Epoch)?;
 
+        // A simulation replaces the runtime, the network and the clocks.
         let is_real = environment.is_none();
         let clock_rate = environment.as_ref().map_or(1.0, |given| given.clock_rate);
         let clock = environment.as_ref().map_or(clock, |given| given.clock.clone());
@@ -160,7 +163,9 @@ impl RaftNode {
         let (leadership, machine_calls) = Leadership::new(machine, clock_rate);
         let network = Network::new(node_id, dialer.clone(), fence.clone(), clock.clone(), leadership.clone());
 
-        let own = roster.incarnations.begin(LocalProgress::of(&storage, book.count_start()?));
+        // This start is counted, and the progress on disk is read, before Raft can change the storage.
+        let starts = book.count_start()?;
+        let own = roster.incarnations.begin(LocalProgress::from_storage(&storage, starts));
         let Opened { log, state_machine, reader, inbox } = storage;
         let raft = runtime
             .spawn(Raft::new(node_id, raft_config, network.clone(), log, state_machine))
@@ -168,14 +173,17 @@ impl RaftNode {
             .map_err(|error| StartError::Raft(error.to_string()))?
             .map_err(|error| StartError::Raft(error.to_string()))?;
 
-        let at_start = memberships(&raft).await?;
-        if fence.was_member() && crate::roster::log_index(&at_start.0).is_none() {
+        // A former member whose log has no membership has lost that log.
+        let at_start = read_memberships(&raft).await?;
+        let (effective, _) = &at_start;
+        if fence.was_member() && crate::roster::log_index(effective).is_none() {
             let _stopped = raft.shutdown().await;
             runtime.stop(STOP_TIMEOUT).await;
             return Err(StartError::LogLost);
         }
+
         roster.incarnations.metrics.get_or_init(|| raft.metrics());
-        let newcomer = (!fence.was_member()).then_some(node_id);
+        let newcomer = if fence.was_member() { None } else { Some(node_id) };
         roster.follow(raft.server_metrics(), at_start, newcomer);
 
         let lease = Arc::new(LeaderLease::new(raft.clone(), leadership.clone(), is_real));
@@ -237,8 +245,9 @@ impl RaftNode {
         self.spawn(stop_when_rejected(self.dependencies.clone()));
 
         // `publish_changes` returns when Raft has ended. Dropping the guard then cancels `ended`.
-        let (roster, metrics, ended) =
-            (self.roster.clone(), self.raft.server_metrics(), self.ended.clone().drop_guard());
+        let roster = self.roster.clone();
+        let metrics = self.raft.server_metrics();
+        let ended = self.ended.clone().drop_guard();
         self.spawn(async move {
             roster.publish_changes(metrics).await;
             drop(ended);
@@ -273,8 +282,8 @@ impl RaftNode {
         self.spawn(leader_check::run(dependencies.clone(), self.membership.clone(), options.clone()));
         self.spawn(follow_membership(dependencies.clone(), self.dialer.clone(), self.book.clone()));
         self.spawn(self.promotions.clone().run(self.startup_gate.clone()));
-        self.spawn(pulse(self.read_index.clone()));
-        self.spawn(inquire(dependencies.clone()));
+        self.spawn(keep_read_index_fresh(self.read_index.clone()));
+        self.spawn(ask_about_unknown_callers(dependencies.clone()));
         self.spawn(clock_check::run(
             self.node_id,
             self.roster.clone(),
@@ -288,6 +297,7 @@ impl RaftNode {
     /// part, if there is one. The cluster port must already be served. `patience` is how long to wait for the
     /// first answer.
     pub async fn recall(&self, patience: Duration) -> Option<Rejection> {
+        // Only the data of a member can be an older copy, and only a node with a key can ask about it.
         if self.own.progress.starts == 0 || !self.fence.was_member() || self.tls.lacks_peer_key() {
             return None;
         }
@@ -330,13 +340,18 @@ impl RaftNode {
     ) -> Result<(), StartError> {
         listener.set_nonblocking(true)?;
         let services = self.services(handler);
-        let (tls, calls, stop) = (self.tls.clone(), self.calls.clone(), self.stop.clone());
 
         let guard = self.runtime.lock();
         let runtime = guard.as_ref().ok_or_else(|| StartError::Raft("the node is stopping".into()))?;
         let _entered = runtime.handle().enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        runtime.spawn(server::serve(listener, tls, services, calls, stop));
+        runtime.spawn(server::serve(
+            listener,
+            self.tls.clone(),
+            services,
+            self.calls.clone(),
+            self.stop.clone(),
+        ));
         Ok(())
     }
 
@@ -403,10 +418,12 @@ impl RaftNode {
     /// Completes when Raft has ended or an invariant of consensus has failed. Yields the reason, or `None` if
     /// Raft was stopped on purpose.
     pub fn failure(&self) -> impl Future<Output = Option<String>> + use<> {
-        let (ended, metrics) = (self.ended.clone(), self.raft.metrics());
+        let ended = self.ended.clone();
+        let metrics = self.raft.metrics();
         let broken = self.broken.clone();
         async move {
-            if broken.run_until_cancelled(ended.cancelled()).await.is_none() {
+            let is_broken = broken.run_until_cancelled(ended.cancelled()).await.is_none();
+            if is_broken {
                 return Some("an invariant of consensus has failed, which is a bug: report it, and start the node again".to_owned());
             }
             match &metrics.borrow_watched().running_state {
@@ -460,6 +477,7 @@ impl RaftNode {
         }
     }
 
+    /// Runs `task` on Raft's runtime until the node stops. Does nothing if the node has stopped already.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(runtime) = self.runtime.lock().as_ref() {
             runtime.spawn(self.stop.clone().run_until_cancelled_owned(task));
@@ -474,7 +492,7 @@ impl Drop for RaftNode {
 }
 
 /// Reads the effective and the committed membership from Raft.
-async fn memberships(raft: &Raft) -> Result<Memberships, StartError> {
+async fn read_memberships(raft: &Raft) -> Result<Memberships, StartError> {
     raft.with_raft_state(|state| {
         (state.membership_state.effective().clone(), state.membership_state.committed().clone())
     })
@@ -505,13 +523,15 @@ fn runtime_and_dialer(
 /// Passes every committed membership to the fence, and drops the connections to nodes that left.
 async fn follow_membership(dependencies: Dependencies, dialer: Dialer, book: Arc<PeerBook>) {
     let Dependencies { node_id, roster, reader, fence, .. } = dependencies;
-    let (mut changes, mut applied) = (roster.changes(), reader.applied());
+    let mut changes = roster.changes();
+    let mut applied = reader.applied();
     loop {
         let (effective, committed) = roster.memberships();
         let applied_index = *applied.borrow_and_update();
         fence.observe_membership(&committed, applied_index);
         book.note_members(effective.membership().nodes());
 
+        // A membership without this node may be from before it joined, and says nothing about its peers.
         let knows = |node_id: u64| {
             [&effective, &committed].iter().any(|set| set.membership().get_node(&node_id).is_some())
         };
@@ -537,10 +557,10 @@ async fn stop_when_rejected(dependencies: Dependencies) {
 }
 
 /// Keeps the clock, the age of the state and the fence up to date when no client reads.
-async fn pulse(read_index: ReadIndexService) {
+async fn keep_read_index_fresh(read_index: ReadIndexService) {
     loop {
         if read_index.age().is_none_or(|age| age >= PULSE_INTERVAL) {
-            // Called for its side effects; a reader gets any error itself.
+            // Only the side effects of the proof matter here. A reader gets any error itself.
             let _unproven = read_index.catch_up(Instant::now() + PULSE_INTERVAL).await;
         }
         tokio::time::sleep(PULSE_INTERVAL).await;
@@ -549,7 +569,7 @@ async fn pulse(read_index: ReadIndexService) {
 
 /// Asks the known members for their membership whenever an unknown node calls, because they may know that
 /// node.
-async fn inquire(dependencies: Dependencies) {
+async fn ask_about_unknown_callers(dependencies: Dependencies) {
     loop {
         dependencies.roster.unknown_caller_seen().await;
         let members: Vec<u64> =

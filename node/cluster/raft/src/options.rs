@@ -39,7 +39,7 @@ pub enum ReadProof {
     Quorum,
 }
 
-/// The settings of an operator. All times in milliseconds.
+/// The settings that an operator can change. All times are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RaftOptions {
@@ -118,7 +118,10 @@ impl RaftOptions {
 
     /// Returns the range of election timeouts, if the operator has set any timeout.
     pub fn election_timeouts(&self) -> Option<Range<Duration>> {
-        self.set_timeouts.then(|| Duration::from_millis(self.election_timeout_min_ms)..self.lease_promise())
+        if !self.set_timeouts {
+            return None;
+        }
+        Some(Duration::from_millis(self.election_timeout_min_ms)..self.lease_promise())
     }
 
     pub(crate) fn settings(&self) -> Settings {

@@ -39,7 +39,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the next try when there is no leader.
 const NO_LEADER_PAUSE: Duration = Duration::from_millis(10);
 
-/// A node that has applied `index` may answer, comparing expiries with `time_ms`.
+/// A confirmed read index. A node that has applied `index` may answer, and compares expiries with `time_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadIndex {
     /// Log index.
@@ -67,6 +67,7 @@ pub struct ReadIndexService {
     waiting: mpsc::Sender<Reader>,
 }
 
+/// The way back to a reader that waits for a proof.
 type Reader = oneshot::Sender<Result<Proof, ReadIndexError>>;
 
 struct Inner {
@@ -97,20 +98,21 @@ impl ReadIndexService {
     /// # Errors
     /// [`ReadIndexError`]: the obstacle at the deadline, or that this node must not answer at all.
     pub async fn catch_up(&self, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
-        if let Some(proof) = self.inner.by_leader_lease() {
+        if let Some(proof) = self.inner.prove_by_lease() {
             if self.inner.has_applied(&proof) {
                 return Ok(proof.point);
             }
-            return self.apply(proof, deadline).await;
+            return self.wait_until_applied(proof, deadline).await;
         }
 
+        // Without a lease, try one shared proof after the other. At the deadline, report why the last one failed.
         let mut reason = ReadIndexError::Timeout;
         loop {
             if self.inner.dependencies.fence.is_fenced() {
                 return Err(ReadIndexError::Fenced);
             }
             match self.inner.dependencies.deadlines.timeout_at(deadline, self.share_proof()).await {
-                Ok(Ok(proof)) => return self.apply(proof, deadline).await,
+                Ok(Ok(proof)) => return self.wait_until_applied(proof, deadline).await,
                 Ok(Err(ReadIndexError::Fenced)) => return Err(ReadIndexError::Fenced),
                 Ok(Err(error)) => reason = error,
                 Err(_) => return Err(reason),
@@ -128,8 +130,9 @@ impl ReadIndexService {
     pub fn age(&self) -> Option<Duration> {
         // The lease counts only once its index is applied. Even the leader may not have applied a committed
         // entry whose effect a client has seen at another node.
-        let leased = self.inner.by_leader_lease();
-        if let Some(proof) = leased.filter(|proof| self.inner.has_applied(proof)) {
+        if let Some(proof) = self.inner.prove_by_lease()
+            && self.inner.has_applied(&proof)
+        {
             self.inner.confirm(proof.begun);
         }
         self.inner.dependencies.roster.incarnations.confirmed_ago()
@@ -140,7 +143,8 @@ impl ReadIndexService {
         let Dependencies { reader, clock, .. } = &self.inner.dependencies;
         let applied_ms = reader.applied_time_ms();
         let now_ms = clock.now_ms(applied_ms);
-        applied_ms.max(self.age().map_or(0, |age| now_ms.saturating_sub(age.as_millis() as u64)))
+        let proven_ms = self.age().map_or(0, |age| now_ms.saturating_sub(age.as_millis() as u64));
+        applied_ms.max(proven_ms)
     }
 
     /// Answers a follower that asks for the read index: the leader's side.
@@ -148,7 +152,7 @@ impl ReadIndexService {
     /// # Errors
     /// `Unavailable` if this node does not lead or has no quorum.
     pub async fn answer_read_index(&self) -> Result<ReadIndexResponse, Status> {
-        let point = match self.inner.by_leader_lease() {
+        let point = match self.inner.prove_by_lease() {
             Some(proof) => proof.point,
             None => {
                 self.inner.prove_leadership().await.map_err(|error| Status::unavailable(error.to_string()))?
@@ -166,7 +170,7 @@ impl ReadIndexService {
     }
 
     /// Waits until this node has applied the proof's read index.
-    async fn apply(&self, proof: Proof, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
+    async fn wait_until_applied(&self, proof: Proof, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
         if !self.inner.has_applied(&proof) {
             let mut applied = self.inner.dependencies.reader.applied();
             let reached = applied.wait_for(|index| *index >= proof.point.index);
@@ -182,8 +186,9 @@ impl ReadIndexService {
 
 /// Begins one proof after the other, each for all readers that asked before it began.
 async fn prove_for_all(inner: Arc<Inner>, mut readers: mpsc::Receiver<Reader>) {
-    let mut line = ReadIndexChannel::new(inner.dependencies.peers.clone());
-    let (mut asking, mut overlapping) = (Vec::new(), JoinSet::new());
+    let mut channel = ReadIndexChannel::new(inner.dependencies.peers.clone());
+    let mut asking = Vec::new();
+    let mut overlapping = JoinSet::new();
     while readers.recv_many(&mut asking, READERS_MAX).await > 0 {
         // Far from the leader, proofs overlap, and their starts are spread over a round trip.
         let distance = inner.leader_distance();
@@ -202,13 +207,15 @@ async fn prove_for_all(inner: Arc<Inner>, mut readers: mpsc::Receiver<Reader>) {
             yield_now().await;
         }
         for _ in 0..readers.len() {
-            asking.extend(readers.try_recv());
+            if let Ok(reader) = readers.try_recv() {
+                asking.push(reader);
+            }
         }
 
         let begun = Instant::now();
-        let proof = inner.prove(&mut line, begun).await.map(|point| Proof { point, begun });
+        let proof = inner.prove(&mut channel, begun).await.map(|point| Proof { point, begun });
         plant!(ProofForLatecomers => asking.extend(std::iter::from_fn(|| readers.try_recv().ok())));
-        tell(&mut asking, proof);
+        answer_readers(&mut asking, proof);
     }
 }
 
@@ -216,19 +223,19 @@ async fn prove_for_all(inner: Arc<Inner>, mut readers: mpsc::Receiver<Reader>) {
 /// can be mistaken for another proof's. A later proof reuses the stream.
 async fn prove_beside(proofs: &mut JoinSet<ReadIndexChannel>, inner: &Arc<Inner>, mut asking: Vec<Reader>) {
     let ended = if proofs.len() < PROOFS_MAX { proofs.try_join_next() } else { proofs.join_next().await };
-    let mut line =
+    let mut channel =
         ended.and_then(Result::ok).unwrap_or_else(|| ReadIndexChannel::new(inner.dependencies.peers.clone()));
 
     let inner = Arc::clone(inner);
     proofs.spawn(async move {
         let begun = Instant::now();
-        let proof = inner.prove(&mut line, begun).await.map(|point| Proof { point, begun });
-        tell(&mut asking, proof);
-        line
+        let proof = inner.prove(&mut channel, begun).await.map(|point| Proof { point, begun });
+        answer_readers(&mut asking, proof);
+        channel
     });
 }
 
-fn tell(asking: &mut Vec<Reader>, proof: Result<Proof, ReadIndexError>) {
+fn answer_readers(asking: &mut Vec<Reader>, proof: Result<Proof, ReadIndexError>) {
     for reader in asking.drain(..) {
         // A reader that ran out of time has gone.
         let _gone = reader.send(proof);
@@ -242,9 +249,15 @@ impl Inner {
         roster.leader().and_then(|leader| roster.health.distance(leader)).unwrap_or_default()
     }
 
-    fn by_leader_lease(&self) -> Option<Proof> {
+    /// Returns a proof at once if this node is the leader and holds its lease. The proof counts as begun when
+    /// the message was sent on which the lease rests.
+    fn prove_by_lease(&self) -> Option<Proof> {
         let Dependencies { lease, fence, reader, clock, .. } = &self.dependencies;
-        let Permit { index, age } = lease.permit().filter(|_| !fence.is_fenced())?;
+        let Permit { index, age } = lease.permit()?;
+        if fence.is_fenced() {
+            return None;
+        }
+
         let point = ReadIndex { index, time_ms: clock.lead_ms(reader.applied_time_ms()) };
         Some(Proof { point, begun: Instant::now() - age })
     }
@@ -257,7 +270,12 @@ impl Inner {
         self.dependencies.roster.incarnations.confirm(begun);
     }
 
-    async fn prove(&self, line: &mut ReadIndexChannel, begun: Instant) -> Result<ReadIndex, ReadIndexError> {
+    /// Gets a confirmed read index from a quorum if this node leads, and otherwise from the leader.
+    async fn prove(
+        &self,
+        channel: &mut ReadIndexChannel,
+        begun: Instant,
+    ) -> Result<ReadIndex, ReadIndexError> {
         if self.dependencies.fence.is_fenced() {
             return Err(ReadIndexError::Fenced);
         }
@@ -265,7 +283,7 @@ impl Inner {
         // it leads.
         match self.dependencies.roster.leader() {
             Some(leader) if leader == self.dependencies.node_id => self.prove_leadership().await,
-            Some(leader) => self.ask(line, leader, begun).await,
+            Some(leader) => self.ask_leader(channel, leader, begun).await,
             None => Err(ReadIndexError::NoLeader),
         }
     }
@@ -287,14 +305,14 @@ impl Inner {
     }
 
     /// Asks `leader` for its read index.
-    async fn ask(
+    async fn ask_leader(
         &self,
-        line: &mut ReadIndexChannel,
+        channel: &mut ReadIndexChannel,
         leader: u64,
         begun: Instant,
     ) -> Result<ReadIndex, ReadIndexError> {
         let answer = tokio::select! {
-            answer = line.ask(leader, ReadIndexRequest {}, begun + ROUND_TIMEOUT) => answer,
+            answer = channel.ask(leader, ReadIndexRequest {}, begun + ROUND_TIMEOUT) => answer,
             // Give up as soon as the leader changes. Otherwise a hung leader would delay the read until the
             // timeout, although its successor is known.
             () = self.dependencies.roster.leader_changed(Some(leader)) => return Err(ReadIndexError::NoLeader),

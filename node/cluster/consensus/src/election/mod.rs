@@ -40,9 +40,11 @@ impl Machine {
         }
 
         // This node may be unable to win, so its precedence lasts for only one attempt.
-        self.precedence.get_or_insert(measured.turn + measured.canvass_timeout).is_zero()
+        let precedence_left = self.precedence.get_or_insert(measured.turn + measured.canvass_timeout);
+        precedence_left.is_zero()
     }
 
+    /// Records that `voter` has granted its pre-vote. Does nothing if the canvass is over.
     pub fn count_pre_vote(&mut self, voter: u64) {
         if let Role::Canvassing { supporters, .. } = &mut self.role {
             supporters.insert(voter);
@@ -60,39 +62,14 @@ impl Machine {
         assert!(leader >= self.vote.leader, "Raft's vote went back from {:?} to {leader:?}", self.vote);
 
         // If this node is the only member, it has promised nothing before its start.
-        if raft
-            .effective
-            .zones
-            .keys()
-            .chain(raft.committed.zones.keys())
-            .all(|member| *member == self.node_id)
-        {
+        let mut members = raft.effective.zones.keys().chain(raft.committed.zones.keys());
+        if members.all(|member| *member == self.node_id) {
             self.promise.observe_no_peers();
         }
 
         // Each new vote decides the role anew.
         if raft.vote != self.vote {
-            self.vote = raft.vote;
-            self.promise.observe_vote(leader);
-            if raft.vote.is_committed {
-                self.led_term = leader.term;
-            }
-
-            self.role = if raft.vote.is_committed && leader.node_id == self.node_id {
-                self.promise.turn_to(leader);
-                match self.role {
-                    // The order to hand over may have reached Raft only in this term, and still needs its deadline.
-                    Role::Leading(duty @ Duty::HandingOver { .. }) => Role::Leading(duty),
-                    _ => Role::Leading(Duty::Serving),
-                }
-            } else if raft.vote.is_committed || leader.node_id == NOBODY {
-                Role::Following
-            } else {
-                let failed = leader.term.saturating_sub(self.led_term + 1).min(DOUBLINGS_MAX);
-                Role::Electing {
-                    left: measured.election_timeout * (1 << failed) + measured.round_trip * ROUND_TRIPS,
-                }
-            };
+            self.adopt_vote(situation);
         }
 
         // An election or a canvass that has timed out is given up.
@@ -104,6 +81,33 @@ impl Machine {
         if !measured.is_leader_lost || matches!(self.role, Role::Leading(_)) {
             self.precedence = None;
         }
+    }
+
+    /// Records that Raft has a new vote, and takes the role that follows from it.
+    fn adopt_vote(&mut self, situation: &Situation) {
+        let Situation { raft, measured, .. } = situation;
+        let leader = raft.vote.leader;
+        self.vote = raft.vote;
+        self.promise.observe_vote(leader);
+        if raft.vote.is_committed {
+            self.led_term = leader.term;
+        }
+
+        self.role = if raft.vote.is_committed && leader.node_id == self.node_id {
+            self.promise.turn_to(leader);
+            match self.role {
+                // The order to hand over may have reached Raft only in this term, and still needs its deadline.
+                Role::Leading(duty @ Duty::HandingOver { .. }) => Role::Leading(duty),
+                _ => Role::Leading(Duty::Serving),
+            }
+        } else if raft.vote.is_committed || leader.node_id == NOBODY {
+            Role::Following
+        } else {
+            // Each term between the last term with a leader and this one was a failed election.
+            let doublings = leader.term.saturating_sub(self.led_term + 1).min(DOUBLINGS_MAX);
+            let timeout = measured.election_timeout * (1 << doublings);
+            Role::Electing { left: timeout + measured.round_trip * ROUND_TRIPS }
+        };
     }
 
     /// Moves a node without a leader towards an election: it waits for its turn, asks for pre-votes, and
@@ -142,6 +146,8 @@ impl Machine {
             && self.promise.left().is_zero()
     }
 
+    /// Whether this node may be a candidate. In an epoch that is not committed yet, it may be one only while no
+    /// rival epoch is known.
     fn may_stand(&self, situation: &Situation) -> bool {
         let Situation { raft, epoch, .. } = situation;
         situation.takes_part

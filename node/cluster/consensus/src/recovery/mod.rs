@@ -51,6 +51,7 @@ pub enum Verdict<'a> {
 }
 
 impl Survey {
+    /// Decides what this node does next.
     pub fn verdict(&self) -> Verdict<'_> {
         plant!(DataNotCompared => return Verdict::Continue);
 
@@ -59,11 +60,13 @@ impl Survey {
             return Verdict::Continue;
         }
 
-        if let Some(verdict) = self.towards_serving_node() {
+        if let Some(verdict) = self.verdict_on_serving_node() {
             return verdict;
         }
-        // A node may have found a leader since it made its proposal.
-        let proposers = self.trusted().filter(|other| other.proposes_recovery && !serves(other));
+
+        // This node makes way for the best proposer, if that one's history prevails. A node may have found a
+        // leader since it made its proposal, and then no longer counts as a proposer.
+        let proposers = self.trusted_candidates().filter(|other| other.proposes_recovery && !serves(other));
         if let Some(proposer) = proposers.max_by_key(|other| rank(other))
             && self.own.data.is_some()
             && prevails(proposer, &self.own)
@@ -71,7 +74,7 @@ impl Survey {
             return Verdict::MakeWay(proposer);
         }
 
-        if serves(&self.own) { Verdict::Continue } else { self.without_leader() }
+        if serves(&self.own) { Verdict::Continue } else { self.verdict_without_leader() }
     }
 
     /// Returns the node from which a recovery would go on.
@@ -108,28 +111,31 @@ impl Survey {
         self.reports().any(serves) || self.newest().is_some_and(|newest| self.has_usable_quorum(newest))
     }
 
+    /// Returns this node's report, followed by those of all nodes that have answered.
     pub fn reports(&self) -> impl Iterator<Item = &DataReport> {
         std::iter::once(&self.own).chain(self.answers.iter().map(|answer| &answer.report))
     }
 
     /// Decides whether this node gives way to another node that serves. Returns `None` if there is no such
     /// node, or if this node's data is the newer one.
-    fn towards_serving_node(&self) -> Option<Verdict<'_>> {
+    fn verdict_on_serving_node(&self) -> Option<Verdict<'_>> {
         let own = &self.own;
-        let serving = self.trusted().filter(|other| serves(other)).max_by_key(|other| rank(other))?;
+        let serving =
+            self.trusted_candidates().filter(|other| serves(other)).max_by_key(|other| rank(other))?;
 
         if !self.is_candidate(own) || !is_separate(own, serving) {
-            return has_withdrawn(own).then_some(Verdict::Rejoin(serving));
+            // There is no conflict of histories to settle. Only a node that has withdrawn already must rejoin.
+            return if has_withdrawn(own) { Some(Verdict::Rejoin(serving)) } else { None };
         }
 
         // Even with the newer data, a node must not disturb the other history's leader by its votes. So it
         // withdraws first, and proposes a recovery afterwards.
         let is_leaderless = own.participation() == Participation::Leaderless;
-        (is_leaderless || prevails(serving, own)).then_some(Verdict::Rejoin(serving))
+        if is_leaderless || prevails(serving, own) { Some(Verdict::Rejoin(serving)) } else { None }
     }
 
     /// Decides for a node that has no leader and no reason to give way.
-    fn without_leader(&self) -> Verdict<'_> {
+    fn verdict_without_leader(&self) -> Verdict<'_> {
         let own = &self.own;
         let Some(newest) = self.newest() else { return Verdict::NeedsOperator };
 
@@ -140,19 +146,23 @@ impl Survey {
             return Verdict::Continue;
         }
 
-        // A majority that lacks a committed write would serve older data, so a missing voter is no reason
-        // to wait. In all other cases it is, because that voter may have the newest data.
+        // No recovery is needed if an election can succeed, and would lose no committed write.
         let is_rolled_back = !serving.is_empty() || self.quorum_lacks_last_write();
         if !is_rolled_back && self.has_usable_quorum(newest) {
             return Verdict::Continue;
         }
-        let is_ordered = own.has_recovery_order || self.trusted().any(|other| other.has_recovery_order);
+
+        // A majority that lacks a committed write would serve older data, so a missing voter is no reason
+        // to wait. In all other cases it is, because that voter may have the newest data.
+        let is_ordered =
+            own.has_recovery_order || self.trusted_candidates().any(|other| other.has_recovery_order);
         let quorum_answers = has_quorum(newest, |name| self.report_of(name).is_some());
         let knows_enough = quorum_answers && (is_rolled_back || self.unknown_voters().is_empty());
         if !is_ordered && !knows_enough {
             return Verdict::NeedsOperator;
         }
 
+        // Only the node with the newest data recovers the cluster, once the others cannot elect a leader.
         if newest.name != own.name {
             return Verdict::Continue;
         }
@@ -210,8 +220,8 @@ impl Survey {
     /// question, since an operator has given it up. So is the data of a new node that has not yet received
     /// the entry which admits it.
     fn is_candidate(&self, report: &DataReport) -> bool {
-        let trusted = self.answers.iter().filter(|answer| answer.is_trusted).map(|answer| &answer.report);
-        let promotions = trusted
+        let promotions = self
+            .trusted_reports()
             .chain([&self.own])
             .filter_map(|other| other.data.as_ref())
             .filter(|data| data.is_promoted);
@@ -220,9 +230,13 @@ impl Survey {
     }
 
     /// Returns the other nodes in whose favour this node may withdraw.
-    fn trusted(&self) -> impl Iterator<Item = &DataReport> {
-        let trusted = self.answers.iter().filter(|answer| answer.is_trusted).map(|answer| &answer.report);
-        trusted.filter(|report| self.is_candidate(report))
+    fn trusted_candidates(&self) -> impl Iterator<Item = &DataReport> {
+        self.trusted_reports().filter(|report| self.is_candidate(report))
+    }
+
+    /// Returns the reports of the other nodes that have shown a member's current key.
+    fn trusted_reports(&self) -> impl Iterator<Item = &DataReport> {
+        self.answers.iter().filter(|answer| answer.is_trusted).map(|answer| &answer.report)
     }
 
     fn report_of(&self, name: &str) -> Option<&DataReport> {
@@ -240,7 +254,7 @@ pub fn lacks_last_write(ours: &DataSummary, theirs: &DataSummary) -> bool {
     lacks(ours, theirs, theirs.last_write_index)
 }
 
-/// Orders data by how new it is. The data whose last write was made under the latest leader comes first, so
+/// Orders data by how new it is. The data whose last write was made under the latest leader ranks highest, so
 /// writes after a restore outrank those that the restore has lost. Unlike the time of the write itself, that
 /// order stays the same while two clusters go on writing.
 pub fn recency(data: &DataSummary) -> (u64, u64, Epoch, Option<LogId>) {
@@ -254,7 +268,8 @@ fn rank(report: &DataReport) -> impl Ord + use<> {
     (report.data.as_ref().map(recency), votes, report.name.clone())
 }
 
-/// Whether the history of `one` goes on rather than that of `other`.
+/// Whether the history of `one` goes on rather than that of `other`. A node that has writes which the other
+/// lacks wins. If both or neither have, a node that serves wins, and then the node of the higher rank.
 fn prevails(one: &DataReport, other: &DataReport) -> bool {
     let claim =
         |node: &DataReport, rival: &DataReport| (has_writes_beyond(node, rival), serves(node), rank(node));
@@ -263,14 +278,21 @@ fn prevails(one: &DataReport, other: &DataReport) -> bool {
 
 /// Whether `own` can never follow the leader that `serving` has.
 fn is_separate(own: &DataReport, serving: &DataReport) -> bool {
-    let (Some(ours), Some(theirs)) = (&own.data, &serving.data) else { return false };
-    // A promotion fences the earlier epoch by itself.
-    let is_other_epoch = ours.epoch != theirs.epoch && !(theirs.is_promoted && ours.epoch < theirs.epoch);
-    // A node that serves needs no such step: the older copy obeys its refusal.
-    let refuses = !serves(own) && own.older_copies.contains(&serving.node_id);
-    is_other_epoch || refuses || have_forked(ours, theirs)
+    let Some(ours) = &own.data else { return false };
+    let Some(theirs) = &serving.data else { return false };
+
+    // An epoch before a promotion does not count here, because the promotion fences its nodes by itself.
+    let is_fenced_by_promotion = theirs.is_promoted && ours.epoch < theirs.epoch;
+    let is_other_epoch = ours.epoch != theirs.epoch && !is_fenced_by_promotion;
+
+    // `own` may refuse `serving` as an older copy. That does not count if `own` serves too, because the older
+    // copy then obeys the refusal.
+    let refuses_older_copy = !serves(own) && own.older_copies.contains(&serving.node_id);
+
+    is_other_epoch || refuses_older_copy || have_forked(ours, theirs)
 }
 
+/// Whether both nodes have data, and `other` lacks the last write of `one`.
 fn has_writes_beyond(one: &DataReport, other: &DataReport) -> bool {
     matches!((&one.data, &other.data), (Some(one), Some(other)) if lacks_last_write(other, one))
 }
@@ -279,6 +301,7 @@ fn lacks(ours: &DataSummary, theirs: &DataSummary, index: u64) -> bool {
     timeline::lacks(timeline_of(ours), timeline_of(theirs), index)
 }
 
+/// Returns the timeline of the data, or an empty timeline if none was reported.
 pub fn timeline_of(data: &DataSummary) -> &Timeline {
     static EMPTY: Timeline = Timeline { tenures: Vec::new() };
     data.timeline.as_ref().unwrap_or(&EMPTY)

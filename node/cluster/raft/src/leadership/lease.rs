@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use super::Leadership;
 use super::sleep_watch::{Clocks, SleepWatch};
-use crate::roster::raft_metrics::{MetricsWatch, leader_of, quorum_age};
+use crate::roster::raft_metrics::{MetricsWatch, believed_leader, quorum_age};
 
 pub struct LeaderLease {
     raft: Raft,
@@ -42,17 +42,16 @@ impl LeaderLease {
     pub(crate) fn permit(&self) -> Option<Permit> {
         let (leader, length, age) = {
             let raft = self.metrics.borrow_watched();
-            let leader = leader_of(&raft).filter(|leader| leader.node_id == raft.id)?;
+            let leader = believed_leader(&raft).filter(|leader| leader.node_id == raft.id)?;
             let (machine, _) = &*self.leadership.machine.read();
             if !machine.stays_leader() {
                 return None;
             }
+            let length = machine.lease.length(raft.membership_config.membership().get_joint_config());
+
             // The clocks are read last: a pause before that makes the proof older, never younger.
-            (
-                leader,
-                machine.lease.length(raft.membership_config.membership().get_joint_config()),
-                quorum_age(&raft)?,
-            )
+            let age = quorum_age(&raft)?;
+            (leader, length, age)
         };
 
         // The monotonic clock stands still while the host sleeps, so a proof from before a sleep does not
@@ -69,6 +68,9 @@ impl LeaderLease {
         // or a handover leaves the node.
         let linearizer = self.raft.get_local_read_linearizer(ReadPolicy::LeaseRead).now_or_never()?.ok()?;
         let point = linearizer.read_log_id();
-        (*point.committed_leader_id() == leader).then(|| Permit { index: point.index(), age })
+        if *point.committed_leader_id() != leader {
+            return None;
+        }
+        Some(Permit { index: point.index(), age })
     }
 }

@@ -30,6 +30,7 @@ pub struct Leadership {
 
 type Input = Box<dyn FnOnce(&mut Machine, &Situation) + Send>;
 
+/// A function for the driver to run on the machine between two steps.
 pub(crate) struct Call {
     pub input: Input,
     /// Receives the outcome of the actions that follow from `input`.
@@ -55,6 +56,7 @@ impl Leadership {
         change(machine)
     }
 
+    /// Wakes the driver, so that it steps the machine.
     pub(crate) fn request_step(&self) {
         self.step_due.notify_one();
     }
@@ -76,9 +78,13 @@ impl Leadership {
     ) -> Result<T, Status> {
         let (done, outcome) = oneshot::channel();
         let answer = self.call(input, done).await?;
-        outcome.await.map_err(stopped)?.map(|()| answer)
+        let actions_result = outcome.await.map_err(stopped_status)?;
+        actions_result?;
+        Ok(answer)
     }
 
+    /// Queues `input` for the driver, and waits for its result. The driver skips the input if the caller has
+    /// been cancelled by then.
     async fn call<T: Send + 'static>(
         &self,
         input: impl FnOnce(&mut Machine, &Situation) -> T + Send + 'static,
@@ -91,8 +97,8 @@ impl Leadership {
             }
         });
 
-        self.calls.send(Call { input, done }).await.map_err(stopped)?;
-        answer.await.map_err(stopped)
+        self.calls.send(Call { input, done }).await.map_err(stopped_status)?;
+        answer.await.map_err(stopped_status)
     }
 
     /// Waits until other nodes may learn that Raft has voted for `candidate`, which is when the promise to an
@@ -102,7 +108,8 @@ impl Leadership {
             let released = self.promise_released.notified();
             let left = self.with(|machine| machine.promise.hold_vote(leader_id(candidate)));
             if left.is_zero() {
-                return self.request_step();
+                self.request_step();
+                return;
             }
             let _ran_out = timeout(self.timer_for(left), released).await;
         }
@@ -131,10 +138,11 @@ pub(crate) async fn vote(raft: &Raft, mut request: VoteRequest) -> Result<VoteRe
     raft.vote(request).await
 }
 
-fn stopped<E>(_closed: E) -> Status {
+fn stopped_status<E>(_closed: E) -> Status {
     Status::unavailable("raft has stopped")
 }
 
+/// Converts Raft's membership into the form that the machine reads.
 pub(crate) fn members(stored: &StoredMembership) -> Arc<Members> {
     Arc::new(Members {
         voter_sets: stored.membership().get_joint_config().clone(),

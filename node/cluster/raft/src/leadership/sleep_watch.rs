@@ -31,6 +31,7 @@ impl Clocks {
         together.then_some(Self { monotonic, boot })
     }
 
+    /// Reads both clocks, and tries again until the readings belong together.
     pub fn at_start() -> Self {
         loop {
             if let Some(clocks) = Self::read() {

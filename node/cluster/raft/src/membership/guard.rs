@@ -63,6 +63,10 @@ pub enum Unfit {
 pub struct UnfitMembers(BTreeMap<String, Unfit>);
 
 impl UnfitMembers {
+    fn add(&mut self, name: String, why: Unfit) {
+        self.0.insert(name, why);
+    }
+
     /// Lists the commands that would remove these members, for an error message.
     pub(super) fn removals(&self) -> String {
         let command = |name| format!("'conclave operator raft remove-peer {name}'");
@@ -81,14 +85,15 @@ impl Membership {
     /// Checks that the voters can safely be changed to `goal`. A majority of the present voters must be
     /// alive, and a majority of `goal`, and every voter that is new in `goal`. Returns as soon as enough
     /// members have shown that.
-    pub(super) async fn guard(&self, goal: &BTreeSet<u64>) -> Result<(), MembershipError> {
+    pub(super) async fn check_voters_alive(&self, goal: &BTreeSet<u64>) -> Result<(), MembershipError> {
         plant!(MembershipUnguarded => return Ok(()));
         let present = self.voters();
 
         // Propose an empty transaction for the members to sync. Any later entry proves as much. The proposal
         // is retried, because a leader takes none until a quorum has answered it.
         let index = self.raft.metrics().borrow_watched().last_log_index.map_or(0, |last| last + 1);
-        let (proposer, deadline) = (self.proposer.clone(), Instant::now() + STORE_TIMEOUT);
+        let proposer = self.proposer.clone();
+        let deadline = Instant::now() + STORE_TIMEOUT;
         tokio::spawn(async move {
             while proposer.propose(Txn::default(), deadline).await == Err(ProposeError::NotTaken)
                 && Instant::now() < deadline
@@ -99,26 +104,31 @@ impl Membership {
 
         let examine = |node_id: u64| async move {
             if node_id != self.node_id {
-                let status = self.ask(node_id).await.map_err(|why| (node_id, why))?;
+                let status = self.ask_status(node_id).await.map_err(|why| (node_id, why))?;
                 // A full disk disqualifies only a new voter, because voters with full disks must be able to
                 // admit their replacements.
                 if is_disk_full(&status.reasons) && !self.voters().contains(&node_id) {
                     return Err((node_id, Unfit::DiskFull));
                 }
             }
-            self.stores(node_id, Some(index), deadline).await.map(|()| node_id).map_err(|why| (node_id, why))
+            self.wait_until_stored(node_id, Some(index), deadline).await.map_err(|why| (node_id, why))?;
+            Ok(node_id)
         };
         let mut examined: FuturesUnordered<_> = present.union(goal).copied().map(examine).collect();
 
-        let (mut living, mut unfit) = (BTreeSet::new(), UnfitMembers::default());
+        // Collect the results as they arrive, until enough members are known to be alive.
+        let mut living = BTreeSet::new();
+        let mut unfit = UnfitMembers::default();
         let has_majority =
             |voters: &BTreeSet<u64>, living: &BTreeSet<u64>| (voters & living).len() > voters.len() / 2;
         let can_begin =
             |living: &BTreeSet<u64>| has_majority(&present, living) && (goal - &present).is_subset(living);
         while let Some(result) = examined.next().await {
             match result {
-                Ok(node_id) => living.extend([node_id]),
-                Err((node_id, why)) => unfit.0.extend([(self.name(node_id), why)]),
+                Ok(node_id) => {
+                    living.insert(node_id);
+                }
+                Err((node_id, why)) => unfit.add(self.name(node_id), why),
             }
             if can_begin(&living) && has_majority(goal, &living) {
                 return Ok(());
@@ -126,7 +136,7 @@ impl Membership {
         }
 
         // If this node has lost its leadership meanwhile, report that instead of blaming the members.
-        self.lead()?;
+        self.check_leader()?;
         if !can_begin(&living) {
             return Err(MembershipError::NotNow(unfit));
         }
@@ -135,7 +145,7 @@ impl Membership {
 
     /// Asks all `candidates` other than this node at once, and returns the first to show that it can lead.
     /// Nothing is written, since this node's disk may hang.
-    pub(super) async fn successor(&self, candidates: &BTreeSet<u64>) -> Result<u64, MembershipError> {
+    pub(super) async fn find_successor(&self, candidates: &BTreeSet<u64>) -> Result<u64, MembershipError> {
         let mut voters = self.members();
         voters.retain(|member| member.node_id != self.node_id && candidates.contains(&member.node_id));
         // Start with the ids above this node's, so that equally fit voters take turns.
@@ -146,14 +156,15 @@ impl Membership {
         let deadline = Instant::now() + STORE_TIMEOUT;
         let examine = |node_id: u64| async move {
             plant!(SuccessorUnasked => return Ok(node_id));
-            let status = self.ask(node_id).await.map_err(|why| (node_id, why))?;
+            let status = self.ask_status(node_id).await.map_err(|why| (node_id, why))?;
             if status.sealed {
                 return Err((node_id, Unfit::Sealed));
             }
             if sync_latency(&status) >= Some(SYNC_SLOW) || is_disk_full(&status.reasons) {
                 sleep(HEAD_START).await;
             }
-            self.stores(node_id, furthest, deadline).await.map(|()| node_id).map_err(|why| (node_id, why))
+            self.wait_until_stored(node_id, furthest, deadline).await.map_err(|why| (node_id, why))?;
+            Ok(node_id)
         };
 
         let mut examined = FuturesUnordered::new();
@@ -164,26 +175,31 @@ impl Membership {
         while let Some(result) = examined.next().await {
             match result {
                 Ok(node_id) => return Ok(node_id),
-                Err((node_id, why)) => unfit.0.extend([(self.name(node_id), why)]),
+                Err((node_id, why)) => unfit.add(self.name(node_id), why),
             }
         }
 
-        self.lead()?;
+        self.check_leader()?;
         Err(MembershipError::NoSuccessor(unfit))
     }
 
     /// Asks a member for its status. Fails if the member does not answer, or its disk hangs.
-    async fn ask(&self, node_id: u64) -> Result<StatusResponse, Unfit> {
+    async fn ask_status(&self, node_id: u64) -> Result<StatusResponse, Unfit> {
         let status = self.peers.status(node_id, Instant::now() + STATUS_TIMEOUT).await;
         let status = status.map_err(|_| Unfit::Silent)?;
         if sync_latency(&status) >= Some(SYNC_HUNG) { Err(Unfit::DiskHangs) } else { Ok(status) }
     }
 
     /// Waits until the member has synced the log up to `index`.
-    async fn stores(&self, node_id: u64, index: Option<u64>, deadline: Instant) -> Result<(), Unfit> {
+    async fn wait_until_stored(
+        &self,
+        node_id: u64,
+        index: Option<u64>,
+        deadline: Instant,
+    ) -> Result<(), Unfit> {
         plant!(AnswerTakenForLife => return Ok(()));
         while self.synced_index(node_id) < index {
-            if Instant::now() >= deadline || self.lead().is_err() {
+            if Instant::now() >= deadline || self.check_leader().is_err() {
                 return Err(Unfit::Behind);
             }
             sleep(POLL).await;
@@ -191,6 +207,7 @@ impl Membership {
         Ok(())
     }
 
+    /// Returns the last index that the member has acknowledged. Only a leader knows that.
     fn synced_index(&self, node_id: u64) -> Option<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

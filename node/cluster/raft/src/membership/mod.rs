@@ -135,7 +135,6 @@ impl Membership {
             peers,
             proposer,
             changing: Arc::default(),
-
             preferred: Arc::default(),
         }
     }
@@ -146,6 +145,8 @@ impl Membership {
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let committed = metrics.committed_membership_config.membership();
+
+        // A voter whose removal is not committed yet is still listed, with its record from the committed membership.
         let voters: BTreeSet<u64> = membership.voter_ids().chain(committed.voter_ids()).collect();
         let nodes: BTreeMap<_, _> = committed
             .nodes()
@@ -154,7 +155,6 @@ impl Membership {
             .collect();
 
         let member = |(node_id, node): (&u64, &Node)| {
-            let is_self = *node_id == metrics.id;
             let role = if metrics.current_leader == Some(*node_id) {
                 Role::Leader
             } else if voters.contains(node_id) {
@@ -162,23 +162,15 @@ impl Membership {
             } else {
                 Role::Learner
             };
-            let replicated = metrics.replication.as_ref().and_then(|all| all.get(node_id)).copied().flatten();
-            let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(node_id)).copied().flatten();
-            Member {
-                node_id: *node_id,
-                node: node.clone(),
-                role,
-                last_log_index: if is_self {
-                    metrics.last_log_index
-                } else {
-                    replicated.map(|log_id| log_id.index())
-                },
-                last_contact: if is_self {
-                    Some(Duration::ZERO)
-                } else {
-                    heard.map(|at| at.into_inner().elapsed())
-                },
-            }
+
+            let (last_log_index, last_contact) = if *node_id == metrics.id {
+                (metrics.last_log_index, Some(Duration::ZERO))
+            } else {
+                let stored = metrics.replication.as_ref().and_then(|all| all.get(node_id)).copied().flatten();
+                let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(node_id)).copied().flatten();
+                (stored.map(|log_id| log_id.index()), heard.map(|at| at.into_inner().elapsed()))
+            };
+            Member { node_id: *node_id, node: node.clone(), role, last_log_index, last_contact }
         };
         nodes.into_iter().map(member).collect()
     }
@@ -202,10 +194,18 @@ impl Membership {
         // The voters are compared with the committed membership, because Raft leaves out the joint
         // configuration where all old and new majorities overlap.
         let committed = self.raft.metrics().borrow_watched().committed_membership_config.clone();
-        let (before, after) = (committed.membership().get_joint_config().first()?, self.voters());
+        let before = committed.membership().get_joint_config().first()?;
+        let after = self.voters();
         let node_id = *before.symmetric_difference(&after).next()?;
-        let loss = if self.is_meant_to_vote(node_id) { "removal" } else { "demotion" };
-        Some((node_id, if before.contains(&node_id) { loss } else { "promotion" }))
+
+        let kind = if !before.contains(&node_id) {
+            "promotion"
+        } else if self.is_meant_to_vote(node_id) {
+            "removal"
+        } else {
+            "demotion"
+        };
+        Some((node_id, kind))
     }
 
     /// Describes [`Membership::pending`] for a message to the operator.
@@ -213,6 +213,7 @@ impl Membership {
         self.pending().map(|(node_id, change)| format!("the {change} of {}", self.name(node_id)))
     }
 
+    /// Returns the member's name for a message, or its ID if it is not known as a member.
     pub fn name(&self, node_id: u64) -> String {
         self.node(node_id).map_or_else(|| format!("node {node_id}"), |node| node.name)
     }
@@ -222,17 +223,20 @@ impl Membership {
     /// # Errors
     /// [`MembershipError::Refused`] if Raft has stopped.
     pub async fn initialize(&self, node: Node) -> Result<(), MembershipError> {
-        let initialized = self.raft.is_initialized().await.map_err(|error| refused(&error))?;
+        let initialized = self.raft.is_initialized().await.map_err(|error| refused_error(&error))?;
         if initialized {
             return Ok(());
         }
-        self.raft.initialize(BTreeMap::from([(self.node_id, node)])).await.map_err(|error| refused(&error))
+        self.raft
+            .initialize(BTreeMap::from([(self.node_id, node)]))
+            .await
+            .map_err(|error| refused_error(&error))
     }
 
     /// Adds a node as a learner, which replicates the log but does not vote. If the node is a member already,
     /// updates its addresses and zone instead.
     pub async fn add_learner(&self, node_id: u64, node: Node) -> Result<(), MembershipError> {
-        let _one_at_a_time = self.begin().await?;
+        let _one_at_a_time = self.begin_change().await?;
         match self.node(node_id) {
             Some(known) => self.relocate(node_id, &known, node).await,
             None => self.change(ChangeMembers::AddNodes(BTreeMap::from([(node_id, node)]))).await,
@@ -244,23 +248,23 @@ impl Membership {
     /// # Errors
     /// [`MembershipError::NotNow`], or any error that every change can have.
     pub async fn promote(&self, node_id: u64) -> Result<(), MembershipError> {
-        let _one_at_a_time = self.begin().await?;
+        let _one_at_a_time = self.begin_change().await?;
         let member = self.member(node_id).ok_or(MembershipError::NotMember(node_id))?;
         if !member.awaits_vote() {
             return Ok(());
         }
 
         let new = BTreeSet::from([node_id]);
-        self.guard(&(&self.voters() | &new)).await?;
+        self.check_voters_alive(&(&self.voters() | &new)).await?;
         self.change(ChangeMembers::AddVoterIds(new)).await
     }
 
     /// Completes a joint change that was left half made. Until then, every decision also needs a majority of
     /// the old voters.
     pub async fn complete(&self) -> Result<(), MembershipError> {
-        self.lead()?;
+        self.check_leader()?;
         if self.is_joint() {
-            drop(self.begin().await?);
+            drop(self.begin_change().await?);
         }
         Ok(())
     }
@@ -282,7 +286,7 @@ impl Membership {
         node_id: u64,
         first: impl Future<Output = Result<(), E>>,
     ) -> Result<(), E> {
-        let one_at_a_time = self.begin().await?;
+        let one_at_a_time = self.begin_change().await?;
         let Some(member) = self.member(node_id) else { return Ok(()) };
 
         let removed = BTreeSet::from([node_id]);
@@ -293,7 +297,7 @@ impl Membership {
             if goal.is_empty() {
                 return Err(MembershipError::LastVoter.into());
             }
-            self.guard(&goal).await?;
+            self.check_voters_alive(&goal).await?;
             ChangeMembers::RemoveVoters(removed)
         };
 
@@ -311,7 +315,7 @@ impl Membership {
 
     /// Writes a member's new addresses and zone into the membership.
     pub async fn update_address(&self, node_id: u64, node: Node) -> Result<(), MembershipError> {
-        let _one_at_a_time = self.begin().await?;
+        let _one_at_a_time = self.begin_change().await?;
         let known = self.node(node_id).ok_or(MembershipError::NotMember(node_id))?;
         self.relocate(node_id, &known, node).await
     }
@@ -319,11 +323,13 @@ impl Membership {
     /// Pins the node's current key in the membership. Once that is committed, no member accepts an earlier
     /// key of the node.
     pub async fn pin_key(&self, node_id: u64, key: KeyPin) -> Result<(), MembershipError> {
-        let _one_at_a_time = self.begin().await?;
+        let _one_at_a_time = self.begin_change().await?;
         let known = self.node(node_id).ok_or(MembershipError::NotMember(node_id))?;
-        if KeyPin::parse(&known.key_pin).is_some_and(|pin| pin.origin.generation >= key.origin.generation) {
+        let pinned = KeyPin::parse(&known.key_pin);
+        if pinned.is_some_and(|pin| pin.origin.generation >= key.origin.generation) {
             return Ok(());
         }
+
         let node = Node { key_pin: key.to_string(), ..known };
         self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, node)]))).await
     }
@@ -344,8 +350,9 @@ impl Membership {
     /// [`MembershipError::NoSuccessor`] if there is none; [`MembershipError::NotTakenOver`].
     pub async fn transfer_leadership(&self) -> Result<(), MembershipError> {
         loop {
-            self.lead()?;
-            match self.transfer_leadership_to(self.successor(&self.voters()).await?).await {
+            self.check_leader()?;
+            let successor = self.find_successor(&self.voters()).await?;
+            match self.transfer_leadership_to(successor).await {
                 // The successor has lost its vote meanwhile, so choose another.
                 Err(MembershipError::NotMember(_)) => {}
                 outcome => return outcome,
@@ -358,7 +365,7 @@ impl Membership {
     /// # Errors
     /// As [`Membership::transfer_leadership`]; [`MembershipError::NotMember`] if it is no voter.
     pub async fn transfer_leadership_to(&self, node_id: u64) -> Result<(), MembershipError> {
-        self.lead()?;
+        self.check_leader()?;
         if node_id == self.node_id {
             return Ok(());
         }
@@ -389,7 +396,7 @@ impl Membership {
     }
 
     /// Fails unless this node is the leader.
-    fn lead(&self) -> Result<(), MembershipError> {
+    fn check_leader(&self) -> Result<(), MembershipError> {
         if self.raft.is_leader() { Ok(()) } else { Err(MembershipError::NotLeader) }
     }
 
@@ -408,11 +415,13 @@ impl Membership {
 
     /// Acquires the right to change the membership. Waits for the previous change, and completes it if a
     /// leader died halfway through it.
-    async fn begin(&self) -> Result<Changing<'_>, MembershipError> {
+    async fn begin_change(&self) -> Result<Changing<'_>, MembershipError> {
         let guard = Changing { leadership: &self.leadership, _one_at_a_time: self.changing.lock().await };
-        self.lead()?;
-        if !matches!(timeout(CHANGE_TIMEOUT, self.leadership.ask(Machine::begin_change)).await, Ok(Ok(true)))
-        {
+        self.check_leader()?;
+
+        // The machine refuses a change once this node has begun to hand over or to resign.
+        let may_begin = timeout(CHANGE_TIMEOUT, self.leadership.ask(Machine::begin_change)).await;
+        if !matches!(may_begin, Ok(Ok(true))) {
             return Err(MembershipError::NotLeader);
         }
 
@@ -467,6 +476,6 @@ impl Membership {
     }
 }
 
-fn refused(error: &impl std::fmt::Display) -> MembershipError {
+fn refused_error(error: &impl std::fmt::Display) -> MembershipError {
     MembershipError::Refused(error.to_string())
 }

@@ -17,9 +17,11 @@ impl Membership {
     /// [`MembershipError::LastVoter`], [`MembershipError::NoSuccessor`], or any error that every change can
     /// have.
     pub async fn set_suffrages(&self, suffrages: &BTreeMap<u64, Suffrage>) -> Result<(), MembershipError> {
-        let _one_at_a_time = self.begin().await?;
+        let _one_at_a_time = self.begin_change().await?;
 
-        let (mut goal, mut changed) = (&self.voters() & &self.meant_voters(), BTreeMap::new());
+        // `goal` becomes the set of voters once Raft has followed all suffrages.
+        let mut goal = &self.voters() & &self.meant_voters();
+        let mut changed = BTreeMap::new();
         for (&node_id, &suffrage) in suffrages {
             let known = self.node(node_id).ok_or(MembershipError::NotMember(node_id))?;
             if suffrage.is_voter() {
@@ -39,9 +41,9 @@ impl Membership {
         if goal.is_empty() {
             return Err(MembershipError::LastVoter);
         }
-        self.guard(&goal).await?;
+        self.check_voters_alive(&goal).await?;
         if !goal.contains(&self.node_id) {
-            self.successor(&goal).await?;
+            self.find_successor(&goal).await?;
         }
 
         self.change(ChangeMembers::SetNodes(changed)).await
@@ -53,16 +55,20 @@ impl Membership {
     /// [`MembershipError::NotLeader`] also if `node_id` is this node, which has then handed over: repeat at
     /// the new leader.
     pub async fn demote(&self, node_id: u64) -> Result<(), MembershipError> {
-        let one_at_a_time = self.begin().await?;
+        let one_at_a_time = self.begin_change().await?;
         let mut goal = self.voters();
-        if self.is_meant_to_vote(node_id) || !goal.remove(&node_id) {
+        if self.is_meant_to_vote(node_id) || !goal.contains(&node_id) {
             return Ok(());
         }
+
+        goal.remove(&node_id);
         if goal.is_empty() {
             return Err(MembershipError::LastVoter);
         }
-        self.guard(&goal).await?;
+        self.check_voters_alive(&goal).await?;
 
+        // A leader leaves its own demotion to its successor. The change must end first, or the handover would
+        // wait for it.
         if node_id == self.node_id {
             drop(one_at_a_time);
             self.transfer_leadership().await?;
@@ -71,12 +77,14 @@ impl Membership {
         self.change_and_retain(ChangeMembers::RemoveVoters([node_id].into()), true).await
     }
 
-    /// Demotes all voters that are no longer meant to vote, once most of those that are meant to have their vote.
+    /// Demotes all voters that are no longer meant to vote. Does nothing until a majority of the members that
+    /// are meant to vote have become voters.
     ///
     /// # Errors
     /// As [`Membership::demote`].
     pub async fn demote_due(&self) -> Result<(), MembershipError> {
-        let (voters, meant) = (self.voters(), self.meant_voters());
+        let voters = self.voters();
+        let meant = self.meant_voters();
         if (&voters & &meant).len() <= meant.len() / 2 {
             return Ok(());
         }
@@ -101,6 +109,7 @@ impl Membership {
         *self.preferred.lock() = node_ids;
     }
 
+    /// Returns the members that should lead, without those that are not meant to vote.
     pub(crate) fn preferred_leaders(&self) -> BTreeSet<u64> {
         let meant = self.meant_voters();
         &*self.preferred.lock() & &meant
@@ -125,12 +134,18 @@ pub fn spare_for(members: &[Member], dead: u64, healthy: &BTreeSet<u64>) -> Opti
     let all = |suffrage: Suffrage| members.iter().filter(move |member| member.node.suffrage == suffrage);
     let dead = all(Suffrage::Voter).find(|voter| voter.node_id == dead)?;
 
+    // The lowest rank wins. A spare that must not get the vote has no rank.
     let rank = |spare: &Member| {
-        let beside = |suffrage| all(suffrage).filter(|other| other.node.zone == spare.node.zone).count();
-        let (voters, moves) = (beside(Suffrage::Voter), spare.node.zone != dead.node.zone);
-        let is_second_site = voters == 0 && beside(Suffrage::NonVoter) > 0;
-        let stays_minority = 2 * (voters + 1) < all(Suffrage::Voter).count();
-        (!moves || stays_minority && !is_second_site).then_some((moves, voters, spare.node_id))
+        let in_its_zone = |suffrage| all(suffrage).filter(|other| other.node.zone == spare.node.zone).count();
+        let zone_voters = in_its_zone(Suffrage::Voter);
+        let is_second_site = zone_voters == 0 && in_its_zone(Suffrage::NonVoter) > 0;
+        let stays_minority = 2 * (zone_voters + 1) < all(Suffrage::Voter).count();
+
+        let moves_vote = spare.node.zone != dead.node.zone;
+        if moves_vote && (is_second_site || !stays_minority) {
+            return None;
+        }
+        Some((moves_vote, zone_voters, spare.node_id))
     };
 
     let spares = all(Suffrage::Spare).filter(|spare| healthy.contains(&spare.node_id));

@@ -52,8 +52,8 @@ impl Promotions {
     pub(crate) async fn run(self: Arc<Self>, startup_gate: StartupGate) {
         let departure = tokio::select! {
             biased;
-            departure = self.epochs().departed() => departure,
-            () = self.survey_when_needed(startup_gate) => self.epochs().departed().await,
+            departure = self.epochs().wait_for_departure() => departure,
+            () = self.survey_when_needed(startup_gate) => self.epochs().wait_for_departure().await,
         };
 
         tracing::warn!(
@@ -69,14 +69,15 @@ impl Promotions {
     /// Surveys the members while this node's epoch is not settled, and whenever another epoch is met.
     async fn survey_when_needed(&self, startup_gate: StartupGate) {
         let Dependencies { fence, leadership, .. } = &self.dependencies;
-        startup_gate.opened().await;
+        startup_gate.wait_until_open().await;
 
         let mut inquiry_pause = Duration::ZERO;
         while !fence.is_fenced() {
             // A settled node waits for news, unless it has yet to learn which promotion began its epoch. It
             // asks ever less often, because a recovery may have begun the epoch instead.
             let state = self.epochs().state();
-            if state.is_settled() && (state.epoch().number == 0 || state.record.promotion.is_some()) {
+            let knows_origin = state.epoch().number == 0 || state.record.promotion.is_some();
+            if state.is_settled() && knows_origin {
                 self.epochs().news.notified().await;
             } else if state.is_settled() {
                 let _no_news = tokio::time::timeout(inquiry_pause, self.epochs().news.notified()).await;
@@ -109,12 +110,13 @@ impl Promotions {
         let Dependencies { node_id, peers, .. } = &self.dependencies;
         let Ok(own) = &self.standing().await else { return Standings::new() };
         let deadline = Instant::now() + wait;
-        let asked = own.members.iter().filter(|member| *member != node_id).map(|member| async move {
+        let others = own.members.iter().filter(|member| *member != node_id);
+        let exchanges = others.map(|member| async move {
             let theirs = peers.exchange_standings(*member, own.clone(), deadline).await.ok()?;
             self.hear(theirs.clone()).await;
             Some((*member, theirs))
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(exchanges).await.into_iter().flatten().collect()
     }
 
     /// Returns this node's standing, which lists the members of both the effective and the committed
@@ -135,7 +137,7 @@ impl Promotions {
     }
 
     /// Begins a promotion from this node's log, or only describes it if the request is a dry run.
-    pub(crate) async fn found(&self, request: FoundEpochRequest) -> Result<Promotion, Status> {
+    pub(crate) async fn found_epoch(&self, request: FoundEpochRequest) -> Result<Promotion, Status> {
         let leadership = &self.dependencies.leadership;
         let draft =
             leadership.carry_out(|machine, situation| machine.found_epoch(situation, request)).await?;

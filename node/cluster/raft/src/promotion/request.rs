@@ -24,7 +24,7 @@ const OBSTACLE_PATIENCE: Duration = Duration::from_secs(7);
 /// How long a promotion that is under way may take before a higher ballot replaces it.
 const BALLOT_PATIENCE: Duration = Duration::from_secs(9);
 
-/// Why a zone was not promoted. With all but the last two, the request has changed nothing.
+/// Why a zone was not promoted. Except with `Unfinished` and `Departed`, the request has changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PromotionError {
     #[error("no member is in the zone \"{0}\": 'conclave members' shows the zones")]
@@ -99,7 +99,7 @@ impl Promotions {
         has_begun: &mut bool,
     ) -> Result<Promotion, PromotionError> {
         let Dependencies { node_id, roster, .. } = &self.dependencies;
-        let electorate = members_of(&roster.effective(), zone);
+        let electorate = zone_members(&roster.effective(), zone);
         if electorate.is_empty() {
             return Err(PromotionError::UnknownZone(zone.to_owned()));
         }
@@ -107,34 +107,34 @@ impl Promotions {
             return Err(PromotionError::OtherZone(names(&roster.effective(), electorate)));
         }
 
-        let (began, mut wait, mut has_waited) = (Instant::now(), Duration::ZERO, false);
-        let mut failed = BTreeSet::new();
-        let mut founded = None;
+        let began = Instant::now();
+        // How long the next round waits for a promotion to complete, before it surveys the members again.
+        let mut wait = Duration::ZERO;
+        let mut has_waited_for_ballot = false;
+        let mut failed_founders = BTreeSet::new();
+        let mut last_ballot = None;
         loop {
-            if let Some(promotion) = self.completed(zone, std::mem::replace(&mut wait, PAUSE)).await? {
+            if let Some(promotion) = self.wait_for_completion(zone, wait).await? {
                 return Ok(promotion);
             }
+            wait = PAUSE;
 
             let is_patient = began.elapsed() < OBSTACLE_PATIENCE;
-            let mut standings = self.survey(SURVEY_TIMEOUT).await;
-            let own = self
-                .standing()
-                .await
-                .map_err(|status| PromotionError::Failed(status.message().to_owned()))?;
-            standings.insert(*node_id, own);
-            standings.retain(|_, theirs| !theirs.fenced);
+            let standings = self.unfenced_standings().await?;
             // No refusal is certain while the promotion of an earlier request can complete.
             *has_begun |= !dry_run && standings.values().any(|theirs| is_promoting(theirs, zone));
 
             let membership = roster.effective();
-            let obstacle = match choose(&membership, zone, &standings, &failed) {
+            let obstacle = match choose(&membership, zone, &standings, &failed_founders) {
                 // An earlier promotion gets one chance to complete before a higher ballot replaces it.
-                Ok(ballot) if ballot.has_forerunner && !has_waited && !dry_run => {
-                    (wait, has_waited, *has_begun) = (BALLOT_PATIENCE, true, true);
+                Ok(ballot) if ballot.has_forerunner && !has_waited_for_ballot && !dry_run => {
+                    wait = BALLOT_PATIENCE;
+                    has_waited_for_ballot = true;
+                    *has_begun = true;
                     continue;
                 }
                 Ok(Ballot { founder, number, .. }) => {
-                    if let Some(earlier) = founded {
+                    if let Some(earlier) = last_ballot {
                         check_followed(&membership, &electorate, &standings, earlier)?;
                     }
 
@@ -142,16 +142,20 @@ impl Promotions {
                     let after_ms =
                         standings.values().map(|theirs| theirs.epoch().began_ms).max().unwrap_or(0);
                     let request = FoundEpochRequest { zone: zone.to_owned(), number, dry_run, after_ms };
-                    match self.found_at(founder, request).await {
+                    match self.found_epoch_at(founder, request).await {
                         Ok(draft) if dry_run => return Ok(draft),
                         Ok(_) => {
-                            (wait, has_waited) = (BALLOT_PATIENCE, true);
-                            founded = Some(number);
+                            wait = BALLOT_PATIENCE;
+                            has_waited_for_ballot = true;
+                            last_ballot = Some(number);
                             continue;
                         }
                         // After a founder's first failure, the next round prefers another node with an equal
                         // log.
-                        Err(_) if failed.insert(founder) => continue,
+                        Err(_) if !failed_founders.contains(&founder) => {
+                            failed_founders.insert(founder);
+                            continue;
+                        }
                         Err(why) => PromotionError::Failed(format!(
                             "{} has the most advanced log, and cannot begin it ({why}): repair or stop that node",
                             names(&membership, [founder])
@@ -161,20 +165,31 @@ impl Promotions {
                 Err(obstacle) => obstacle,
             };
 
-            // A voter outside the zone that has answered the survey is a certain obstacle. Others may pass.
+            // A voter outside the zone that has answered the survey is a certain obstacle. Other obstacles may pass.
             let is_certain = standings.iter().any(|(id, theirs)| theirs.votes && !electorate.contains(id));
             if is_certain || !is_patient {
                 // Another request may have completed the promotion during the survey.
-                return self.completed(zone, Duration::ZERO).await?.ok_or(obstacle);
+                return self.wait_for_completion(zone, Duration::ZERO).await?.ok_or(obstacle);
             }
         }
     }
 
+    /// Surveys the members, and returns the standings of those that answer and are not fenced, including this
+    /// node's own.
+    async fn unfenced_standings(&self) -> Result<Standings, PromotionError> {
+        let mut standings = self.survey(SURVEY_TIMEOUT).await;
+        let own =
+            self.standing().await.map_err(|status| PromotionError::Failed(status.message().to_owned()))?;
+        standings.insert(self.dependencies.node_id, own);
+        standings.retain(|_, theirs| !theirs.fenced);
+        Ok(standings)
+    }
+
     /// Has `founder`, which may be this node, found the epoch.
-    async fn found_at(&self, founder: u64, request: FoundEpochRequest) -> Result<Promotion, String> {
+    async fn found_epoch_at(&self, founder: u64, request: FoundEpochRequest) -> Result<Promotion, String> {
         let Dependencies { node_id, peers, .. } = &self.dependencies;
         if founder == *node_id {
-            return self.found(request).await.map_err(|status| status.message().to_owned());
+            return self.found_epoch(request).await.map_err(|status| status.message().to_owned());
         }
         peers
             .found_epoch(founder, request, Instant::now() + SURVEY_TIMEOUT)
@@ -184,15 +199,20 @@ impl Promotions {
 
     /// Waits up to `wait` until a promotion has given `zone` all votes and a leader, and returns that
     /// promotion.
-    async fn completed(&self, zone: &str, wait: Duration) -> Result<Option<Promotion>, PromotionError> {
+    async fn wait_for_completion(
+        &self,
+        zone: &str,
+        wait: Duration,
+    ) -> Result<Option<Promotion>, PromotionError> {
         let deadline = Instant::now() + wait;
         loop {
-            let (state, membership) = (self.epochs().state(), self.dependencies.roster.effective());
+            let state = self.epochs().state();
+            let membership = self.dependencies.roster.effective();
             if let Some(departure) = &state.record.departure {
                 return Err(PromotionError::Departed(departure.reason()));
             }
 
-            let electorate = members_of(&membership, zone);
+            let electorate = zone_members(&membership, zone);
             if state.is_settled()
                 && let Some(promotion) = state.record.promotion.filter(|promotion| promotion.zone == zone)
                 && membership.membership().voter_ids().all(|voter| electorate.contains(&voter))
@@ -209,6 +229,7 @@ impl Promotions {
     }
 }
 
+/// Whether the member is in a promotion of `zone` that is not committed yet.
 fn is_promoting(standing: &Standing, zone: &str) -> bool {
     !standing.committed && standing.promotion.as_ref().is_some_and(|promotion| promotion.zone == zone)
 }
@@ -221,7 +242,7 @@ fn choose(
     standings: &Standings,
     failed: &BTreeSet<u64>,
 ) -> Result<Ballot, PromotionError> {
-    let electorate = members_of(membership, zone);
+    let electorate = zone_members(membership, zone);
     check_needed(membership, &electorate, standings)?;
 
     let (mut present, absent): (Vec<u64>, Vec<u64>) =
@@ -256,6 +277,8 @@ fn check_needed(
     standings: &Standings,
 ) -> Result<(), PromotionError> {
     plant!(PromotedWhileAnswering => return Ok(()));
+
+    // No voter outside the zone may answer, neither this node nor any other member.
     let answering = standings.iter().filter(|(_, theirs)| theirs.votes).map(|(id, _)| id);
     let reached = standings.values().flat_map(|theirs| &theirs.reached_voters);
     let outside: Vec<u64> = answering.chain(reached).filter(|id| !electorate.contains(id)).copied().collect();
@@ -263,6 +286,7 @@ fn check_needed(
         return Err(PromotionError::StillAnswers(names(membership, outside)));
     }
 
+    // The voters that answer must have no leader, and be too few to elect one in the membership's epoch.
     let number = membership.log_id().map_or(0, |id| number_of(id.leader_id.term));
     let can_vote = |theirs: &Standing| theirs.votes && theirs.committed && theirs.ballot == number;
     if standings.values().any(|theirs| theirs.has_leader)
@@ -292,8 +316,8 @@ fn check_followed(
     )))
 }
 
-fn members_of(membership: &StoredMembership, zone: &str) -> Vec<u64> {
-    members(membership).of_zone(zone)
+fn zone_members(membership: &StoredMembership, zone: &str) -> Vec<u64> {
+    members(membership).in_zone(zone)
 }
 
 /// Lists the names of these nodes for an error message.

@@ -21,6 +21,7 @@ pub struct DuplicateFilter {
 impl DuplicateFilter {
     /// Records the batch that begins with `first`. Returns whether it is certainly new.
     pub fn insert(&mut self, term: u64, first: &Txn) -> bool {
+        // Only the batches of the newest term are remembered.
         if term < self.term {
             return false;
         }
@@ -30,6 +31,8 @@ impl DuplicateFilter {
 
         let numbers = self.accepted.entry(first.proposer).or_default();
         let is_unseen = numbers.insert(first.number);
+
+        // A batch that is older than all remembered ones may have been accepted and forgotten.
         let forgotten = if numbers.len() > BATCHES_KEPT { numbers.pop_first() } else { None };
         is_unseen && forgotten != Some(first.number)
     }

@@ -2,8 +2,8 @@
 //! leader as one batch, and become one log entry. Several batches are under way at a time.
 //!
 //! ```text
-//! propose -> [leads] -> append                  -> Raft ... applied here -> fate
-//!         -> [else]  -> carry -> leader: accept -> append
+//! propose -> [leads] -> append                    -> Raft ... applied here -> outcome
+//!         -> [else]  -> forward -> leader: accept -> append
 //! ```
 //!
 //! A transaction's outcome comes from this node's own state machine ([`PendingProposals`]), so the outcome is
@@ -33,20 +33,20 @@ use self::duplicates::DuplicateFilter;
 use crate::dependencies::Dependencies;
 use crate::roster::Roster;
 use crate::roster::deadlines::Deadlines;
-use crate::roster::raft_metrics::{MetricsWatch, leader_of, quorum_age};
+use crate::roster::raft_metrics::{MetricsWatch, believed_leader, quorum_age};
 use crate::timing::clock::ClusterClock;
 use crate::transport::peers::{PeerError, Peers};
 
-/// Transactions that may wait in one queue.
+/// The most transactions that may wait in one queue.
 const QUEUE_MAX: usize = 16_384;
-/// Transactions in one log entry at most.
+/// The most transactions in one log entry.
 const BATCH_TXNS_MAX: usize = 512;
 /// The approximate limit on the bytes of transactions in one log entry. A larger transaction has an entry of
 /// its own.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Largest transaction, in bytes: its entry must fit into a replication message.
 pub const TXN_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Entries under way at a time: one is being applied, one made durable, and one is on its way. More would only make
+/// The most entries under way at a time: one is being applied, one made durable, and one is on its way. More would only make
 /// entries smaller, and the cost of an entry is for the most part the same for one transaction and for a hundred.
 const ENTRIES_IN_FLIGHT_MAX: usize = 3;
 /// The longest that an entry counts against `ENTRIES_IN_FLIGHT_MAX`. Without this limit, a write on slow
@@ -103,6 +103,7 @@ pub struct Proposer {
     deadlines: Deadlines,
 }
 
+/// A transaction that waits in a queue for its batch.
 struct Pending {
     txn: Txn,
     bytes: usize,
@@ -165,7 +166,7 @@ impl Proposer {
         }
 
         let queue = if leader.node_id == self.node_id { &self.append } else { &self.forward };
-        queue.try_send(Pending { txn, bytes, leader }).map_err(refused)?;
+        queue.try_send(Pending { txn, bytes, leader }).map_err(queue_error)?;
 
         plant!(AckBeforeQuorum => return match tokio::time::timeout(Duration::from_millis(5), handle.outcome()).await {
             Ok(ProposalOutcome::Applied(outcome)) => Ok(outcome),
@@ -199,7 +200,10 @@ impl Proposer {
         // Room is reserved first, so that a batch that is refused for overload is not recorded as accepted.
         let permits = self.accepted.try_reserve_many(request.txns.len());
         let permits = permits.map_err(|_| ProposeError::Overloaded)?;
-        if !request.txns.first().is_some_and(|first| self.duplicates.lock().insert(leader.term, first)) {
+
+        let Some(first) = request.txns.first() else { return Ok(()) };
+        let is_new = self.duplicates.lock().insert(leader.term, first);
+        if !is_new {
             return Ok(());
         }
 
@@ -220,16 +224,20 @@ impl Proposer {
     /// epoch takes writes. If the belief about the leader is wrong, no node appends the transactions.
     fn leader(&self) -> Option<LeaderId> {
         let raft = self.metrics.borrow_watched();
-        let is_recent = |age: Duration| {
-            age < self.lease_promise || age < self.lease_promise + self.deadlines.roster.health.call_grace()
-        };
-        let may_append =
-            || quorum_age(&raft).is_some_and(is_recent) && self.deadlines.roster.epochs.takes_writes();
-        leader_of(&raft).filter(|leader| leader.node_id != self.node_id || may_append())
+        let leader = believed_leader(&raft)?;
+        if leader.node_id != self.node_id {
+            return Some(leader);
+        }
+
+        // The grace takes locks, so it is looked up only if the promise alone is too short.
+        let roster = &self.deadlines.roster;
+        let age = quorum_age(&raft)?;
+        let is_followed = age < self.lease_promise || age < self.lease_promise + roster.health.call_grace();
+        if is_followed && roster.epochs.takes_writes() { Some(leader) } else { None }
     }
 }
 
-fn refused<T>(error: mpsc::error::TrySendError<T>) -> ProposeError {
+fn queue_error<T>(error: mpsc::error::TrySendError<T>) -> ProposeError {
     match error {
         mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
         mpsc::error::TrySendError::Closed(_) => ProposeError::NotTaken,
@@ -239,7 +247,8 @@ fn refused<T>(error: mpsc::error::TrySendError<T>) -> ProposeError {
 /// Forms a batch of `first` and the queued transactions for the same leader, up to the limits of an entry.
 /// Also returns the transaction that did not fit, if any, which begins the next batch.
 fn gather(first: Pending, queue: &mut mpsc::Receiver<Pending>) -> (Vec<Pending>, Option<Pending>) {
-    let (mut bytes, leader) = (first.bytes, first.leader);
+    let leader = first.leader;
+    let mut bytes = first.bytes;
     let mut batch = vec![first];
     while batch.len() < BATCH_TXNS_MAX {
         let Ok(next) = queue.try_recv() else { break };
@@ -308,7 +317,10 @@ impl Gathered {
         let leader = self.batch[0].leader;
         let txns = self.batch.into_iter().map(|pending| pending.txn);
         let txns: Vec<Txn> = txns.filter(|txn| pending.claim(txn)).collect();
-        (!txns.is_empty()).then_some((leader, txns, self.permit))
+        if txns.is_empty() {
+            return None;
+        }
+        Some((leader, txns, self.permit))
     }
 }
 
@@ -332,8 +344,8 @@ async fn append_all(appender: Appender, mut batches: mpsc::Receiver<Gathered>) {
 impl Appender {
     /// Hands one entry to Raft, without waiting for its commit.
     async fn append(&self, leader: LeaderId, txns: Vec<Txn>, permit: OwnedSemaphorePermit) {
-        let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
-        metrics::histogram!("conclave_proposed_txns_per_entry").record(names.len() as f64);
+        let ids: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
+        metrics::histogram!("conclave_proposed_txns_per_entry").record(ids.len() as f64);
 
         let state_ms = self.reader.applied_time_ms();
         // Only a leader's entry is ever applied, so only a leader's timestamp may set the cluster's time.
@@ -348,14 +360,14 @@ impl Appender {
         }
 
         let reader = self.reader.clone();
-        let held =
+        let in_flight_time =
             far_in_flight_time(self.roster.health.quorum_distance(), &reader).unwrap_or(IN_FLIGHT_TIME_MAX);
         tokio::spawn(async move {
-            let applied = holding(permit, held, applied).await;
+            let applied = run_with_permit(permit, in_flight_time, applied).await;
             // Only a refusal is certain here. Any other outcome shows in the applied entries, even those of
             // another leader.
             if let Ok(Err(ClientWriteError::ForwardToLeader(_))) = applied {
-                refuse_all(reader.pending_proposals(), &names);
+                refuse_all(reader.pending_proposals(), &ids);
             }
         });
     }
@@ -377,9 +389,9 @@ async fn forward_all(forwarder: Forwarder, mut batches: mpsc::Receiver<Gathered>
         };
 
         let distance = forwarder.roster.health.distance(leader.node_id).unwrap_or_default();
-        let held = far_in_flight_time(distance, &forwarder.reader).unwrap_or(FORWARD_TIMEOUT);
+        let in_flight_time = far_in_flight_time(distance, &forwarder.reader).unwrap_or(FORWARD_TIMEOUT);
         let forwarder = forwarder.clone();
-        tokio::spawn(holding(permit, held, async move {
+        tokio::spawn(run_with_permit(permit, in_flight_time, async move {
             tokio::select! {
                 () = forwarder.forward(leader, txns) => {}
                 // A leader that hangs must not hold back the transactions for its successor.
@@ -393,18 +405,18 @@ impl Forwarder {
     /// Sends a batch to `leader`. If the answer is lost, sends the batch again while a caller waits, but only
     /// to a leader that filters duplicates.
     async fn forward(&self, leader: LeaderId, txns: Vec<Txn>) {
-        let names: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
+        let ids: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
         let request =
             ProposeRequest { term: leader.term, txns, time_ms: self.clock.led_ms().unwrap_or_default() };
         let send = || self.peers.propose(leader.node_id, request.clone(), Instant::now() + FORWARD_TIMEOUT);
         let pending = self.reader.pending_proposals();
 
         match send().await {
-            Err(PeerError::NotSent(_) | PeerError::Refused(_)) => refuse_all(pending, &names),
-            Ok(_) => applied_soon(&self.reader, &names).await,
+            Err(PeerError::NotSent(_) | PeerError::Refused(_)) => refuse_all(pending, &ids),
+            Ok(_) => wait_until_applied(&self.reader, &ids).await,
             // The leader may have the batch. So a later refusal decides nothing: only the applied entries show the outcome.
             Err(PeerError::Unknown(_)) => {
-                while names.iter().any(|name| pending.is_awaited(name)) {
+                while ids.iter().any(|id| pending.is_awaited(id)) {
                     if self.roster.health.deduplicates(leader) && send().await.is_ok() {
                         return;
                     }
@@ -418,13 +430,17 @@ impl Forwarder {
 /// Returns how long a batch counts as in flight if it must cross a link with the round trip `distance`, or
 /// `None` if the link is short.
 fn far_in_flight_time(distance: Duration, reader: &StateReader) -> Option<Duration> {
+    if distance.is_zero() {
+        return None;
+    }
+
     // The time is at least that of a sync, because more entries than a disk can sync would only queue there.
-    let time = || (distance / PARTS_OF_A_ROUND_TRIP).max(reader.disk_latency().sustained());
-    (!distance.is_zero()).then(|| time().clamp(UNDER_WAY_MAX, IN_FLIGHT_TIME_MAX))
+    let time = (distance / PARTS_OF_A_ROUND_TRIP).max(reader.disk_latency().sustained());
+    Some(time.clamp(UNDER_WAY_MAX, IN_FLIGHT_TIME_MAX))
 }
 
 /// Runs `work` to its end, and holds the permit meanwhile, but no longer than `limit`.
-async fn holding<F: Future>(permit: OwnedSemaphorePermit, limit: Duration, work: F) -> F::Output {
+async fn run_with_permit<F: Future>(permit: OwnedSemaphorePermit, limit: Duration, work: F) -> F::Output {
     let mut work = std::pin::pin!(work);
     let in_time = tokio::time::timeout(limit, &mut work).await;
     drop(permit);
@@ -436,19 +452,21 @@ async fn holding<F: Future>(permit: OwnedSemaphorePermit, limit: Duration, work:
 
 /// Returns when this node has applied these transactions, or after [`UNDER_WAY_MAX`]. The leader answers before it commits: if
 /// the next batch left at once, entries would have only a few transactions each.
-async fn applied_soon(reader: &StateReader, names: &[TxnId]) {
+async fn wait_until_applied(reader: &StateReader, ids: &[TxnId]) {
     let mut applied = reader.applied();
     let all = async {
-        while names.iter().any(|name| reader.pending_proposals().is_awaited(name))
-            && applied.changed().await.is_ok()
-        {}
+        while ids.iter().any(|id| reader.pending_proposals().is_awaited(id)) {
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
     };
     let _late = tokio::time::timeout(UNDER_WAY_MAX, all).await;
 }
 
-fn refuse_all(pending: &PendingProposals, names: &[TxnId]) {
-    for name in names {
-        pending.refuse(name);
+fn refuse_all(pending: &PendingProposals, ids: &[TxnId]) {
+    for id in ids {
+        pending.refuse(id);
     }
 }
 

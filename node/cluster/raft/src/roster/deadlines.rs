@@ -15,7 +15,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
 use crate::roster::{Roster, is_quorum, quorum_time};
-use crate::timing::peer_health::{SYNC_HUNG, sync_of};
+use crate::timing::peer_health::{SYNC_HUNG, reported_sync};
 
 /// A former leader whose sync takes longer is not waited for.
 const STUCK: Duration = Duration::from_secs(1);
@@ -55,8 +55,9 @@ impl Deadlines {
     /// Waits until another node has replaced `leader`, and `leader` is cut off or stuck on its disk.
     pub async fn replaced_and_stuck(&self, leader: u64) {
         self.roster.leader_replaced(leader).await;
-        let works =
-            |report: &Option<PingResponse>| report.as_ref().is_none_or(|report| sync_of(report) < STUCK);
+        let works = |report: &Option<PingResponse>| {
+            report.as_ref().is_none_or(|report| reported_sync(report) < STUCK)
+        };
         while self.roster.health.reached().get(&leader).is_some_and(works) {
             tokio::time::sleep(RECHECK).await;
         }
@@ -65,10 +66,12 @@ impl Deadlines {
     /// Whether neither a leader nor a majority answers this node, so that waiting for an election is of no use.
     pub fn is_isolated(&self) -> bool {
         let reached = self.roster.health.reached();
-        self.roster.leader().is_none_or(|leader| !reached.contains_key(&leader))
-            && !is_quorum(&self.roster.effective(), |voter| {
-                voter == self.node_id || reached.contains_key(&voter)
-            })
+        if self.roster.leader().is_some_and(|leader| reached.contains_key(&leader)) {
+            return false;
+        }
+
+        let answers = |voter: u64| voter == self.node_id || reached.contains_key(&voter);
+        !is_quorum(&self.roster.effective(), answers)
     }
 
     /// Returns the time within which the quickest majority of the voters syncs, or zero if no majority
@@ -108,13 +111,15 @@ pub(crate) async fn timeout_with_grace<F: Future>(
     grace: impl Fn() -> Duration,
     wait: F,
 ) -> Result<F::Output, Elapsed> {
-    let (mut wait, mut until) = (pin!(wait), deadline);
+    let mut wait = pin!(wait);
+    let mut until = deadline;
     loop {
         let elapsed = match timeout_at(until, &mut wait).await {
             Err(elapsed) => elapsed,
             done => return done,
         };
 
+        // The grace period may grow or end meanwhile, so it is waited for in short steps.
         let now = Instant::now();
         until = (deadline + grace()).min(now + RECHECK);
         if until <= now {

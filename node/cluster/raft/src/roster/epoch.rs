@@ -83,7 +83,8 @@ impl Epochs {
         self.state.borrow().takes_writes()
     }
 
-    pub(crate) async fn departed(&self) -> Departure {
+    /// Waits until this node has recorded a departure, and returns it.
+    pub(crate) async fn wait_for_departure(&self) -> Departure {
         drop(self.state.subscribe().wait_for(|state| state.record.departure.is_some()).await);
         self.departure().expect("a departure is final")
     }
@@ -111,6 +112,7 @@ impl Epochs {
         run_blocking(|| durable::write(&self.path.lock(), &encode(&self.state().record)))
     }
 
+    /// As [`Epochs::save`], for a caller that holds the lock of `path`.
     fn save_at(&self, path: &Path, change: impl FnOnce(&mut EpochRecord)) -> io::Result<()> {
         let before = self.state().record;
         let mut record = before.clone();
@@ -119,6 +121,7 @@ impl Epochs {
             durable::write(path, &encode(&record))?;
             self.news.notify_one();
         }
+
         self.state.send_modify(|state| state.record = record);
         self.is_blank.store(false, Ordering::Release);
         Ok(())
@@ -128,12 +131,20 @@ impl Epochs {
     /// from which Raft first calls it.
     pub(crate) fn adopt_if_blank(&self, call: &MetadataMap) -> io::Result<()> {
         let is_blank = || self.is_blank.load(Ordering::Acquire);
-        let Some(epoch) = of_call(call).filter(|_| is_blank()) else { return Ok(()) };
+        let Some(epoch) = caller_epoch(call) else { return Ok(()) };
+        if !is_blank() {
+            return Ok(());
+        }
+
         run_blocking(|| {
             let path = self.path.lock();
-            // Another call may have been quicker.
+            // Another call may have been quicker. The first epoch needs no record.
             let is_new = is_blank() && epoch.number > 0;
-            self.save_at(&path, |record| record.epoch = record.epoch.or(is_new.then_some(epoch)))
+            self.save_at(&path, |record| {
+                if is_new && record.epoch.is_none() {
+                    record.epoch = Some(epoch);
+                }
+            })
         })
     }
 
@@ -172,12 +183,12 @@ impl Epochs {
 }
 
 /// Returns the epoch of an incoming call, or `None` if the caller is in no epoch or its header is invalid.
-pub(crate) fn of_call(call: &MetadataMap) -> Option<Epoch> {
+pub(crate) fn caller_epoch(call: &MetadataMap) -> Option<Epoch> {
     let Some(label) = call.get(EPOCH_KEY) else { return Some(Epoch::default()) };
     let mut parts = label.to_str().ok()?.splitn(3, '-');
     let mut next = || parts.next()?.parse::<u64>().ok();
-    Some(Epoch { began_ms: next()?, number: next()?, founder: next()? })
-        .filter(|epoch| epoch.number <= NUMBER_MAX)
+    let epoch = Epoch { began_ms: next()?, number: next()?, founder: next()? };
+    (epoch.number <= NUMBER_MAX).then_some(epoch)
 }
 
 /// Encodes the record for its file. A checksum is appended, because members believe each other's records: one
@@ -188,9 +199,13 @@ pub fn encode(record: &EpochRecord) -> Vec<u8> {
     content
 }
 
+/// Decodes the content of the epoch's file. Returns `None` if it is damaged.
 pub fn decode(content: &[u8]) -> Option<EpochRecord> {
     let (record, sum) = content.split_last_chunk()?;
-    (*sum == checksum(record)).then(|| EpochRecord::decode(record).ok())?
+    if *sum != checksum(record) {
+        return None;
+    }
+    EpochRecord::decode(record).ok()
 }
 
 fn checksum(record: &[u8]) -> [u8; 4] {
@@ -271,7 +286,7 @@ mod tests {
             let epochs = opened(&dir, None);
             for epoch in [first, later] {
                 epochs.adopt_if_blank(&call_in(epoch)).unwrap();
-                assert_eq!(epochs.admit(of_call(&call_in(epoch))).is_ok(), epoch == first);
+                assert_eq!(epochs.admit(caller_epoch(&call_in(epoch))).is_ok(), epoch == first);
             }
             assert_eq!(opened(&dir, None).current(), first);
         }
@@ -281,7 +296,7 @@ mod tests {
     fn a_node_that_stopped_between_its_vote_and_its_record_is_in_no_epoch() {
         let dir = tempfile::tempdir().unwrap();
         let between = opened(&dir, Some(first_term(1)));
-        assert_eq!(of_call(&call_of(&between)), None);
+        assert_eq!(caller_epoch(&call_of(&between)), None);
         for caller in [None, Some(Epoch::default()), Some(SECOND)] {
             assert!(between.admit(caller).is_err());
         }

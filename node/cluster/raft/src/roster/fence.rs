@@ -88,7 +88,7 @@ impl Fence {
 
     /// Fences this node because it has left its cluster on purpose.
     pub fn fence(&self) {
-        self.close(&mut self.state.lock(), "it left");
+        self.fence_durably(&mut self.state.lock(), "it left");
     }
 
     /// Fences this node without writing the fence file. The caller keeps the reason on disk itself.
@@ -108,6 +108,7 @@ impl Fence {
 
         let mut state = self.state.lock();
         match (present, state.record.member_since) {
+            // This node was added, but its state does not have that membership yet.
             (true, None) if index > applied => {}
             (true, None) => {
                 state.record.member_since = Some(index);
@@ -116,8 +117,9 @@ impl Fence {
             // Refusals by an older membership than this one no longer count.
             (true, Some(_)) => state.refused_by.clear(),
             (false, Some(since)) if index > since => {
-                self.close(&mut state, "it applied a membership without itself")
+                self.fence_durably(&mut state, "it applied a membership without itself")
             }
+            // The membership is from before this node joined.
             (false, _) => {}
         }
     }
@@ -148,9 +150,9 @@ impl Fence {
 
         state.refused_by.insert(peer);
         if leader == Some(peer) {
-            self.close(&mut state, "the leader says so");
+            self.fence_durably(&mut state, "the leader says so");
         } else if quorum_refused(self.node_id, known, &state.refused_by) {
-            self.close(&mut state, "a quorum of the voters says so");
+            self.fence_durably(&mut state, "a quorum of the voters says so");
         }
     }
 
@@ -167,7 +169,8 @@ impl Fence {
         Ok(())
     }
 
-    fn close(&self, state: &mut State, reason: &str) {
+    /// Fences this node, on disk and in memory. `reason` is logged.
+    fn fence_durably(&self, state: &mut State, reason: &str) {
         plant!(RemovedNodeNotFenced => return);
         if state.record.fenced {
             return;
@@ -201,13 +204,13 @@ impl Fence {
 /// node's refusal is enough.
 fn quorum_refused(node_id: u64, known: &StoredMembership, refused_by: &BTreeSet<u64>) -> bool {
     let configs = known.membership().get_joint_config();
-    !configs.is_empty()
-        && configs.iter().all(|voters| {
-            let others = voters.iter().filter(|voter| **voter != node_id).count();
-            let quorum = (voters.len() / 2 + 1).min(others);
-            let refused = voters.iter().filter(|voter| refused_by.contains(voter)).count();
-            quorum > 0 && refused >= quorum
-        })
+    let has_refused = |voters: &BTreeSet<u64>| {
+        let others = voters.iter().filter(|voter| **voter != node_id).count();
+        let quorum = (voters.len() / 2 + 1).min(others);
+        let refusals = voters.iter().filter(|voter| refused_by.contains(voter)).count();
+        quorum > 0 && refusals >= quorum
+    };
+    !configs.is_empty() && configs.iter().all(has_refused)
 }
 
 #[cfg(test)]

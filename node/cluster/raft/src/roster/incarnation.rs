@@ -116,11 +116,16 @@ impl Incarnation {
     /// Returns why this incarnation cannot be the successor of the incarnations that were heard before, if it
     /// cannot.
     fn contradicted_by(self, heard: Heard, record: &RecallResponse) -> Option<String> {
+        // Nothing contradicts the very incarnation that was heard last.
         let is_known = heard.start_id == self.start_id;
+        // A node without data passes, unless it takes part under an ID whose starts were heard before.
         let is_empty = self.progress.starts == 0 && (heard.starts == 0 || !self.takes_part);
         // A record without a start ID was kept by an earlier release, and may describe this very incarnation.
         let may_be_known = heard.start_id == 0 && self.takes_part && heard.starts <= self.progress.starts;
-        self.progress.contradicted_by(record).filter(|_| !is_known && !is_empty && !may_be_known)
+        if is_known || is_empty || may_be_known {
+            return None;
+        }
+        self.progress.contradicted_by(record)
     }
 }
 
@@ -143,9 +148,16 @@ pub struct Duplicate {
 struct Admitted {
     label: HeaderValue,
     start_id: u64,
+    /// The number of calls since the incarnation was admitted. If it grows, the process is still running.
     calls: u64,
     /// The connection of this incarnation's last call.
     connection: Weak<()>,
+}
+
+impl Admitted {
+    fn is_connected(&self) -> bool {
+        self.connection.strong_count() > 0
+    }
 }
 
 /// A process that has called under a member's id while another incarnation was connected, or with a replaced
@@ -154,15 +166,26 @@ struct Rival {
     node_id: u64,
     start_id: u64,
     address: IpAddr,
+    /// The number of intervals in which the admitted incarnation has called too; see [`OVERLAPS`].
     overlaps: u32,
-    /// When the last overlap was counted, and the calls of the admitted incarnation by then.
-    counted: (Instant, u64),
+    /// When the last overlap was counted.
+    counted_at: Instant,
+    /// The number of calls that the admitted incarnation had made by `counted_at`.
+    admitted_calls: u64,
+}
+
+/// Remembers a new rival, and forgets the oldest if there are too many.
+fn remember_rival(rivals: &mut Vec<Rival>, rival: Rival) {
+    rivals.insert(0, rival);
+    rivals.truncate(RIVALS_MAX);
 }
 
 /// This node's incarnation, and those of its peers.
 #[derive(Default)]
 pub struct Incarnations {
+    /// The header that names this node's incarnation.
     own: RwLock<Option<HeaderValue>>,
+    /// The header with the secret behind this node's start ID; see [`PROOF_KEY`].
     proof: RwLock<Option<HeaderValue>>,
     book: OnceLock<Arc<PeerBook>>,
     pub(crate) metrics: OnceLock<MetricsWatch>,
@@ -172,6 +195,7 @@ pub struct Incarnations {
     older_copies: Mutex<BTreeSet<u64>>,
     /// The start of the newest proof by which a leader has confirmed this node's state.
     confirmed: Mutex<Option<Instant>>,
+    /// Notified when the book has changes that are not on disk yet.
     unsaved: Notify,
     rejection: watch::Sender<Option<Rejection>>,
 }
@@ -191,6 +215,7 @@ impl Incarnations {
         own
     }
 
+    /// Sets the incarnation that this node's calls and answers name from now on.
     pub(crate) fn speak_as(&self, own: Incarnation) {
         *self.own.write() = Some(own.label());
     }
@@ -225,29 +250,28 @@ impl Incarnations {
     pub(crate) fn refuse_replaced_key(&self, node_id: u64, start_id: u64, address: IpAddr) -> Status {
         // While the original is connected, a copy must not be told to rejoin, because it would take the
         // original's place at the next restart.
-        if let Some(known) = self
-            .admitted
-            .lock()
-            .get(&node_id)
-            .filter(|known| known.start_id != start_id && known.connection.strong_count() > 0)
+        if let Some(known) = self.admitted.lock().get(&node_id)
+            && known.start_id != start_id
+            && known.is_connected()
         {
-            return contested(self.overlaps(node_id, start_id, address, known.calls));
+            let both_run = self.count_overlap(node_id, start_id, address, known.calls);
+            return contested_refusal(both_run);
         }
 
+        // A caller with a replaced key is certainly a copy, so it is reported without counting overlaps.
         let mut rivals = self.rivals.lock();
         if !rivals.iter().any(|rival| rival.start_id == start_id && rival.overlaps >= OVERLAPS) {
             tracing::warn!(node_id, %address, "refused a member's key that was replaced");
-            rivals.insert(
-                0,
-                Rival { node_id, start_id, address, overlaps: OVERLAPS, counted: (Instant::now(), 0) },
-            );
-            rivals.truncate(RIVALS_MAX);
+            let counted_at = Instant::now();
+            let rival =
+                Rival { node_id, start_id, address, overlaps: OVERLAPS, counted_at, admitted_calls: 0 };
+            remember_rival(&mut rivals, rival);
         }
-        self.with_own_standing(replaced_key())
+        self.mark_if_serving(replaced_key())
     }
 
     /// Marks a refusal if this node serves, so that the refused node obeys it in any case.
-    fn with_own_standing(&self, mut refusal: Status) -> Status {
+    fn mark_if_serving(&self, mut refusal: Status) -> Status {
         if self.confirmed_ago().is_some_and(|age| age < SERVING_FOR) {
             refusal.metadata_mut().insert(SERVING_KEY, MetadataValue::from_static("1"));
         }
@@ -302,12 +326,14 @@ impl Incarnations {
         origin: Option<Origin>,
         is_stranger: impl FnOnce() -> bool,
     ) -> Result<(), Status> {
-        let (Some(label), Some(book)) = (headers.get(INCARNATION_KEY), self.book.get()) else {
-            return Ok(());
-        };
+        // Earlier releases name no incarnation, and a node without a book has nothing to judge by.
+        let Some(label) = headers.get(INCARNATION_KEY) else { return Ok(()) };
+        let Some(book) = self.book.get() else { return Ok(()) };
 
         // In the common case, this incarnation is admitted already.
-        if let Some(known) = self.admitted.lock().get_mut(&node_id).filter(|known| known.label == label) {
+        if let Some(known) = self.admitted.lock().get_mut(&node_id)
+            && known.label == label
+        {
             if let Some(origin) = origin {
                 known.calls += 1;
                 known.connection = origin.connection;
@@ -330,29 +356,26 @@ impl Incarnations {
         let mut admitted = self.admitted.lock();
         match admitted.get(&node_id) {
             Some(known) if known.start_id == new.start_id => return Ok(()),
-            Some(known) if known.connection.strong_count() > 0 => {
-                let both_run = origin
-                    .is_some_and(|origin| self.overlaps(node_id, new.start_id, origin.address, known.calls));
-                return Err(contested(both_run));
+            Some(known) if known.is_connected() => {
+                let both_run = origin.is_some_and(|origin| {
+                    self.count_overlap(node_id, new.start_id, origin.address, known.calls)
+                });
+                return Err(contested_refusal(both_run));
             }
             _ => {}
         }
 
-        // Refuse an older copy. What the member has acknowledged to this node counts only while a quorum
-        // follows this node, because a later leader may have had the member truncate those entries.
+        // Refuse an older copy.
         let heard = book.heard(node_id);
-        let leading = self
-            .metrics
-            .get()
-            .filter(|raft| quorum_age(&raft.borrow_watched()).is_some_and(|age| age < LEASE_MAX));
-        let record = leading.map_or(heard.into(), |metrics| with_acknowledged(heard, metrics, node_id));
+        let record = self.known_progress(node_id, heard);
         if let Some(reason) = new.contradicted_by(heard, &record) {
             // The next call of the member's real incarnation is checked anew, and so removes the mark.
             admitted.remove(&node_id);
             self.older_copies.lock().insert(node_id);
-            return Err(self.with_own_standing(refusal(OLDER_COPY, &reason)));
+            return Err(self.mark_if_serving(refusal(OLDER_COPY, &reason)));
         }
 
+        // An incarnation that only asks whether it may take part is answered, but not remembered.
         if new.takes_part {
             self.older_copies.lock().remove(&node_id);
             book.hear_start(node_id, new.progress.starts, new.start_id);
@@ -366,19 +389,31 @@ impl Incarnations {
         Ok(())
     }
 
+    /// Returns the progress that `node_id` is known to have made, given what was `heard` from it.
+    ///
+    /// What the member has acknowledged to this node counts only while a quorum follows this node, because a
+    /// later leader may have had the member truncate those entries.
+    fn known_progress(&self, node_id: u64, heard: Heard) -> RecallResponse {
+        let Some(metrics) = self.metrics.get() else { return heard.into() };
+        let is_followed = quorum_age(&metrics.borrow_watched()).is_some_and(|age| age < LEASE_MAX);
+        if is_followed { with_acknowledged(heard, metrics, node_id) } else { heard.into() }
+    }
+
     /// Records a call of a new incarnation, at a moment when the admitted incarnation has made `calls` calls.
     /// Returns whether it is certain that both are running.
-    fn overlaps(&self, node_id: u64, start_id: u64, address: IpAddr, calls: u64) -> bool {
+    fn count_overlap(&self, node_id: u64, start_id: u64, address: IpAddr, calls: u64) -> bool {
         let mut rivals = self.rivals.lock();
-        let counted = (Instant::now(), calls);
+        let now = Instant::now();
         let Some(rival) = rivals.iter_mut().find(|rival| rival.start_id == start_id) else {
-            rivals.insert(0, Rival { node_id, start_id, address, overlaps: 0, counted });
-            rivals.truncate(RIVALS_MAX);
+            let rival =
+                Rival { node_id, start_id, address, overlaps: 0, counted_at: now, admitted_calls: calls };
+            remember_rival(&mut rivals, rival);
             return false;
         };
 
-        if rival.counted.0.elapsed() >= OVERLAP_INTERVAL && rival.counted.1 != calls {
-            rival.counted = counted;
+        if rival.counted_at.elapsed() >= OVERLAP_INTERVAL && rival.admitted_calls != calls {
+            rival.counted_at = now;
+            rival.admitted_calls = calls;
             rival.overlaps += 1;
             if rival.overlaps == OVERLAPS {
                 tracing::warn!(node_id, %address, "refused a copy of a member that is running");
@@ -392,7 +427,7 @@ impl Incarnations {
         let rivals = self.rivals.lock();
         let recent = rivals
             .iter()
-            .filter(|rival| rival.overlaps >= OVERLAPS && rival.counted.0.elapsed() < REPORTED_FOR);
+            .filter(|rival| rival.overlaps >= OVERLAPS && rival.counted_at.elapsed() < REPORTED_FOR);
         recent
             .map(|rival| Duplicate {
                 node_id: rival.node_id,
@@ -418,6 +453,7 @@ impl Incarnations {
         self.rejection.borrow().clone()
     }
 
+    /// Waits until this node is rejected, and returns the reason.
     pub async fn rejected(&self) -> Rejection {
         let mut changes = self.rejection.subscribe();
         loop {
@@ -452,7 +488,7 @@ pub fn replaced_key() -> Status {
 
 /// Returns the refusal for a new incarnation while the earlier one is connected. It is final only if both are
 /// known to run.
-fn contested(both_run: bool) -> Status {
+fn contested_refusal(both_run: bool) -> Status {
     if both_run { refusal(DUPLICATE, CONTESTED) } else { Status::unavailable(CONTESTED) }
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tonic::Status;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
-use super::{MEMBERSHIP_KEY, Roster, contains, is_quorum, log_index, membership_of, refusal};
+use super::{MEMBERSHIP_KEY, Roster, contains, is_quorum, log_index, membership_in, refusal};
 
 const SIGNATURE_KEY: &str = "conclave-membership-signature-bin";
 
@@ -47,10 +47,12 @@ impl Roster {
 
     /// Prepares an introduction for the members that do not know this node.
     pub fn introduce(&self, ca: &ClusterCa) -> Result<(), IdentityError> {
+        let Some(epoch) = self.epochs.active() else { return Ok(()) };
         // In the middle of a promotion, the committed membership is still that of the epoch before.
-        let Some(epoch) = self.epochs.active().filter(|_| self.epochs.state().is_committed()) else {
+        if !self.epochs.state().is_committed() {
             return Ok(());
-        };
+        }
+
         let committed = self.committed();
         let headers = introduction(ca, epoch, &committed)?;
 
@@ -62,6 +64,7 @@ impl Roster {
         Ok(())
     }
 
+    /// Adds the introduction that is prepared for `node_id`, if there is one, to the headers of a call.
     pub(crate) fn attach_introduction(&self, node_id: u64, call: &mut HeaderMap) {
         if let Some(headers) = self.introductions.unsent.lock().remove(&node_id) {
             call.extend(headers);
@@ -93,10 +96,14 @@ impl Roster {
     fn verify(&self, call: &MetadataMap, epoch: Epoch) -> Option<StoredMembership> {
         let tls = self.introductions.tls.get()?;
         let bytes = |key: &'static str| call.get_bin(key)?.to_bytes().ok();
-        let is_signed =
-            tls.is_signed_by_ca(&statement(epoch, &bytes(MEMBERSHIP_KEY)?), &bytes(SIGNATURE_KEY)?);
+        let signed = statement(epoch, &bytes(MEMBERSHIP_KEY)?);
+        if !tls.is_signed_by_ca(&signed, &bytes(SIGNATURE_KEY)?) {
+            return None;
+        }
+
         let this_node = tls.peer().ok()?.node_id;
-        membership_of(call).filter(|membership| is_signed && self.may_have_missed(membership, this_node))
+        let membership = membership_in(call)?;
+        self.may_have_missed(&membership, this_node).then_some(membership)
     }
 
     /// Whether `membership` can be a later membership of this node's own history.

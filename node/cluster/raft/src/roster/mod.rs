@@ -85,6 +85,7 @@ pub struct Roster {
     changes: watch::Sender<()>,
 }
 
+/// The running Raft node whose memberships the roster follows.
 struct Followed {
     metrics: ServerMetricsWatch,
     /// The memberships in storage when the node started. Raft's metrics are empty until it first reports, and
@@ -135,7 +136,11 @@ impl Roster {
                     *raft.committed_membership_config.log_id(),
                 ))
             };
-            self.changes.send_if_modified(|()| std::mem::replace(&mut published, now) != now);
+            if published != now {
+                published = now;
+                self.changes.send_replace(());
+            }
+
             if metrics.changed().await.is_err() {
                 return;
             }
@@ -167,14 +172,13 @@ impl Roster {
 
         let vouched = self.vouched.read();
         let known = newest(&committed, vouched.as_ref());
-        if self.waits_for_its_own(known, &effective) {
+        if self.awaits_own_membership(known, &effective) {
             return Access::NothingKnown;
         }
 
         // The effective membership counts only if it is newer than the membership known to be committed.
-        if contains(known, node_id)
-            || (log_index(&effective) > log_index(known) && contains(&effective, node_id))
-        {
+        let is_effective_newer = log_index(&effective) > log_index(known);
+        if contains(known, node_id) || (is_effective_newer && contains(&effective, node_id)) {
             return Access::Member;
         }
 
@@ -196,7 +200,7 @@ impl Roster {
 
     /// Whether this node is a newcomer that has not yet appeared in a membership, including these two. Once
     /// it has appeared, it stays bound by the memberships that it knows.
-    fn waits_for_its_own(&self, known: &StoredMembership, effective: &StoredMembership) -> bool {
+    fn awaits_own_membership(&self, known: &StoredMembership, effective: &StoredMembership) -> bool {
         let Some(Followed { newcomer: Some(this), arrived, .. }) = self.raft.get() else { return false };
         if !arrived.load(Ordering::Acquire) && (contains(known, *this) || contains(effective, *this)) {
             arrived.store(true, Ordering::Release);
@@ -244,8 +248,9 @@ impl Roster {
 
     /// Forgets what was heard of nodes that are no longer members: their ids never come back.
     pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        let vouched = self.committed();
-        let stays = |node_id| is_member(node_id) || contains(&vouched, node_id);
+        // The caller may not know the members of a newer membership that another member has vouched for.
+        let committed = self.committed();
+        let stays = |node_id| is_member(node_id) || contains(&committed, node_id);
         self.whereabouts.retain(stays);
         self.health.retain(stays);
         self.incarnations.retain(stays);
@@ -290,6 +295,7 @@ impl Roster {
         self.raft.get().map_or(0, |raft| raft.metrics.borrow_watched().vote.leader_id.term)
     }
 
+    /// Returns Raft's own effective and committed memberships, without what other members have vouched for.
     pub(crate) fn memberships(&self) -> Memberships {
         let Some(raft) = self.raft.get() else { return Memberships::default() };
         let metrics = raft.metrics.borrow_watched();
@@ -340,8 +346,8 @@ pub fn log_index(membership: &StoredMembership) -> Option<u64> {
     membership.log_id().as_ref().map(|id| id.index())
 }
 
-/// The membership in an answer's metadata, if there is one that can be read.
-pub fn membership_of(metadata: &MetadataMap) -> Option<StoredMembership> {
+/// Returns the membership in the metadata of a call or an answer, if there is one that can be read.
+pub fn membership_in(metadata: &MetadataMap) -> Option<StoredMembership> {
     let bytes = metadata.get_bin(MEMBERSHIP_KEY)?.to_bytes().ok()?;
     stored_membership_from_proto(log::StoredMembership::decode(bytes).ok()?).ok()
 }

@@ -12,13 +12,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use conclave_consensus::PROMISE_MAX;
-use conclave_storage::types::Node;
-use parking_lot::{Mutex, MutexGuard};
-use serde::{Deserialize, Serialize};
-
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::dns::Names;
 use conclave_storage::durable;
+use conclave_storage::types::Node;
+use parking_lot::{Mutex, MutexGuard};
+use serde::{Deserialize, Serialize};
 
 pub const PEER_BOOK_FILE: &str = "peers.json";
 
@@ -79,6 +78,7 @@ impl PeerBook {
 
         let names = Names::default();
         names.recall(&record.reached);
+
         record.promise_ms = record.promise_ms.max(PROMISE_MAX.as_millis() as u64);
         let promise_ms = AtomicU64::new(record.promise_ms);
         let state = Mutex::new(State { record, unsaved: false });
@@ -230,10 +230,15 @@ impl PeerBook {
             let content = serde_json::to_vec(&self.state.lock().record)?;
             durable::write(&self.path, &content)
         };
-        MutexGuard::unlocked(state, || run_blocking(write)).inspect_err(|_| state.unsaved = true)
+        let written = MutexGuard::unlocked(state, || run_blocking(write));
+        if written.is_err() {
+            state.unsaved = true;
+        }
+        written
     }
 }
 
+/// Reads the book in `data_dir`. A file that is missing or cannot be parsed counts as an empty book.
 fn read(data_dir: &Path) -> io::Result<Record> {
     let path = data_dir.join(PEER_BOOK_FILE);
     let Some(content) = durable::read(&path)? else { return Ok(Record::default()) };

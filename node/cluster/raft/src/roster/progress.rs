@@ -16,14 +16,11 @@ pub struct LocalProgress {
 impl LocalProgress {
     /// Reads the progress from `storage`. The starts of a node without data count as 0, because its id may be
     /// given out again.
-    pub fn of(storage: &Opened, starts: u64) -> Self {
+    pub fn from_storage(storage: &Opened, starts: u64) -> Self {
         let last_index = storage.log.last().map_or(0, |last| last.index());
+        let has_data = storage.log.last().is_some() || storage.reader.applied_index() > 0;
         Self {
-            starts: if storage.log.last().is_some() || storage.reader.applied_index() > 0 {
-                starts
-            } else {
-                0
-            },
+            starts: if has_data { starts } else { 0 },
             vote_term: storage.log.vote().map_or(0, |vote| vote.leader_id.term),
             // The state may be ahead of the log, if a snapshot was installed and the log has not been cut to
             // it yet.

@@ -25,7 +25,7 @@ pub(crate) fn quorum_age(raft: &RaftMetrics) -> Option<Duration> {
 
 /// Returns the leader that this node believes in. The vote in the metrics is not used, because it shows what
 /// is on disk and so lags behind.
-pub(crate) fn leader_of(raft: &RaftMetrics) -> Option<LeaderId> {
+pub(crate) fn believed_leader(raft: &RaftMetrics) -> Option<LeaderId> {
     raft.current_leader.map(|node_id| LeaderId { term: raft.current_term, node_id })
 }
 
@@ -33,11 +33,14 @@ pub(crate) fn leader_of(raft: &RaftMetrics) -> Option<LeaderId> {
 /// acknowledged to it.
 pub(crate) fn with_acknowledged(heard: Heard, metrics: &MetricsWatch, peer: u64) -> RecallResponse {
     let metrics = metrics.borrow_watched();
+    if metrics.current_leader != Some(metrics.id) {
+        return heard.into();
+    }
+
     let acknowledged = metrics.replication.as_ref().and_then(|all| all.get(&peer)).copied().flatten();
-    let leads = metrics.current_leader == Some(metrics.id);
     RecallResponse {
-        leader_term: if leads { metrics.current_term } else { 0 },
-        acknowledged_index: acknowledged.filter(|_| leads).map_or(0, |id| id.index()),
+        leader_term: metrics.current_term,
+        acknowledged_index: acknowledged.map_or(0, |id| id.index()),
         ..heard.into()
     }
 }

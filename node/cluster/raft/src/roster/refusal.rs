@@ -22,10 +22,12 @@ pub fn not_a_member(node_id: u64, membership_index: u64) -> Status {
 /// a `not_a_member` refusal.
 pub fn membership_index(status: &Status) -> Option<u64> {
     let metadata = status.metadata();
-    let refused = status.code() == Code::PermissionDenied
+    let is_refusal = status.code() == Code::PermissionDenied
         && metadata.get(REFUSAL_KEY).is_some_and(|value| value.as_bytes() == NOT_A_MEMBER.as_bytes());
-    let index = metadata.get(MEMBERSHIP_INDEX_KEY)?.to_str().ok()?.parse().ok()?;
-    refused.then_some(index)
+    if !is_refusal {
+        return None;
+    }
+    metadata.get(MEMBERSHIP_INDEX_KEY)?.to_str().ok()?.parse().ok()
 }
 
 #[cfg(test)]

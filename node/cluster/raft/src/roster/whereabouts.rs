@@ -34,7 +34,7 @@ impl ReportedAddresses {
         self.0.write().retain(|node_id, _| stays(*node_id));
     }
 
-    fn of(&self, node_id: u64) -> Option<KnownAddress> {
+    fn get(&self, node_id: u64) -> Option<KnownAddress> {
         self.0.read().get(&node_id).cloned()
     }
 }
@@ -63,7 +63,7 @@ impl Roster {
     pub fn known_addresses(&self) -> KnownAddresses {
         let committed = self.committed();
         let of_member = |(node_id, node): (&u64, &conclave_storage::types::Node)| {
-            self.whereabouts.of(*node_id).unwrap_or_else(|| KnownAddress {
+            self.whereabouts.get(*node_id).unwrap_or_else(|| KnownAddress {
                 node_id: *node_id,
                 cluster_addr: node.cluster_addr.clone(),
                 starts: 0,
@@ -75,7 +75,7 @@ impl Roster {
     /// Returns the addresses to try for `node_id`: the reported address, and the address in the membership.
     /// The node's certificate shows which is right.
     pub fn addresses(&self, node_id: u64) -> Vec<String> {
-        let reported = self.whereabouts.of(node_id).map(|reported| reported.cluster_addr);
+        let reported = self.whereabouts.get(node_id).map(|reported| reported.cluster_addr);
         let member = self.node(node_id).map(|node| node.cluster_addr);
         let mut addresses: Vec<_> = reported.into_iter().chain(member).collect();
         addresses.dedup();
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn a_nodes_latest_address_counts_regardless_of_the_node_that_reports_it() {
         let whereabouts = ReportedAddresses::default();
-        let known = || whereabouts.of(2).unwrap().cluster_addr;
+        let known = || whereabouts.get(2).unwrap().cluster_addr;
         whereabouts.note(address("guess:1", 0), None);
         whereabouts.note(address("guess:2", 0), Some(3));
         assert_eq!(known(), "guess:2");
@@ -108,6 +108,6 @@ mod tests {
         whereabouts.note(address("wrong:1", u64::MAX), Some(3));
         whereabouts.note(address("right:1", 10), Some(2));
         assert_eq!(known(), "right:1");
-        assert_eq!(whereabouts.of(3), None);
+        assert_eq!(whereabouts.get(3), None);
     }
 }

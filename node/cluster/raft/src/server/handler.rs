@@ -1,12 +1,13 @@
 //! This node's answers to other nodes besides Raft itself: implemented by the node, called by the cluster port.
 
+use std::net::SocketAddr;
+
 use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
     ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexResponse, RejoinRequest, RejoinResponse,
     RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
     StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse,
 };
-use std::net::SocketAddr;
 use tonic::Status;
 
 use crate::comparison::DataReporter;

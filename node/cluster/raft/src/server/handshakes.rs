@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// Unfinished handshakes at most.
+/// The most unfinished handshakes from all sources together.
 const HANDSHAKES_MAX: usize = 256;
 /// The most unfinished handshakes from one source address. Several members may share an address.
 const HANDSHAKES_PER_SOURCE_MAX: usize = 64;
@@ -37,14 +37,16 @@ impl Handshakes {
     /// Registers a new connection. If a limit is reached, an older handshake is pushed out.
     pub fn begin(&self, address: SocketAddr) -> Handshake {
         // Sources are networks, because one host can have 2^64 IPv6 addresses.
-        let source = network_of(address.ip());
+        let source = source_network(address.ip());
         let mut waiting = self.waiting.lock();
 
         let of_source = waiting.iter().filter(|waiting| waiting.source == source).count();
         let oldest = if of_source >= HANDSHAKES_PER_SOURCE_MAX {
             waiting.iter().position(|waiting| waiting.source == source)
+        } else if waiting.len() >= HANDSHAKES_MAX {
+            Some(0)
         } else {
-            (waiting.len() >= HANDSHAKES_MAX).then_some(0)
+            None
         };
         if let Some(oldest) = oldest.and_then(|oldest| waiting.remove(oldest)) {
             oldest.pushed_out.cancel();
@@ -70,7 +72,7 @@ impl Drop for Handshake {
 }
 
 /// The addresses that count as one source: an IPv4 address, or an IPv6 /64.
-fn network_of(address: IpAddr) -> IpAddr {
+fn source_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
         IpAddr::V6(address) => {
@@ -129,11 +131,17 @@ mod tests {
 
     #[test]
     fn all_addresses_of_one_network_of_version_6_are_one_source() {
-        assert_eq!(network_of("2001:db8::1".parse().unwrap()), network_of("2001:db8::2:1".parse().unwrap()));
-        assert_ne!(
-            network_of("2001:db8::1".parse().unwrap()),
-            network_of("2001:db8:0:1::1".parse().unwrap())
+        assert_eq!(
+            source_network("2001:db8::1".parse().unwrap()),
+            source_network("2001:db8::2:1".parse().unwrap())
         );
-        assert_eq!(network_of("::ffff:10.0.0.1".parse().unwrap()), network_of("10.0.0.1".parse().unwrap()));
+        assert_ne!(
+            source_network("2001:db8::1".parse().unwrap()),
+            source_network("2001:db8:0:1::1".parse().unwrap())
+        );
+        assert_eq!(
+            source_network("::ffff:10.0.0.1".parse().unwrap()),
+            source_network("10.0.0.1".parse().unwrap())
+        );
     }
 }

@@ -29,6 +29,7 @@ impl KeyCheck {
         Ok(Self { caller, key: KeyPin::of(&certificate)?, certificate, roster, first_call: OnceLock::new() })
     }
 
+    /// Whether the membership pins a later key of the caller than this connection's.
     pub fn is_replaced(&self) -> bool {
         self.roster.key_pin(self.caller.node_id).is_some_and(|pin| pin.supersedes(&self.key))
     }
@@ -37,6 +38,7 @@ impl KeyCheck {
     /// the start that the first call has proven.
     pub fn admit(&self, call: &HeaderMap) -> Result<(), Status> {
         let &(start_id, is_admitted) = self.first_call.get_or_init(|| {
+            // The handshake has checked the certificate's CA, so it is trusted here.
             let start_id = proven_start(call);
             (start_id, self.is_current(start_id, || true))
         });
@@ -53,14 +55,14 @@ impl KeyCheck {
     }
 
     /// Returns when another process has replaced the key, so that open streams end too.
-    pub async fn revoked(&self, tls: &LiveTls) {
+    pub async fn wait_until_revoked(&self, tls: &LiveTls) {
         let is_trusted = || tls.verify_peer(&self.certificate).is_ok();
         let mut changes = self.roster.changes();
         while changes.changed().await.is_ok() {
-            let stays = self
-                .first_call
-                .get()
-                .map_or_else(is_trusted, |(start_id, _)| self.is_current(*start_id, is_trusted));
+            let stays = match self.first_call.get() {
+                Some((start_id, _)) => self.is_current(*start_id, is_trusted),
+                None => is_trusted(),
+            };
             if !stays {
                 return;
             }

@@ -15,6 +15,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conclave_node_certificates::tls::peer_has_expired;
+use conclave_node_certificates::{Link, LiveTls, PeerIdentity};
 use conclave_proto::peer::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER_SERVICE};
 use conclave_proto::peer::comparison_server::{ComparisonServer, SERVICE_NAME as COMPARISON_SERVICE};
 use conclave_proto::peer::raft_server::{RaftServer, SERVICE_NAME as RAFT_SERVICE};
@@ -42,8 +44,6 @@ use crate::roster::{Access, Roster};
 use crate::transport::dial::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, Socket, buffered};
 use crate::transport::network::APPEND_MESSAGE_BYTES_MAX;
 use crate::transport::wire::CALL_MESSAGE_BYTES_MAX;
-use conclave_node_certificates::tls::peer_has_expired;
-use conclave_node_certificates::{Link, LiveTls, PeerIdentity};
 
 /// The most open connections from nodes of this cluster. A member uses five.
 const CONNECTIONS_MAX: usize = 512;
@@ -74,15 +74,21 @@ pub async fn serve(
     calls: Handle,
     stop: CancellationToken,
 ) {
-    let raft = Handle::current();
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let expired_slots = Arc::new(Semaphore::new(EXPIRED_CONNECTIONS_MAX));
+    let port = Port {
+        tls,
+        services,
+        raft: Handle::current(),
+        calls,
+        slots: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+        expired_slots: Arc::new(Semaphore::new(EXPIRED_CONNECTIONS_MAX)),
+        stop,
+    };
     let handshakes = Handshakes::default();
     let mut pause = ACCEPT_PAUSE_MIN;
 
     loop {
         let accepted = tokio::select! {
-            () = stop.cancelled() => return,
+            () = port.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
         let (stream, address) = match accepted {
@@ -97,50 +103,68 @@ pub async fn serve(
         pause = ACCEPT_PAUSE_MIN;
 
         let handshake = handshakes.begin(address);
-        let (tls, services, stop) = (tls.clone(), services.clone(), stop.clone());
-        let (raft, calls) = (raft.clone(), calls.clone());
-        let (slots, expired_slots) = (slots.clone(), expired_slots.clone());
-        tokio::spawn(async move {
-            let Some((stream, caller, link)) = admit(&tls, stream, address, handshake).await else {
+        tokio::spawn(port.clone().take_connection(stream, address, handshake));
+    }
+}
+
+/// What all connections of the cluster port share.
+#[derive(Clone)]
+struct Port {
+    tls: Arc<LiveTls>,
+    services: Services,
+    /// The runtime for Raft's connections.
+    raft: Handle,
+    /// The runtime for all other connections.
+    calls: Handle,
+    /// Bounds the connections by [`CONNECTIONS_MAX`].
+    slots: Arc<Semaphore>,
+    /// Bounds the additional connections by [`EXPIRED_CONNECTIONS_MAX`].
+    expired_slots: Arc<Semaphore>,
+    stop: CancellationToken,
+}
+
+impl Port {
+    /// Authenticates a new connection, and has it served on the runtime that its caller has asked for.
+    async fn take_connection(self, stream: TcpStream, address: SocketAddr, handshake: Handshake) {
+        let Self { tls, services, raft, calls, slots, expired_slots, stop } = self;
+        let Some((stream, caller, link)) = admit(&tls, stream, address, handshake).await else { return };
+        let (_, session) = stream.get_ref();
+        let Some(certificate) = session.peer_certificates().and_then(<[_]>::first).cloned() else { return };
+        let Ok(key) = KeyCheck::new(caller, certificate, services.roster.clone()) else { return };
+
+        // The membership matters here only if the certificate has expired: a member's is accepted past its end.
+        let access_if_expired =
+            if peer_has_expired(session) { Some(services.roster.access(caller.node_id)) } else { None };
+        let slots = match access_if_expired {
+            _ if key.is_replaced() => expired_slots,
+            None | Some(Access::Member) => slots,
+            Some(Access::Refused { .. }) => expired_slots,
+            Some(Access::NothingKnown) if services.of_member.is_none() => expired_slots,
+            // A new node cannot tell a member that was off from one that was removed long ago.
+            Some(Access::NothingKnown) => {
+                tracing::info!(%address, "refused a node whose certificate has expired by this node's clock");
                 return;
-            };
-            let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
-            let key =
-                certificate.map(|certificate| KeyCheck::new(caller, certificate, services.roster.clone()));
-            let Some(Ok(key)) = key else { return };
+            }
+        };
 
-            let has_expired = peer_has_expired(stream.get_ref().1);
-            let slots = match has_expired.then(|| services.roster.access(caller.node_id)) {
-                _ if key.is_replaced() => expired_slots,
-                None | Some(Access::Member) => slots,
-                Some(Access::Refused { .. }) => expired_slots,
-                Some(Access::NothingKnown) if services.of_member.is_none() => expired_slots,
-                // A new node cannot tell a member that was off from one that was removed long ago.
-                Some(Access::NothingKnown) => {
-                    tracing::info!(%address, "refused a node whose certificate has expired by this node's clock");
-                    return;
-                }
-            };
+        // The slot is taken only after the handshake, so that unauthenticated connections cannot use up the
+        // members' slots.
+        let Ok(slot) = slots.try_acquire_owned() else {
+            tracing::warn!(%address, "the cluster port has too many connections");
+            return;
+        };
 
-            // The slot is taken only after the handshake, so that unauthenticated connections cannot use up
-            // the members' slots.
-            let Ok(slot) = slots.try_acquire_owned() else {
-                tracing::warn!(%address, "the cluster port has too many connections");
-                return;
-            };
-
-            let runtime = match link {
-                Link::Raft => raft,
-                Link::Calls => calls,
-            };
-            runtime.spawn(stop.run_until_cancelled_owned(async move {
-                tokio::select! {
-                    () = serve_connection(stream, caller, &key, services) => {}
-                    () = key.revoked(&tls) => {}
-                }
-                drop(slot);
-            }));
-        });
+        let runtime = match link {
+            Link::Raft => raft,
+            Link::Calls => calls,
+        };
+        runtime.spawn(stop.run_until_cancelled_owned(async move {
+            tokio::select! {
+                () = serve_connection(stream, caller, &key, services) => {}
+                () = key.wait_until_revoked(&tls) => {}
+            }
+            drop(slot);
+        }));
     }
 }
 
@@ -204,6 +228,7 @@ async fn handshake(
     Ok(Some((stream, Caller { node_id: peer.node_id, address }, link)))
 }
 
+/// Answers the calls on an authenticated connection until it ends.
 async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, key: &KeyCheck, services: Services) {
     // `open` lives as long as the connection, which lets `Incarnations` see whether the caller is still
     // connected.
@@ -222,6 +247,8 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, key: &KeyCh
         .serve_connection(
             TokioIo::new(stream),
             hyper::service::service_fn(move |request: Request<Incoming>| {
+                // A comparison is answered whatever the caller's key, because restored nodes may disagree
+                // about each other's keys.
                 let admitted = if is_comparison(&request) { Ok(()) } else { key.admit(request.headers()) };
                 match admitted {
                     Ok(()) => services.clone().dispatch(request, caller, Some(origin.clone())).left_future(),
@@ -249,7 +276,7 @@ fn is_comparison<B>(request: &Request<B>) -> bool {
 #[derive(Clone)]
 pub struct Services {
     comparison: ComparisonServer<ComparisonService>,
-    /// `None` at a node that has withdrawn.
+    /// The services that only a member has. `None` at a node that has withdrawn.
     of_member: Option<(RaftServer<PeerService>, ClusterServer<PeerService>)>,
     roster: Arc<Roster>,
 }
@@ -282,6 +309,7 @@ impl Services {
         response
     }
 
+    /// Checks the caller's incarnation, and passes the call to the service that its path names.
     async fn dispatch<B>(
         mut self,
         mut request: Request<B>,

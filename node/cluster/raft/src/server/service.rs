@@ -79,7 +79,7 @@ impl PeerService {
     /// Returns the caller's node id, if it may send Raft messages to this node.
     fn raft_caller<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
-        self.takes_part()?;
+        self.check_takes_part()?;
 
         let epochs = &self.roster.epochs;
         // Only a node that knows no membership adopts an epoch, because the node that founds a cluster has
@@ -90,23 +90,24 @@ impl PeerService {
                 .map_err(|error| Status::unavailable(error.to_string()))?;
         }
 
-        epochs.admit(epoch::of_call(request.metadata()))?;
-        admit(&self.roster, node_id)?;
+        epochs.admit(epoch::caller_epoch(request.metadata()))?;
+        admit_raft_sender(&self.roster, node_id)?;
         Ok(node_id)
     }
 
     /// Checks and decodes a candidate's request for a vote or a pre-vote.
-    fn candidacy(&self, request: &Request<VoteRequest>) -> Result<types::VoteRequest, Status> {
+    fn check_candidacy(&self, request: &Request<VoteRequest>) -> Result<types::VoteRequest, Status> {
         let caller = self.raft_caller(request)?;
         check_vote(&self.roster, request.get_ref().vote.as_ref(), caller)?;
-        let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed)?;
+        let message = wire::vote_request_from_proto(request.get_ref()).map_err(malformed_status)?;
         if !self.roster.epochs.state().is_eligible(request.get_ref().last_log_id) {
             return Err(Status::failed_precondition("the candidate has no entry of this epoch"));
         }
         Ok(message)
     }
 
-    fn takes_part(&self) -> Result<(), Status> {
+    /// Refuses a call until this node has passed the check of its data at its start.
+    fn check_takes_part(&self) -> Result<(), Status> {
         if self.startup_gate.is_open() {
             return Ok(());
         }
@@ -114,30 +115,36 @@ impl PeerService {
     }
 
     /// Checks a leader's message, and makes the promise that it asks for.
-    fn hear(&self, caller: u64, message: AppendRequest) -> Result<AppendEntriesRequest, Status> {
+    fn accept_append(&self, caller: u64, message: AppendRequest) -> Result<AppendEntriesRequest, Status> {
         check_vote(&self.roster, message.vote.as_ref(), caller)?;
-        admit(&self.roster, caller)?;
+        admit_raft_sender(&self.roster, caller)?;
         let lease = Duration::from_millis(message.read_lease_ms().into());
-        let request = wire::append_from_proto(message).map_err(malformed)?;
+        let request = wire::append_from_proto(message).map_err(malformed_status)?;
         self.check_history(&request)?;
 
-        let leader = request.vote.leader_id;
         // A deposed leader gets no promise, because Raft refuses its messages.
+        let leader = request.vote.leader_id;
         if leader.term >= self.roster.term() {
             self.silence.hear(leader);
             self.roster.incarnations.hear_leader(caller, leader.term);
-            let promised = self.leadership.with(|machine| {
-                machine.promise.renew(leader_id(leader), lease);
-                machine.promise.after_restart()
-            });
-            // Only a leader of an earlier release makes the promise wait for the disk. That wait must not
-            // count as the leader's silence.
-            let _saving = (!self.book.covers_promise(promised)).then(|| self.silence.owe_answer());
-            self.book
-                .note_promise(promised)
-                .map_err(|error| Status::unavailable(format!("this node cannot keep a promise: {error}")))?;
+            self.renew_promise(leader, lease)?;
         }
         Ok(request)
+    }
+
+    /// Promises `leader` to hold back this node's vote for the `lease`, also across a restart.
+    fn renew_promise(&self, leader: types::LeaderId, lease: Duration) -> Result<(), Status> {
+        let promised = self.leadership.with(|machine| {
+            machine.promise.renew(leader_id(leader), lease);
+            machine.promise.after_restart()
+        });
+
+        // Only a leader of an earlier release makes the promise wait for the disk. That wait must not count as
+        // the leader's silence.
+        let _saving = if self.book.covers_promise(promised) { None } else { Some(self.silence.owe_answer()) };
+        self.book
+            .note_promise(promised)
+            .map_err(|error| Status::unavailable(format!("this node cannot keep a promise: {error}")))
     }
 
     /// Rejects this node as diverged if the current leader lacks an entry that this node has applied.
@@ -155,9 +162,14 @@ impl PeerService {
             return Ok(());
         }
 
+        Err(self.reject_as_diverged(reason))
+    }
+
+    /// Ends this node's part in its cluster, and returns the refusal for the leader's message.
+    fn reject_as_diverged(&self, reason: String) -> Status {
         let rejection = Rejection::Diverged(reason);
         self.roster.incarnations.reject(rejection.clone());
-        Err(Status::failed_precondition(rejection.to_string()))
+        Status::failed_precondition(rejection.to_string())
     }
 
     /// Adds the cluster's time and this node's wall clock to the answer for a candidate.
@@ -167,20 +179,20 @@ impl PeerService {
 
     /// Returns the caller's node id, if it is a member in this node's epoch and may make calls other than
     /// Raft's.
-    fn member<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+    fn member_caller<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
-        self.takes_part()?;
-        self.roster.epochs.admit(epoch::of_call(request.metadata()))?;
+        self.check_takes_part()?;
+        self.roster.epochs.admit(epoch::caller_epoch(request.metadata()))?;
         self.check_member(node_id)?;
         Ok(node_id)
     }
 
     /// Returns the caller's node id, if it is a member, whatever its epoch. A non-member of another epoch is
     /// refused for its epoch, because a membership's index would refer to another log than the caller's.
-    fn member_of_any_epoch<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+    fn member_caller_of_any_epoch<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
         if let Err(refusal) = self.check_member(node_id) {
-            self.roster.epochs.admit(epoch::of_call(request.metadata()))?;
+            self.roster.epochs.admit(epoch::caller_epoch(request.metadata()))?;
             return Err(refusal);
         }
         Ok(node_id)
@@ -203,7 +215,7 @@ fn caller<T>(request: &Request<T>) -> Result<u64, Status> {
 
 /// Refuses a sender of Raft messages that is no member. A node that was just added has no membership until
 /// the leader's first append, so it accepts any node whose certificate shows that it belongs to this cluster.
-fn admit(roster: &Roster, node_id: u64) -> Result<(), Status> {
+fn admit_raft_sender(roster: &Roster, node_id: u64) -> Result<(), Status> {
     match roster.access(node_id) {
         Access::Member | Access::NothingKnown => Ok(()),
         Access::Refused { membership_index } => Err(refusal::not_a_member(node_id, membership_index)),
@@ -229,11 +241,11 @@ pub(crate) fn check_vote(roster: &Roster, vote: Option<&log::Vote>, caller: u64)
     }
 }
 
-fn malformed(error: impl std::error::Error) -> Status {
+fn malformed_status(error: impl std::error::Error) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-fn stopped(error: impl std::error::Error) -> Status {
+fn stopped_status(error: impl std::error::Error) -> Status {
     Status::unavailable(format!("raft has stopped: {error}"))
 }
 
@@ -253,12 +265,21 @@ impl RaftRpc for PeerService {
         // silence.
         let owed = Arc::new(Mutex::new(None));
         let input = {
-            let (service, failure, owed) = (self.clone(), failure.clone(), owed.clone());
+            let service = self.clone();
+            let failure = failure.clone();
+            let owed = owed.clone();
+
             // The input ends at the first invalid message, because skipping a message would leave a gap in
             // the log.
             request.into_inner().scan(true, move |is_first, message| {
-                let checked = message.and_then(|message| service.hear(caller, message));
-                let next = checked.map_err(|status| *failure.lock() = Some(status)).ok();
+                let checked = message.and_then(|message| service.accept_append(caller, message));
+                let next = match checked {
+                    Ok(request) => Some(request),
+                    Err(status) => {
+                        *failure.lock() = Some(status);
+                        None
+                    }
+                };
 
                 // Each heartbeat has a stream of its own, so only a stream's first message can be a
                 // heartbeat.
@@ -266,16 +287,17 @@ impl RaftRpc for PeerService {
                 let is_heartbeat = |request: &AppendEntriesRequest| {
                     request.entries.is_empty() && silence.leader() == Some(request.vote.leader_id)
                 };
-                if std::mem::take(is_first) && next.as_ref().is_some_and(is_heartbeat) {
+                if *is_first && next.as_ref().is_some_and(is_heartbeat) {
                     *owed.lock() = Some(silence.owe_answer());
                 }
+                *is_first = false;
                 futures::future::ready(next)
             })
         };
 
         let answers = self.raft.stream_append(input).map(move |result| {
             owed.lock().take();
-            result.map(|result| wire::append_result_to_proto(&result)).map_err(stopped)
+            result.map(|result| wire::append_result_to_proto(&result)).map_err(stopped_status)
         });
         let last = futures::stream::once(async move { failure.lock().take().map(Err) })
             .filter_map(futures::future::ready);
@@ -286,8 +308,8 @@ impl RaftRpc for PeerService {
     }
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
-        let message = self.candidacy(&request)?;
-        let answer = leadership::vote(&self.raft, message).await.map_err(stopped)?;
+        let message = self.check_candidacy(&request)?;
+        let answer = leadership::vote(&self.raft, message).await.map_err(stopped_status)?;
         // A granted vote must not leave this node while an earlier leader may still rely on its promise.
         if answer.vote_granted {
             self.leadership.hold_vote(answer.vote.leader_id).await;
@@ -296,7 +318,7 @@ impl RaftRpc for PeerService {
     }
 
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
-        let candidate = self.candidacy(&request)?.vote.leader_id.node_id;
+        let candidate = self.check_candidacy(&request)?.vote.leader_id.node_id;
         let their_last = request.get_ref().last_log_id;
         let answer = self
             .leadership
@@ -307,11 +329,8 @@ impl RaftRpc for PeerService {
                     ..types::Vote::new(own.leader.term, own.leader.node_id)
                 };
                 let last = situation.raft.last().as_ref().map(log_id_from_proto);
-                types::VoteResponse::new(
-                    vote,
-                    last,
-                    machine.grants_pre_vote(situation, candidate, their_last),
-                )
+                let is_granted = machine.grants_pre_vote(situation, candidate, their_last);
+                types::VoteResponse::new(vote, last, is_granted)
             })
             .await?;
         Ok(Response::new(self.with_time(wire::vote_response_to_proto(&answer))))
@@ -334,20 +353,23 @@ impl RaftRpc for PeerService {
         // A snapshot replaces the state, and shows no contradiction as entries do. So the histories are
         // compared first.
         if self.handler.has_forked_from(caller).await {
-            let rejection = Rejection::Diverged("the leader lacks entries that it has applied".to_owned());
-            self.roster.incarnations.reject(rejection.clone());
-            return Err(Status::failed_precondition(rejection.to_string()));
+            return Err(self.reject_as_diverged("the leader lacks entries that it has applied".to_owned()));
         }
 
-        let (roster, theirs) = (self.roster.clone(), epoch::of_call(request.metadata()));
-        let allowed = move |vote: Option<&log::Vote>| {
+        // The transfer may take long, so the sender is checked again while it lasts.
+        let roster = self.roster.clone();
+        let theirs = epoch::caller_epoch(request.metadata());
+        let check_sender = move |vote: Option<&log::Vote>| {
             roster.epochs.admit(theirs)?;
-            admit(&roster, caller)?;
-            vote.map_or(Ok(()), |vote| check_vote(&roster, Some(vote), caller))
+            admit_raft_sender(&roster, caller)?;
+            if vote.is_some() {
+                check_vote(&roster, vote, caller)?;
+            }
+            Ok(())
         };
 
-        let (inbox, raft) = (self.inbox.clone(), self.raft.clone());
-        let answer = transfer::receive(request.into_inner(), allowed, inbox, raft).await?;
+        let parts = request.into_inner();
+        let answer = transfer::receive(parts, check_sender, self.inbox.clone(), self.raft.clone()).await?;
         Ok(Response::new(SnapshotResponse { vote: Some(vote_to_proto(&answer.vote)) }))
     }
 
@@ -357,11 +379,11 @@ impl RaftRpc for PeerService {
     ) -> Result<Response<TransferLeaderResponse>, Status> {
         let caller = self.raft_caller(&request)?;
         check_vote(&self.roster, request.get_ref().from_leader.as_ref(), caller)?;
-        let message = wire::transfer_from_proto(request.get_ref()).map_err(malformed)?;
+        let message = wire::transfer_from_proto(request.get_ref()).map_err(malformed_status)?;
 
         self.silence.hear_handover(message.from_leader().leader_id);
         self.leadership.release_promise(message.from_leader().leader_id);
-        let answer = self.raft.handle_transfer_leader(message).await.map_err(stopped)?;
+        let answer = self.raft.handle_transfer_leader(message).await.map_err(stopped_status)?;
         Ok(Response::new(wire::transfer_response_to_proto(&answer)))
     }
 }
@@ -374,8 +396,10 @@ impl Cluster for PeerService {
         &self,
         request: Request<Streaming<ReadIndexRequest>>,
     ) -> Result<Response<Self::ReadIndexStream>, Status> {
-        let peer = self.member(&request)?;
-        let (service, theirs) = (self.clone(), epoch::of_call(request.metadata()));
+        let peer = self.member_caller(&request)?;
+        let service = self.clone();
+        let theirs = epoch::caller_epoch(request.metadata());
+
         // The first refusal ends the stream.
         let answers = request.into_inner().then(move |question| {
             let service = service.clone();
@@ -390,17 +414,17 @@ impl Cluster for PeerService {
     }
 
     async fn forward(&self, request: Request<ForwardRequest>) -> Result<Response<ForwardResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         Ok(Response::new(self.handler.forward(peer, request.into_inner()).await?))
     }
 
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         Ok(Response::new(self.handler.propose(peer, request.into_inner()).await?))
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         let mut response = Response::new(self.handler.status(peer, request.into_inner()).await?);
         let membership = stored_membership_to_proto(&self.roster.committed()).encode_to_vec();
         response.metadata_mut().insert_bin(MEMBERSHIP_KEY, BinaryMetadataValue::from_bytes(&membership));
@@ -408,7 +432,7 @@ impl Cluster for PeerService {
     }
 
     async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
-        self.member(&request)?;
+        self.member_caller(&request)?;
         let sync = self.reader.disk_latency().peak();
         Ok(Response::new(PingResponse {
             sync_ms: sync.as_millis().try_into().unwrap_or(u32::MAX),
@@ -420,7 +444,7 @@ impl Cluster for PeerService {
     }
 
     async fn unseal(&self, request: Request<UnsealRequest>) -> Result<Response<UnsealResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         let address = request.extensions().get::<Caller>().map(|caller| caller.address);
         Ok(Response::new(self.handler.unseal(peer, address).await?))
     }
@@ -429,7 +453,7 @@ impl Cluster for PeerService {
         &self,
         request: Request<RenewCertificateRequest>,
     ) -> Result<Response<RenewCertificateResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         Ok(Response::new(self.handler.renew_certificate(peer, request.into_inner()).await?))
     }
 
@@ -437,7 +461,7 @@ impl Cluster for PeerService {
         &self,
         request: Request<UpdateAddressRequest>,
     ) -> Result<Response<UpdateAddressResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         Ok(Response::new(self.handler.update_address(peer, request.into_inner()).await?))
     }
 
@@ -445,7 +469,7 @@ impl Cluster for PeerService {
         &self,
         request: Request<CheckMembershipRequest>,
     ) -> Result<Response<CheckMembershipResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         Ok(Response::new(self.handler.check_membership(peer, request.into_inner()).await?))
     }
 
@@ -453,12 +477,12 @@ impl Cluster for PeerService {
         &self,
         request: Request<ReportActivityRequest>,
     ) -> Result<Response<ReportActivityResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         Ok(Response::new(self.handler.report_activity(peer, request.into_inner()).await?))
     }
 
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskResponse>, Status> {
-        let peer = self.member(&request)?;
+        let peer = self.member_caller(&request)?;
         Ok(Response::new(self.handler.ask(peer, request.into_inner()).await?))
     }
 
@@ -468,7 +492,7 @@ impl Cluster for PeerService {
     /// once. It is also answered across epochs, because an older copy of a node may be from before a
     /// promotion.
     async fn recall(&self, request: Request<RecallRequest>) -> Result<Response<RecallResponse>, Status> {
-        let caller = self.member_of_any_epoch(&request)?;
+        let caller = self.member_caller_of_any_epoch(&request)?;
         let known = rollback_check::answer(&self.book, &self.raft.metrics(), caller, *request.get_ref());
 
         // A node of an earlier release names its start only in this call.
@@ -486,15 +510,18 @@ impl Cluster for PeerService {
         &self,
         request: Request<KnownAddresses>,
     ) -> Result<Response<KnownAddresses>, Status> {
-        let caller = self.member_of_any_epoch(&request)?;
+        let caller = self.member_caller_of_any_epoch(&request)?;
         self.roster.hear_addresses(request.into_inner(), Some(caller), self.node_id);
         Ok(Response::new(self.roster.known_addresses()))
     }
 
     async fn rejoin(&self, request: Request<RejoinRequest>) -> Result<Response<RejoinResponse>, Status> {
         let caller = caller(&request)?;
-        self.takes_part()?;
-        let (own, theirs) = (self.roster.epochs.active(), epoch::of_call(request.metadata()));
+        self.check_takes_part()?;
+
+        // The caller may be from an earlier epoch, but a later one shows that this node is out of date.
+        let own = self.roster.epochs.active();
+        let theirs = epoch::caller_epoch(request.metadata());
         if own.is_none() || own < theirs {
             return Err(Status::failed_precondition("a promotion has left this node behind"));
         }
@@ -511,8 +538,8 @@ impl Cluster for PeerService {
     }
 
     async fn found_epoch(&self, request: Request<FoundEpochRequest>) -> Result<Response<Promotion>, Status> {
-        self.member_of_any_epoch(&request)?;
-        self.takes_part()?;
-        Ok(Response::new(self.promotions.found(request.into_inner()).await?))
+        self.member_caller_of_any_epoch(&request)?;
+        self.check_takes_part()?;
+        Ok(Response::new(self.promotions.found_epoch(request.into_inner()).await?))
     }
 }

@@ -25,27 +25,31 @@ pub async fn run(node_id: u64, roster: Arc<Roster>, peers: Peers, clock: Arc<Clu
     loop {
         let voters: Vec<u64> = roster.committed().membership().voter_ids().collect();
         let others = voters.iter().filter(|voter| **voter != node_id);
-        join_all(others.map(|voter| async {
+        let readings = others.map(|voter| async {
             let status = peers.status(*voter, Instant::now() + TIMEOUT).await;
             if let Ok(StatusResponse { wall_clock_ms, .. }) = status {
                 clock.hear(*voter, wall_clock_ms);
             }
-        }))
-        .await;
+        });
+        join_all(readings).await;
 
         let was_led = clock.led_ms().is_some();
         let offsets = clock.compare(node_id, &voters);
         if let Some(offsets) = offsets {
             log.update(offsets);
         }
-        tokio::time::sleep(if offsets.is_some() && was_led { PAUSE } else { FIRST_PAUSE }).await;
+
+        let pause = if offsets.is_some() && was_led { PAUSE } else { FIRST_PAUSE };
+        tokio::time::sleep(pause).await;
     }
 }
 
 /// Remembers which warnings are in effect, so that only changes are logged.
 #[derive(Default)]
 struct DriftLog {
+    /// Whether this node's wall clock is off.
     wall: bool,
+    /// Whether the cluster's time is off.
     cluster: bool,
 }
 
@@ -54,7 +58,8 @@ impl DriftLog {
         let Offsets { wall_ms, cluster_ms } = offsets;
         metrics::gauge!("conclave_cluster_time_ahead_seconds").set(cluster_ms as f64 / 1_000.0);
 
-        if std::mem::replace(&mut self.wall, is_off(wall_ms)) != self.wall {
+        if self.wall != is_off(wall_ms) {
+            self.wall = is_off(wall_ms);
             match self.wall {
                 true => tracing::warn!(
                     ahead_ms = wall_ms,
@@ -65,7 +70,8 @@ impl DriftLog {
             }
         }
 
-        if std::mem::replace(&mut self.cluster, is_off(cluster_ms)) != self.cluster {
+        if self.cluster != is_off(cluster_ms) {
+            self.cluster = is_off(cluster_ms);
             match self.cluster {
                 true if cluster_ms > 0 => tracing::warn!(
                     ahead_ms = cluster_ms,

@@ -51,28 +51,31 @@ impl Driver {
         let mut changes = roster.changes();
         let mut pre_votes = PreVotes::new();
         let mut call = None;
-        let mut silent_until = Instant::now();
+        let mut next_log_at = Instant::now();
 
         loop {
             let mut situation = self.situation().await?;
-            let done = call.take().map(|Call { input, done }| {
+            let mut waiting_caller = None;
+            if let Some(Call { input, done }) = call.take() {
                 leadership.with(|machine| input(machine, &situation));
-                done
-            });
+                waiting_caller = Some(done);
+            }
 
             let outcome = self.take_steps(&mut situation, &mut pre_votes).await;
             if let Err(status) = &outcome {
                 leadership.with(Machine::abandon_action);
-                if Instant::now() >= silent_until {
-                    silent_until = Instant::now() + LOG_PAUSE;
+                if Instant::now() >= next_log_at {
+                    next_log_at = Instant::now() + LOG_PAUSE;
                     tracing::warn!(
                         error = status.message(),
                         "a step of an election or promotion has failed, and will be repeated"
                     );
                 }
             }
-            let retry = (outcome.is_err() || !situation.epoch.is_committed()).then_some(REPEAT);
-            if let Some(done) = done {
+
+            let needs_retry = outcome.is_err() || !situation.epoch.is_committed();
+            let retry = needs_retry.then_some(REPEAT);
+            if let Some(done) = waiting_caller {
                 let _gone = done.send(outcome);
             }
 
@@ -98,8 +101,8 @@ impl Driver {
         while let Some(action) = leadership.with(|machine| machine.step(situation)) {
             match action {
                 Action::Canvass => *pre_votes = self.canvass(situation),
-                Action::Elect => raft.trigger().elect(false).await.map_err(failed)?,
-                Action::Transfer { to } => raft.trigger().transfer_leader(to).await.map_err(failed)?,
+                Action::Elect => raft.trigger().elect(false).await.map_err(action_error)?,
+                Action::Transfer { to } => raft.trigger().transfer_leader(to).await.map_err(action_error)?,
                 Action::Resign { term } => drop(self.vote_for_nobody(term).await?),
                 Action::LeaveEpoch { number, is_committed } => self.leave_epoch(number, is_committed).await?,
                 Action::EnterEpoch(record) => self.enter_epoch(*record)?,
@@ -111,7 +114,7 @@ impl Driver {
                 Action::AppendMembership { voters } => self.append_membership(situation, &voters).await?,
                 Action::Depart(departure) => self.depart(*departure).await,
             }
-            *situation = self.situation().await.map_err(failed)?;
+            *situation = self.situation().await.map_err(action_error)?;
         }
 
         if !leadership.with(|machine| machine.is_canvassing()) {
@@ -130,20 +133,17 @@ impl Driver {
             await_support(self.network.clone(), voter, request).boxed()
         };
 
-        raft.effective
-            .zones
-            .keys()
-            .filter(|id| **id != node_id && raft.effective.votes(**id))
-            .map(ask)
-            .collect()
+        let members = raft.effective.zones.keys();
+        members.filter(|id| **id != node_id && raft.effective.votes(**id)).map(ask).collect()
     }
 
     /// Has Raft vote for `NOBODY` in `term`, which makes it refuse all earlier leaders. Returns the vote that
     /// Raft has afterwards.
     pub async fn vote_for_nobody(&self, term: u64) -> Result<Vote, Status> {
+        // Raft grants a vote only to a log that is at least as advanced as its own.
         let unbeatable = LogId::new(LeaderId { term, node_id: NOBODY }, 0);
         let request = VoteRequest::new(Vote::new(term, NOBODY), Some(unbeatable));
-        Ok(leadership::vote(&self.dependencies.raft, request).await.map_err(failed)?.vote)
+        Ok(leadership::vote(&self.dependencies.raft, request).await.map_err(action_error)?.vote)
     }
 }
 
@@ -151,6 +151,7 @@ impl Driver {
 pub async fn watch_leader(dependencies: Dependencies, dialer: Dialer) {
     let Dependencies { node_id, roster, fence, silence, leadership, .. } = dependencies;
     while !fence.is_fenced() {
+        // A leader has no leader to lose, so this waits while this node leads.
         roster.leader_changed(Some(node_id)).await;
         silence.lost(|leader| dialer.is_refused(leader)).await;
         leadership.request_step();
@@ -170,7 +171,7 @@ async fn await_support(network: Network, voter: u64, request: VoteRequest) -> u6
         if let Ok(answer) = network.pre_vote(voter, &request).await {
             let is_term_too_low =
                 answer.vote.leader_id > request.vote.leader_id && answer.last_log_id <= request.last_log_id;
-            if answer.vote_granted || is_term_too_low && was_term_too_low {
+            if answer.vote_granted || (is_term_too_low && was_term_too_low) {
                 return voter;
             }
             was_term_too_low = is_term_too_low;
@@ -179,6 +180,7 @@ async fn await_support(network: Network, voter: u64, request: VoteRequest) -> u6
     }
 }
 
-pub(crate) fn failed(error: impl std::fmt::Display) -> Status {
+/// Converts the error of a failed action into the status that the machine's caller gets.
+pub(crate) fn action_error(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }

@@ -14,7 +14,7 @@ use conclave_storage::types::{
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::tasks::driver::{Driver, failed};
+use crate::tasks::driver::{Driver, action_error};
 
 /// How long fencing waits for the departure to be saved. Clients are told the reason for the fence from that
 /// record.
@@ -28,12 +28,15 @@ impl Driver {
     pub async fn leave_epoch(&self, number: u64, is_committed: bool) -> Result<(), Status> {
         let epochs = &self.dependencies.roster.epochs;
         if !is_committed {
-            epochs.check_disk().map_err(failed)?;
+            epochs.check_disk().map_err(action_error)?;
         }
 
         epochs.set_ballot(number);
         epochs.news.notify_one();
-        let ballot = number_of(self.vote_for_nobody(first_term(number)).await?.leader_id.term);
+
+        // Raft may have a higher vote already, so the ballot is set again from the vote that it ends up with.
+        let vote = self.vote_for_nobody(first_term(number)).await?;
+        let ballot = number_of(vote.leader_id.term);
         epochs.set_ballot(ballot);
         if ballot != number {
             return Err(Status::unavailable("a new leader has called meanwhile"));
@@ -43,6 +46,7 @@ impl Driver {
         Ok(())
     }
 
+    /// Saves the record of a new epoch, whose calls this node accepts from then on.
     pub fn enter_epoch(&self, entered: EpochRecord) -> Result<(), Status> {
         let roster = &self.dependencies.roster;
         if let Some(promotion) = &entered.promotion {
@@ -55,7 +59,7 @@ impl Driver {
         }
 
         roster.forget_vouched();
-        roster.epochs.save(|record| *record = entered).map_err(failed)?;
+        roster.epochs.save(|record| *record = entered).map_err(action_error)?;
         hit(Point::EpochEntered);
         Ok(())
     }
@@ -85,15 +89,20 @@ impl Driver {
     /// other members stay as non-voters.
     pub async fn append_membership(&self, situation: &Situation, voters: &[u64]) -> Result<(), Status> {
         let raft = &self.dependencies.raft;
-        let before =
-            raft.with_raft_state(|state| state.membership_state.effective().clone()).await.map_err(failed)?;
-        let placed = |(node_id, node): (&u64, &Node)| {
+        let before = raft
+            .with_raft_state(|state| state.membership_state.effective().clone())
+            .await
+            .map_err(action_error)?;
+        let with_new_suffrage = |(node_id, node): (&u64, &Node)| {
             let suffrage = if voters.contains(node_id) { Suffrage::Voter } else { Suffrage::NonVoter };
             (*node_id, Node { suffrage, ..node.clone() })
         };
-        let nodes: BTreeMap<u64, Node> = before.membership().nodes().map(placed).collect();
-        let membership = Membership::new(vec![voters.iter().copied().collect()], nodes).map_err(failed)?;
+        let nodes: BTreeMap<u64, Node> = before.membership().nodes().map(with_new_suffrage).collect();
+        let membership =
+            Membership::new(vec![voters.iter().copied().collect()], nodes).map_err(action_error)?;
 
+        // The entry bears the founder's name and the epoch's first term. The message that carries it needs a
+        // committed vote above Raft's own, or Raft would refuse it.
         let epoch = situation.epoch.epoch();
         let term = situation.raft.vote.leader.term;
         let last = situation.raft.last();
@@ -105,7 +114,7 @@ impl Driver {
             entries: vec![Entry { log_id, payload: EntryPayload::Membership(membership) }],
             leader_commit: None,
         };
-        raft.append_entries(request).await.map_err(failed)?.map_err(failed)?;
+        raft.append_entries(request).await.map_err(action_error)?.map_err(action_error)?;
         hit(Point::EpochAppended);
 
         // Without another vote, the node would believe in the pretended leader until the election.

@@ -37,6 +37,7 @@ pub(crate) fn quorum_timeout(dependencies: &Dependencies, options: &RaftOptions)
     QUORUM_TIMEOUT.max(2 * options.lease_promise()) + roster.health.call_grace() + 2 * deadlines.quorum_sync()
 }
 
+/// Runs both checks whenever this node leads.
 pub async fn run(dependencies: Dependencies, membership: Membership, options: RaftOptions) {
     let Dependencies { node_id, roster, .. } = &dependencies;
     let mut next_handover = Instant::now();
@@ -61,7 +62,8 @@ async fn resign_without_quorum(dependencies: &Dependencies, options: &RaftOption
         sleep(INTERVAL).await;
         let answered = raft.metrics().borrow_watched().last_quorum_acked;
         let needs_others = !is_quorum(&roster.effective(), |voter| voter == *node_id);
-        unanswered = if needs_others && answered == newest { unanswered + INTERVAL } else { Duration::ZERO };
+        let is_unanswered = needs_others && answered == newest;
+        unanswered = if is_unanswered { unanswered + INTERVAL } else { Duration::ZERO };
         newest = answered;
     }
 
@@ -108,7 +110,10 @@ async fn hand_over_to_better(
             Reason::Delay => unfit_for >= EVIDENCE + grace / 3,
             Reason::Disk | Reason::Links => unfit_for >= EVIDENCE + grace,
         };
-        if let Some(better) = better.filter(is_evident).filter(|_| Instant::now() >= *not_before) {
+        if let Some(better) = better
+            && is_evident(&better)
+            && Instant::now() >= *not_before
+        {
             break better;
         }
     };

@@ -31,17 +31,24 @@ pub async fn run(dependencies: Dependencies) {
 
     let mut ticks = tokio::time::interval(PING_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut asked, mut under_way) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut asked = BTreeSet::new();
+    let mut under_way = FuturesUnordered::new();
     while !fence.is_fenced() {
         tokio::select! {
             _ = ticks.tick() => {
                 roster.health.record_sync(reader.disk_latency().peak());
                 follow_voters(&dependencies);
-                let members = roster.effective();
-                let members = members.membership().nodes().map(|(peer, _)| *peer);
-                under_way.extend(members.filter(|peer| peer != node_id && asked.insert(*peer)).map(ping));
+
+                let effective = roster.effective();
+                for (&peer, _) in effective.membership().nodes() {
+                    if peer != *node_id && asked.insert(peer) {
+                        under_way.push(ping(peer));
+                    }
+                }
             }
-            Some(peer) = under_way.next() => drop(asked.remove(&peer)),
+            Some(peer) = under_way.next() => {
+                asked.remove(&peer);
+            }
         }
     }
 }
@@ -50,7 +57,8 @@ pub async fn run(dependencies: Dependencies) {
 /// majority.
 fn follow_voters(dependencies: &Dependencies) {
     let Dependencies { node_id, roster, leadership, .. } = dependencies;
-    let (health, effective) = (&roster.health, roster.effective());
+    let health = &roster.health;
+    let effective = roster.effective();
     let members = effective.membership();
     health.set_non_voters(members.non_write_voter_ids().collect());
 
@@ -58,15 +66,18 @@ fn follow_voters(dependencies: &Dependencies) {
     if let Some(nearest) = quorum_time(&effective, distance) {
         health.set_quorum_distance(nearest);
     }
-    if let Some(delay) = quorum_time(&effective, |voter| distance(voter).map(|_| health.round_trip(voter))) {
+
+    // Only the voters that have answered lately have a distance, and only their round trips count.
+    let round_trip = |voter: u64| distance(voter).map(|_| health.round_trip(voter));
+    if let Some(delay) = quorum_time(&effective, round_trip) {
         health.set_delay(delay);
     }
 
     // The first release ignores the lease that a leader states. So the lease grows only if every voter is
     // known to run a later release, and no learner is known not to.
     let all_promise =
-        members.voter_ids().all(|voter| voter == *node_id || health.reports(voter) == Some(true))
-            && members.non_write_voter_ids().all(|learner| health.reports(learner) != Some(false));
+        members.voter_ids().all(|voter| voter == *node_id || health.sends_reports(voter) == Some(true))
+            && members.non_write_voter_ids().all(|learner| health.sends_reports(learner) != Some(false));
     let distance = if all_promise { health.quorum_distance() } else { Duration::ZERO };
     leadership.with(|machine| machine.lease.follow(distance));
 }
@@ -76,16 +87,22 @@ fn follow_voters(dependencies: &Dependencies) {
 pub async fn keep_connected(dependencies: Dependencies) {
     let Dependencies { node_id, roster, peers, fence, .. } = &dependencies;
     while !fence.is_fenced() {
-        let (effective, deadline) = (roster.effective(), Instant::now() + TIMEOUT);
+        let effective = roster.effective();
+        let deadline = Instant::now() + TIMEOUT;
         let voters: BTreeSet<u64> = effective.membership().voter_ids().collect();
+
         let mut calls = Vec::new();
         for (peer, _) in effective.membership().nodes() {
             let is_far = roster.health.distance(*peer).is_some_and(|distance| !distance.is_zero());
+            if !is_far {
+                continue;
+            }
+
             // Each purpose is paired with the node that must be the leader for the connection to be used.
-            for (purpose, leader) in
-                [(Purpose::Replication, node_id), (Purpose::Proposals, peer), (Purpose::ReadIndex, peer)]
-            {
-                if is_far && voters.contains(leader) {
+            let uses =
+                [(Purpose::Replication, node_id), (Purpose::Proposals, peer), (Purpose::ReadIndex, peer)];
+            for (purpose, leader) in uses {
+                if voters.contains(leader) {
                     calls.push(peers.connect(*peer, purpose, deadline));
                 }
             }

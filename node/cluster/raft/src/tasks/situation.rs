@@ -69,6 +69,8 @@ impl Driver {
     fn measurements(&self, raft: &RaftState) -> Measurements {
         let Dependencies { node_id, roster, silence, clock, reader, .. } = &self.dependencies;
         let grace = roster.health.call_grace();
+
+        // The fittest member is unsealed and has the quickest disk. Members without a report sort first.
         let mut reached = Vec::from_iter(roster.health.reached());
         reached.sort_by_key(|(_, report)| report.as_ref().map(|report| (report.sealed, report.sync_ms)));
 
@@ -93,17 +95,12 @@ impl Driver {
         let Dependencies { node_id, roster, reader, silence, .. } = &self.dependencies;
 
         // A sole voter has no other candidate to wait for.
-        if raft
-            .effective
-            .voter_sets
-            .iter()
-            .chain(&raft.committed.voter_sets)
-            .flatten()
-            .all(|id| id == node_id)
-        {
+        let mut voters = raft.effective.voter_sets.iter().chain(&raft.committed.voter_sets).flatten();
+        if voters.all(|id| id == node_id) {
             return Duration::ZERO;
         }
 
+        // Timeouts that the operator has set are used as in plain Raft: each wait is random.
         if let Some(timeouts) = self.options.election_timeouts() {
             return rand::random_range(timeouts);
         }
@@ -115,6 +112,7 @@ impl Driver {
         let before = raft.effective.zones.range(..node_id).filter(|(id, _)| may_stand(**id)).count() as u32;
         let turns = AGREEMENT + (TURN + 2 * roster.health.longest_round_trip()) * before;
 
+        // A node whose disk is much slower than a majority's would be a poor leader, and so stands late.
         let own = reader.disk_latency().sustained();
         let syncs = roster.health.syncs();
         let is_quicker = |voter| syncs.get(&voter).is_some_and(|theirs| is_much_slower(own, *theirs));

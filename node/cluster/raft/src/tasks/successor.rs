@@ -7,7 +7,7 @@ use conclave_faults::plant;
 use conclave_proto::peer::PingResponse;
 use conclave_storage::DiskLatency;
 
-use crate::timing::peer_health::{SYNC_HUNG, sync_of};
+use crate::timing::peer_health::{SYNC_HUNG, reported_sync};
 
 /// Disks or links that differ by less than this factor count as equally good, so that leadership does not
 /// move back and forth between them.
@@ -62,8 +62,10 @@ impl Survey {
                 Some((voter, Reason::Disk))
             } else if self.is_delayed(self.leader, self.leaders_delay) && self.would_stay(voter, report) {
                 Some((voter, Reason::Delay))
+            } else if self.has_more_links(voter, report) {
+                Some((voter, Reason::Links))
             } else {
-                self.has_more_links(voter, report).then_some((voter, Reason::Links))
+                None
             }
         });
         if fitter.is_some() || self.preferred.contains(&self.leader) {
@@ -80,37 +82,41 @@ impl Survey {
     fn has_quicker_disk(&self, report: &PingResponse) -> bool {
         plant!(SlowLeaderStays => return false);
         // If the majority needs the leader's disk anyway, an election would only add to the wait.
-        self.is_slow(self.leaders_sync) && is_much_slower(self.leaders_sync, sync_of(report))
+        self.is_slow(self.leaders_sync) && is_much_slower(self.leaders_sync, reported_sync(report))
     }
 
     fn has_more_links(&self, voter: u64, report: &PingResponse) -> bool {
         plant!(CutLinksIgnored => return false);
-        self.links(voter).len() > self.links(self.leader).len() && sync_of(report) < SYNC_HUNG
+        self.links(voter).len() > self.links(self.leader).len() && reported_sync(report) < SYNC_HUNG
     }
 
     /// Whether `voter`, as the leader, would have no reason to hand over again for its disk or its delay.
     fn would_stay(&self, voter: u64, report: &PingResponse) -> bool {
-        let sync = sync_of(report);
+        let sync = reported_sync(report);
         sync < SYNC_HUNG
             && !self.is_slow(sync)
-            && !delay_of(report).is_some_and(|delay| self.is_delayed(voter, delay))
+            && !reported_delay(report).is_some_and(|delay| self.is_delayed(voter, delay))
     }
 
     /// Whether a majority of the voters syncs much faster than `sync`.
     fn is_slow(&self, sync: Duration) -> bool {
-        let all = self.reports().map(|(_, report)| sync_of(report)).chain([self.leaders_sync]);
+        let all = self.reports().map(|(_, report)| reported_sync(report)).chain([self.leaders_sync]);
         all.filter(|other| is_much_slower(sync, *other)).count() > self.voters.len() / 2
     }
 
     /// Whether `delay` is more than is tolerated of `node`, and a majority of the voters has much shorter
     /// delays.
     fn is_delayed(&self, node: u64, delay: Duration) -> bool {
-        let is_tolerated =
-            delay < self.tolerated_delay || self.preferred.contains(&node) && delay < PREFERRED_DELAY_MAX;
-        let all = self.reports().filter_map(|(_, report)| delay_of(report)).chain([self.leaders_delay]);
-        !is_tolerated && all.filter(|other| delay > *other * SLOWER_TIMES).count() > self.voters.len() / 2
+        let is_preferred = self.preferred.contains(&node);
+        if delay < self.tolerated_delay || (is_preferred && delay < PREFERRED_DELAY_MAX) {
+            return false;
+        }
+
+        let all = self.reports().filter_map(|(_, report)| reported_delay(report)).chain([self.leaders_delay]);
+        all.filter(|other| delay > *other * SLOWER_TIMES).count() > self.voters.len() / 2
     }
 
+    /// Returns the voters that answer the leader and report on themselves, with their reports.
     fn reports(&self) -> impl Iterator<Item = (u64, &PingResponse)> {
         self.voters.iter().filter_map(|voter| Some((*voter, self.reached.get(voter)?.as_ref()?)))
     }
@@ -120,20 +126,22 @@ impl Survey {
         let calls = |from: u64, to: u64| match self.reached.get(&from) {
             _ if from == self.leader => self.reached.contains_key(&to),
             Some(Some(report)) => report.reached.contains(&to),
+            // Without a report from `from`, its links are assumed to work.
             _ => true,
         };
         self.voters
             .iter()
             .copied()
-            .filter(|voter| *voter == node || calls(node, *voter) && calls(*voter, node))
+            .filter(|voter| *voter == node || (calls(node, *voter) && calls(*voter, node)))
             .collect()
     }
 }
 
-fn delay_of(report: &PingResponse) -> Option<Duration> {
+fn reported_delay(report: &PingResponse) -> Option<Duration> {
     report.delay_ms.map(|ms| Duration::from_millis(ms.into()))
 }
 
+/// Whether the latency `sync` is noticeable, and more than [`SLOWER_TIMES`] the latency `other`.
 pub fn is_much_slower(sync: Duration, other: Duration) -> bool {
     sync >= DiskLatency::NOTICEABLE && sync > other * SLOWER_TIMES
 }

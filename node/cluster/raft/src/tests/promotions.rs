@@ -62,7 +62,7 @@ async fn interrupted(founders: &[u64]) -> Cluster {
     for &founder in founders {
         cluster.restart(founder).await;
         let request = ballot(ZONE, 1);
-        cluster.node(founder).promotions.found(request).await.unwrap();
+        cluster.node(founder).promotions.found_epoch(request).await.unwrap();
         end(&mut cluster, founder).await;
     }
     cluster
@@ -162,7 +162,7 @@ async fn without_its_record_a_promoted_node_takes_no_write_and_an_old_one_is_fen
     let silent = std::net::TcpListener::bind(cluster.info(1).cluster_addr).unwrap();
     cluster.restart(2).await;
     let node = cluster.node(2);
-    node.promotions.found(ballot(ZONE, 1)).await.unwrap();
+    node.promotions.found_epoch(ballot(ZONE, 1)).await.unwrap();
     let drafts = [1, 2].map(|node_id| block_record(&cluster, node_id));
     drop(silent);
     eventually("it leads", || node.read_index.age()).await;
@@ -202,7 +202,7 @@ async fn of_two_zones_that_were_promoted_apart_the_later_prevails_whatever_their
     }
     for (node_id, zone, number) in [(3, "earlier", 5), (2, "later", 1)] {
         cluster.restart(node_id).await;
-        cluster.node(node_id).promotions.found(ballot(zone, number)).await.unwrap();
+        cluster.node(node_id).promotions.found_epoch(ballot(zone, number)).await.unwrap();
         put_everywhere(&cluster, zone).await;
         end(&mut cluster, node_id).await;
     }

@@ -16,9 +16,12 @@ pub struct Agreement {
 pub fn agreement(mut clocks: Vec<u64>, members: usize) -> Option<Agreement> {
     clocks.sort_unstable();
     let majority = members / 2 + 1;
-    let closest = clocks.windows(majority).min_by_key(|together| together[majority - 1] - together[0])?;
-    let agree = closest[majority - 1] - closest[0] <= TOLERANCE_MS;
-    agree.then(|| Agreement { time_ms: closest[majority / 2], clocks: majority })
+    let spread = |together: &[u64]| together[majority - 1] - together[0];
+    let closest = clocks.windows(majority).min_by_key(|together| spread(together))?;
+    if spread(closest) > TOLERANCE_MS {
+        return None;
+    }
+    Some(Agreement { time_ms: closest[majority / 2], clocks: majority })
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub const SYNC_HUNG: Duration = Duration::from_secs(5);
 /// The newest measurements.
 #[derive(Default)]
 pub struct PeerHealth {
-    /// By node id.
+    /// The measurements of each member, by node id.
     peers: Mutex<BTreeMap<u64, Peer>>,
     /// The recent slow syncs of all members, including this node.
     slow_syncs: RecentMax,
@@ -59,13 +59,16 @@ struct RecentMax(Mutex<Vec<(Duration, Instant)>>);
 
 impl RecentMax {
     fn record(&self, took: Duration, lifetime: Duration) {
-        let (mut kept, now) = (self.0.lock(), Instant::now());
+        let mut kept = self.0.lock();
+        let now = Instant::now();
+        // An older measurement that is not longer than this one can never be the maximum again.
         kept.retain(|(older, expiry)| *older > took && now < *expiry);
         kept.push((took, now + lifetime));
     }
 
     fn max(&self) -> Duration {
-        let (kept, now) = (self.0.lock(), Instant::now());
+        let kept = self.0.lock();
+        let now = Instant::now();
         kept.iter().filter(|(_, expiry)| now < *expiry).map(|(took, _)| *took).max().unwrap_or_default()
     }
 }
@@ -93,11 +96,11 @@ impl Peer {
         let [first, second, third, ..] = self.round_trips;
         let mut sorted = [first, second, third];
         sorted.sort_unstable();
-        if_long(sorted[1])
+        significant_round_trip(sorted[1])
     }
 
     fn distance(&self) -> Duration {
-        if_long(self.round_trips.into_iter().min().unwrap_or_default())
+        significant_round_trip(self.round_trips.into_iter().min().unwrap_or_default())
     }
 
     fn is_recent(&self) -> bool {
@@ -106,7 +109,7 @@ impl Peer {
 }
 
 /// Returns zero for a short round trip, and otherwise the round trip, capped at `ROUND_TRIP_MAX`.
-fn if_long(round_trip: Duration) -> Duration {
+fn significant_round_trip(round_trip: Duration) -> Duration {
     plant!(LinksUnmeasured => return Duration::ZERO);
     if round_trip < ROUND_TRIP_MIN { Duration::ZERO } else { round_trip.min(ROUND_TRIP_MAX) }
 }
@@ -114,13 +117,16 @@ fn if_long(round_trip: Duration) -> Duration {
 impl PeerHealth {
     /// Records the answer to a ping.
     pub fn hear(&self, node_id: u64, round_trip: Duration, report: Option<PingResponse>) {
-        self.record_sync(report.as_ref().map(sync_of).unwrap_or_default());
-        self.slow_pings.record(if_long(round_trip), SLOW_PING_MEMORY);
+        self.record_sync(report.as_ref().map(reported_sync).unwrap_or_default());
+        self.slow_pings.record(significant_round_trip(round_trip), SLOW_PING_MEMORY);
+
         let mut peers = self.peers.lock();
         let peer = peers.entry(node_id).or_insert_with(|| Peer::new(round_trip));
         peer.has_answered_ping = true;
         peer.round_trips.rotate_right(1);
-        (peer.round_trips[0], peer.answered, peer.report) = (round_trip, Instant::now(), report);
+        peer.round_trips[0] = round_trip;
+        peer.answered = Instant::now();
+        peer.report = report;
     }
 
     /// Forgets the nodes for which `stays` is false, once they have fallen silent.
@@ -183,6 +189,7 @@ impl PeerHealth {
         self.delays_at_handovers.record(self.delay(), HANDOVER_DELAY_MEMORY);
     }
 
+    /// Returns the delay to report to other members: the current one, or a longer one from a recent handover.
     pub fn reported_delay(&self) -> Duration {
         self.delay().max(self.delays_at_handovers.max())
     }
@@ -193,7 +200,7 @@ impl PeerHealth {
 
     /// Whether a member's last answer to a ping had a report, which earlier releases do not send. Returns
     /// `None` if the member has answered no ping, as while it joins.
-    pub fn reports(&self, node_id: u64) -> Option<bool> {
+    pub fn sends_reports(&self, node_id: u64) -> Option<bool> {
         self.peers
             .lock()
             .get(&node_id)
@@ -218,7 +225,7 @@ impl PeerHealth {
     /// Returns the longest round trip to a voter that has answered lately.
     pub fn longest_round_trip(&self) -> Duration {
         let non_voters = self.non_voters.lock();
-        self.longest_of(|node_id| !non_voters.contains(&node_id))
+        self.longest_round_trip_among(|node_id| !non_voters.contains(&node_id))
     }
 
     /// How much longer a call to a voter may take than over a short link.
@@ -229,7 +236,7 @@ impl PeerHealth {
     /// How much longer a call to any member, voter or not, may take than over a short link. Use this only to
     /// extend the wait for an answer, never to time an action of this node.
     pub fn member_call_grace(&self) -> Duration {
-        self.longest_of(|_| true) * ROUND_TRIPS_OF_A_CALL
+        self.longest_round_trip_among(|_| true) * ROUND_TRIPS_OF_A_CALL
     }
 
     /// Returns `member_call_grace`, or more if a ping of the last seconds was slower. This is for a request
@@ -238,7 +245,7 @@ impl PeerHealth {
         self.member_call_grace().max(self.slow_pings.max() * ROUND_TRIPS_OF_A_CALL)
     }
 
-    fn longest_of(&self, counts: impl Fn(u64) -> bool) -> Duration {
+    fn longest_round_trip_among(&self, counts: impl Fn(u64) -> bool) -> Duration {
         let peers = self.peers.lock();
         let counted = peers.iter().filter(|(node_id, peer)| peer.is_recent() && counts(**node_id));
         counted.map(|(_, peer)| peer.round_trip()).max().unwrap_or_default()
@@ -246,7 +253,7 @@ impl PeerHealth {
 
     /// Returns the sync latencies of the members that have answered lately.
     pub fn syncs(&self) -> BTreeMap<u64, Duration> {
-        let sync = |peer: &Peer| peer.report.as_ref().map(sync_of).unwrap_or_default();
+        let sync = |peer: &Peer| peer.report.as_ref().map(reported_sync).unwrap_or_default();
         self.peers
             .lock()
             .iter()
@@ -282,7 +289,8 @@ impl PeerHealth {
     }
 }
 
-pub fn sync_of(report: &PingResponse) -> Duration {
+/// Returns the sync latency that a member has reported of its disk.
+pub fn reported_sync(report: &PingResponse) -> Duration {
     Duration::from_millis(report.sync_ms.into())
 }
 
@@ -344,7 +352,7 @@ mod tests {
         health.hear_handshake(2, MS);
         health.hear(3, MS, None);
         health.hear(4, MS, Some(PingResponse::default()));
-        assert_eq!([2, 3, 4].map(|node_id| health.reports(node_id)), [None, Some(false), Some(true)]);
+        assert_eq!([2, 3, 4].map(|node_id| health.sends_reports(node_id)), [None, Some(false), Some(true)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -77,7 +77,9 @@ impl Drop for Unanswered {
     fn drop(&mut self) {
         let mut heard = self.0.heard.lock();
         heard.unanswered -= 1;
-        heard.last.iter_mut().for_each(|last| last.at = Instant::now());
+        if let Some(last) = &mut heard.last {
+            last.at = Instant::now();
+        }
     }
 }
 
@@ -99,6 +101,7 @@ impl Silence {
         heard.last = Some(Message { leader, at: now, gone: false });
     }
 
+    /// Records that `leader` has said that it hands over.
     pub fn hear_handover(&self, leader: LeaderId) {
         self.heard.lock().handing_over = Some(leader);
     }
@@ -116,22 +119,22 @@ impl Silence {
 
     /// Whether the leader that was heard last counts as lost. This is also true if no leader was heard.
     pub fn is_over(&self) -> bool {
-        self.ends() <= Instant::now()
+        self.lost_at() <= Instant::now()
     }
 
-    /// Returns when the leader counts as lost if it stays silent.
-    fn ends(&self) -> Instant {
+    /// Returns the instant at which the leader counts as lost if it stays silent.
+    fn lost_at(&self) -> Instant {
         let heard = self.heard.lock();
         let Some(last) = heard.last.filter(|last| !last.gone) else { return Instant::now() };
         let since = if heard.unanswered > 0 { Instant::now() } else { last.at };
-        since
-            + match self.fixed {
-                // A leader that hands over is given up quickly. Its successor still has the time until
-                // another node's turn.
-                Some(_) if heard.handing_over == Some(last.leader) => CATCHING_UP,
-                Some(fixed) => fixed,
-                None => self.patience(&heard, last.leader),
-            }
+        let allowed_silence = match self.fixed {
+            // A leader that hands over is given up quickly. Its successor still has the time until another
+            // node's turn.
+            Some(_) if heard.handing_over == Some(last.leader) => CATCHING_UP,
+            Some(fixed) => fixed,
+            None => self.patience(&heard, last.leader),
+        };
+        since + allowed_silence
     }
 
     /// Returns how long `leader` may be silent, judging by its past pauses and its link.
@@ -146,7 +149,7 @@ impl Silence {
     /// says that no process listens.
     pub async fn lost<F: Future<Output = bool>>(&self, is_refused: impl Fn(u64) -> F) {
         while !self.is_over() {
-            let next_look = self.look_for_process(&is_refused).await.min(self.ends());
+            let next_look = self.look_for_process(&is_refused).await.min(self.lost_at());
             sleep_until(next_look).await;
 
             let late = next_look.elapsed();
@@ -169,7 +172,10 @@ impl Silence {
         }
 
         let gone = is_refused(last.leader.node_id).await;
-        if let Some(newest) = self.heard.lock().last.as_mut().filter(|newest| newest.at == last.at) {
+        // The result is out of date if a message has arrived meanwhile.
+        if let Some(newest) = &mut self.heard.lock().last
+            && newest.at == last.at
+        {
             newest.gone = gone;
         }
         Instant::now() + DOUBT
@@ -192,7 +198,7 @@ mod tests {
         sleep(pause).await;
 
         silence.hear(LEADER);
-        silence.ends() - Instant::now()
+        silence.lost_at() - Instant::now()
     }
 
     #[tokio::test(start_paused = true)]
@@ -219,7 +225,7 @@ mod tests {
         sleep(2000 * MS).await;
         assert!(!silence.is_over());
         drop(owed);
-        assert_eq!(silence.ends() - Instant::now(), 300 * MS);
+        assert_eq!(silence.lost_at() - Instant::now(), 300 * MS);
     }
 
     #[tokio::test(start_paused = true)]

@@ -49,8 +49,10 @@ impl Progress {
     /// leader's entry `last`, or has stalled.
     fn is_over(&mut self, matched: Option<u64>, last: u64) -> bool {
         if matched > self.matched {
-            (self.matched, self.advanced) = (matched, Instant::now());
+            self.matched = matched;
+            self.advanced = Instant::now();
         }
+
         let goal = self.snapshot.max(last.checked_sub(LAG_ENTRIES_MAX));
         matched >= goal || self.is_stalled()
     }
@@ -60,18 +62,21 @@ impl CatchUps {
     /// Holds `snapshot`, and the log after it, for `member`. Call this only for a member that has just
     /// answered, because Raft also tries to send to a member that is gone for good.
     pub fn begin(&self, member: u64, snapshot: &SnapshotData) {
-        let (last, mut all) = (index(snapshot.meta().last_log_id), self.0.lock());
+        let last = index(snapshot.meta().last_log_id);
+        let mut all = self.0.lock();
         if all.get(&member).is_none_or(|(progress, _)| progress.snapshot != last) {
             all.insert(member, (Progress::new(last), snapshot.hold()));
         }
     }
 
+    /// Records that a part of the snapshot is being sent to `member`.
     pub fn note_sent(&self, member: u64, part: &SnapshotPart) {
         if let Some(Part::Chunk(chunk)) = &part.part
             && let Some((progress, _)) = self.0.lock().get_mut(&member)
             && progress.sent < (chunk.file, chunk.offset)
         {
-            (progress.sent, progress.advanced) = ((chunk.file, chunk.offset), Instant::now());
+            progress.sent = (chunk.file, chunk.offset);
+            progress.advanced = Instant::now();
         }
     }
 
@@ -91,7 +96,8 @@ impl CatchUps {
             let ended = self.take_ended(&raft, is_too_long);
             let is_stalled = ended.iter().any(|(progress, _)| progress.is_stalled());
             if !ended.is_empty() {
-                // The last user of a snapshot removes its files.
+                // The holds are dropped on a thread that may block, because a snapshot's last user removes its
+                // files.
                 let _stopping = conclave_storage::blocking(move || drop(ended)).await;
             }
 

@@ -9,7 +9,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_node_certificates::KeyPin;
+use conclave_node_certificates::tls::peer_has_expired;
+use conclave_node_certificates::{KeyPin, Link, LiveTls};
 use conclave_runtime::dns::Names;
 use futures::future::{BoxFuture, select_ok};
 use hyper_util::rt::TokioIo;
@@ -26,8 +27,6 @@ use tonic::transport::Endpoint;
 use crate::roster::{Access, Roster};
 pub use crate::transport::channel::Purpose;
 use crate::transport::channel::{Carrier, PeerChannel, Transport};
-use conclave_node_certificates::tls::peer_has_expired;
-use conclave_node_certificates::{Link, LiveTls};
 
 /// How long each address of a node has for a TCP connection and its handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -109,15 +108,15 @@ impl Dialer {
     pub fn new(tls: Arc<LiveTls>, names: Names, roster: Arc<Roster>, raft: Handle, calls: Handle) -> Self {
         let closed = CancellationToken::new();
         let tls = Tls { live: tls, names, raft, calls, _closes_on_drop: closed.clone().drop_guard(), closed };
-        Self::of(Connectivity::Tls(tls), roster)
+        Self::with_connectivity(Connectivity::Tls(tls), roster)
     }
 
     /// Creates a dialer that reaches other nodes through `transport` instead of TLS, as in a simulation.
     pub fn over(transport: Arc<dyn Transport>, roster: Arc<Roster>) -> Self {
-        Self::of(Connectivity::Given(transport), roster)
+        Self::with_connectivity(Connectivity::Given(transport), roster)
     }
 
-    fn of(connectivity: Connectivity, roster: Arc<Roster>) -> Self {
+    fn with_connectivity(connectivity: Connectivity, roster: Arc<Roster>) -> Self {
         Self { inner: Arc::new(Inner { connectivity, roster, channels: Mutex::new(HashMap::new()) }) }
     }
 
@@ -153,8 +152,8 @@ impl Dialer {
         let tls = match &self.inner.connectivity {
             Connectivity::Tls(tls) => tls,
             Connectivity::Given(transport) => {
-                return tokio::time::timeout(REFUSAL_TIMEOUT, transport.is_refused(node_id)).await
-                    == Ok(true);
+                let answer = tokio::time::timeout(REFUSAL_TIMEOUT, transport.is_refused(node_id)).await;
+                return answer == Ok(true);
             }
         };
 
@@ -164,6 +163,7 @@ impl Dialer {
         !refused.is_empty() && refused.into_iter().all(|refused| refused)
     }
 
+    /// Creates the carrier of a new channel, which connects when it is first used.
     fn open(&self, node_id: u64, purpose: Purpose) -> Carrier {
         let tls = match &self.inner.connectivity {
             Connectivity::Tls(tls) => tls,
@@ -210,7 +210,9 @@ impl Dialer {
 /// Connects to `node_id` at the first of its addresses that completes a handshake, and checks that its key is
 /// current.
 async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Result<TlsStream<Socket>> {
+    // Fail early if this node has no identity to show.
     tls.live.cluster_server().map_err(io::Error::other)?;
+
     let addresses = roster.addresses(node_id);
     if addresses.is_empty() {
         return Err(io::Error::other("its address is not known"));
@@ -229,6 +231,7 @@ async fn connect(tls: &Tls, roster: &Roster, node_id: u64, link: Link) -> io::Re
             "its certificate has expired by this node's clock, and it is not known as a member",
         ));
     }
+
     let key = stream.get_ref().1.peer_certificates().and_then(|chain| KeyPin::of(chain.first()?).ok());
     if roster.key_pin(node_id).is_some_and(|pin| key.is_none_or(|key| pin.supersedes(&key))) {
         return Err(io::Error::other("it has a key that was replaced, so it is an older copy"));

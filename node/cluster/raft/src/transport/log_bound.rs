@@ -41,8 +41,8 @@ pub async fn run(raft: Raft, reader: StateReader, kept_bytes_min: u64) {
 
         // Purge what the last snapshot covers, and ask for a new snapshot in the same round. Under a load
         // that writes more than is kept between two checks, no snapshot ever reaches `upto`.
-        let purge = on_disk.min(Some(upto)).filter(|covered| index(metrics.purged) < Some(*covered));
-        if let Some(covered) = purge
+        if let Some(covered) = on_disk.min(Some(upto))
+            && index(metrics.purged) < Some(covered)
             && raft.trigger().purge_log(covered).await.is_err()
         {
             return;
@@ -57,12 +57,19 @@ pub async fn run(raft: Raft, reader: StateReader, kept_bytes_min: u64) {
 /// that a member still needs, up to `kept_for_members`.
 fn purgeable(size: &LogSize, metrics: &RaftMetrics, kept_bytes: u64, state_bytes: u64) -> Option<u64> {
     let old = size.last_before_newest(kept_bytes)?;
+
     // Only a leader knows how far the others are.
-    let behind = metrics.replication.iter().flatten().map(|(_, matched)| index(*matched)).min();
-    let needed_by_none = behind.map_or(Some(old), |behind| behind.map(|behind| behind.min(old)));
+    let furthest_behind = metrics.replication.iter().flatten().map(|(_, matched)| index(*matched)).min();
+    let needed_by_none = match furthest_behind {
+        None => Some(old),
+        // A member without a known entry may need the whole log.
+        Some(None) => None,
+        Some(Some(matched)) => Some(matched.min(old)),
+    };
     needed_by_none.max(size.last_before_newest(kept_for_members(state_bytes)))
 }
 
+/// Returns the most bytes of log that a leader keeps for members that are behind.
 pub(crate) fn kept_for_members(state_bytes: u64) -> u64 {
     KEPT_FOR_MEMBERS_BYTES.max(state_bytes)
 }

@@ -84,6 +84,7 @@ impl Network {
         peer.pre_vote(request.clone(), RPCOption::new(ANSWER_TIMEOUT)).await
     }
 
+    /// As [`Network::client`], for a node whose record Raft has supplied. The roster may not know it yet.
     fn client_at(&self, target: u64, node: &Node, purpose: Purpose) -> PeerClient {
         self.dialer.roster().hint(target, node);
         self.client(target, purpose)
@@ -132,14 +133,14 @@ impl PeerClient {
     ) -> Result<T, RpcError> {
         match tokio::time::timeout(option.soft_ttl(), call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(self.error(&status)),
-            Err(_) => Err(self.timeout(action, option.soft_ttl())),
+            Ok(Err(status)) => Err(self.status_error(&status)),
+            Err(_) => Err(self.timeout_error(action, option.soft_ttl())),
         }
     }
 
     /// Converts the status of a failed call into Raft's error, and tells the fence if this node was refused
     /// as no member.
-    fn error(&self, status: &Status) -> RpcError {
+    fn status_error(&self, status: &Status) -> RpcError {
         if let Some(membership_index) = refusal::membership_index(status) {
             let roster = self.network.dialer.roster();
             self.network.fence.observe_refusal(
@@ -161,7 +162,7 @@ impl PeerClient {
         }
     }
 
-    fn timeout(&self, action: RPCTypes, timeout: Duration) -> RpcError {
+    fn timeout_error(&self, action: RPCTypes, timeout: Duration) -> RpcError {
         openraft::errors::Timeout { action, id: self.network.node_id, target: self.target, timeout }.into()
     }
 
@@ -177,7 +178,7 @@ impl PeerClient {
 
     /// Returns a client on the heartbeat connection, which is always open, and on which nothing waits behind
     /// log entries.
-    fn urgent(&self) -> RaftClient<PeerChannel> {
+    fn urgent_client(&self) -> RaftClient<PeerChannel> {
         self.network.client(self.target, Purpose::Heartbeat).client
     }
 
@@ -194,7 +195,7 @@ impl PeerClient {
         }
 
         let ask = async {
-            match self.urgent().snapshot_progress(peer::SnapshotProgressRequest {}).await {
+            match self.urgent_client().snapshot_progress(peer::SnapshotProgressRequest {}).await {
                 // An earlier release keeps no part of an interrupted snapshot.
                 Err(status) if status.code() == Code::Unimplemented => {
                     Ok(tonic::Response::new(peer::SnapshotProgressResponse::default()))
@@ -204,14 +205,16 @@ impl PeerClient {
         };
         let progress = self.call(RPCTypes::InstallSnapshot, &RPCOption::new(ANSWER_TIMEOUT), ask).await?;
 
-        let (catch_ups, member) = (self.network.catch_ups.clone(), self.target);
+        let catch_ups = self.network.catch_ups.clone();
+        let member = self.target;
         catch_ups.begin(member, &snapshot);
         let parts = transfer::parts(vote, snapshot, progress, catch_ups, member);
         let sent = tokio::time::timeout(option.soft_ttl(), self.client.snapshot(parts)).await;
-        let status = match sent.map_err(|_| self.timeout(RPCTypes::InstallSnapshot, option.soft_ttl()))? {
-            Ok(answer) => return Ok(answer.into_inner()),
-            Err(status) => status,
-        };
+        let status =
+            match sent.map_err(|_| self.timeout_error(RPCTypes::InstallSnapshot, option.soft_ttl()))? {
+                Ok(answer) => return Ok(answer.into_inner()),
+                Err(status) => status,
+            };
 
         // Log and pause here, because Raft would log nothing, and send the whole snapshot again within half a
         // second.
@@ -219,7 +222,7 @@ impl PeerClient {
             tracing::warn!(node_id = member, error = status.message(), "a member does not take a snapshot");
             self.pause_snapshots().await;
         }
-        Err(self.error(&status))
+        Err(self.status_error(&status))
     }
 
     /// Waits before the next attempt to send a snapshot, twice as long as the last time.
@@ -243,10 +246,10 @@ impl PeerClient {
         if let Some(peer::append_response::Result::HigherVote(vote)) = &response.result {
             self.check_epoch(Some(vote))?;
         }
-        wire::append_result_from_proto(response).map_err(Self::malformed)
+        wire::append_result_from_proto(response).map_err(Self::malformed_error)
     }
 
-    fn malformed(error: impl std::error::Error) -> RpcError {
+    fn malformed_error(error: impl std::error::Error) -> RpcError {
         Unreachable::from_string(format!("the peer's answer is malformed: {error}")).into()
     }
 }
@@ -263,20 +266,20 @@ impl NetVote<TypeConfig> for PeerClient {
         // This node has voted for itself, which must not count while the last leader may read.
         self.network.leadership.hold_vote(request.vote.leader_id).await;
 
-        let mut client = self.urgent();
+        let mut client = self.urgent_client();
         let call = client.vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
         self.check_epoch(response.vote.as_ref())?;
         self.hear_time(&response);
-        wire::vote_response_from_proto(&response).map_err(Self::malformed)
+        wire::vote_response_from_proto(&response).map_err(Self::malformed_error)
     }
 
     async fn pre_vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
-        let mut client = self.urgent();
+        let mut client = self.urgent_client();
         let call = client.pre_vote(wire::vote_request_to_proto(&request));
         let response = self.call(RPCTypes::Vote, &option, call).await?;
         self.hear_time(&response);
-        wire::vote_response_from_proto(&response).map_err(Self::malformed)
+        wire::vote_response_from_proto(&response).map_err(Self::malformed_error)
     }
 }
 
@@ -286,7 +289,7 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
         request: TransferLeaderRequest,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse, RpcError> {
-        let mut client = self.urgent();
+        let mut client = self.urgent_client();
         let call = client.transfer_leader(wire::transfer_to_proto(&request));
         let response = self.call(RPCTypes::TransferLeader, &option, call).await?;
         Ok(wire::transfer_response_from_proto(&request, response))
@@ -306,8 +309,8 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         // Raft treats the answer to a snapshot like the answer to a heartbeat, but the peer promises nothing
         // with it. So the answer is held back until it is too old to prove a lease.
         let leadership = &self.network.leadership;
-        let lease_over =
-            tokio::time::sleep(leadership.timer_for(leadership.with(|machine| machine.lease.stated())));
+        let lease = leadership.with(|machine| machine.lease.stated());
+        let lease_over = tokio::time::sleep(leadership.timer_for(lease));
         let answered = tokio::select! {
             closed = cancel => return Err(closed.into()),
             answered = self.send_snapshot(&vote, snapshot.snapshot, &option) => answered?,
@@ -316,7 +319,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
 
         self.check_epoch(answered.vote.as_ref())?;
         let vote = wire::required_vote(answered.vote.as_ref(), "snapshot_response.vote");
-        Ok(SnapshotResponse::new(vote.map_err(Self::malformed)?))
+        Ok(SnapshotResponse::new(vote.map_err(Self::malformed_error)?))
     }
 }
 
@@ -331,9 +334,10 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest> + Send + Unpin + 'static,
     {
+        // Each message states the lease at the moment at which it is sent.
         let unanswered = watch::Sender::new(0);
         let leadership = self.network.leadership.clone();
-        let requests = Box::pin(limited(input, unanswered.clone()).map(move |request| {
+        let requests = Box::pin(with_backpressure(input, unanswered.clone()).map(move |request| {
             let lease_ms = leadership.with(|machine| machine.lease.stated()).as_millis() as u32;
             peer::AppendRequest { read_lease_ms: Some(lease_ms), ..wire::append_to_proto(request) }
         }));
@@ -343,8 +347,8 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
             let opened = tokio::time::timeout(APPEND_SETUP_TIMEOUT, client.append(requests)).await;
             let answers = match opened {
                 Ok(Ok(response)) => response.into_inner(),
-                Ok(Err(status)) => return Err(self.error(&status)),
-                Err(_) => return Err(self.timeout(RPCTypes::AppendEntries, APPEND_SETUP_TIMEOUT)),
+                Ok(Err(status)) => return Err(self.status_error(&status)),
+                Err(_) => return Err(self.timeout_error(RPCTypes::AppendEntries, APPEND_SETUP_TIMEOUT)),
             };
 
             let session = AppendSession { peer: &*self, answers, unanswered };
@@ -358,7 +362,10 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
 
 /// Applies backpressure to `requests`: counts each in `unanswered`, and yields the next only while few enough
 /// are unanswered.
-fn limited<S: Stream + Unpin>(requests: S, unanswered: watch::Sender<u32>) -> impl Stream<Item = S::Item> {
+fn with_backpressure<S: Stream + Unpin>(
+    requests: S,
+    unanswered: watch::Sender<u32>,
+) -> impl Stream<Item = S::Item> {
     futures::stream::unfold((requests, unanswered), |(mut requests, unanswered)| async move {
         let count = *unanswered.borrow();
         if count > UNPACED_MAX {
@@ -389,6 +396,7 @@ impl Drop for AppendSession<'_> {
 }
 
 impl<'s> AppendSession<'s> {
+    /// Waits for the next answer. Also returns the session, unless an error has ended it.
     async fn next(mut self) -> Option<(Result<AppendResult, RpcError>, Option<AppendSession<'s>>)> {
         loop {
             let is_asked = *self.unanswered.borrow() > 0;
@@ -396,15 +404,15 @@ impl<'s> AppendSession<'s> {
                 Ok(Ok(Some(response))) => {
                     let answer = self.peer.append_result(response);
                     self.unanswered.send_modify(|count| *count = count.saturating_sub(1));
-                    let more = answer.is_ok();
-                    return Some((answer, more.then_some(self)));
+                    let session = if answer.is_ok() { Some(self) } else { None };
+                    return Some((answer, session));
                 }
                 Ok(Ok(None)) => return None,
-                Ok(Err(status)) => return Some((Err(self.peer.error(&status)), None)),
+                Ok(Err(status)) => return Some((Err(self.peer.status_error(&status)), None)),
                 // Silence is fine while nothing is asked; the connection itself is probed by keepalive.
                 Err(_) if !is_asked => {}
                 Err(_) => {
-                    let error = self.peer.timeout(RPCTypes::AppendEntries, ANSWER_TIMEOUT);
+                    let error = self.peer.timeout_error(RPCTypes::AppendEntries, ANSWER_TIMEOUT);
                     return Some((Err(error), None));
                 }
             }
@@ -432,7 +440,8 @@ pub(crate) fn describe(status: &Status) -> String {
         first_cause = source;
     }
 
-    let (message, cause) = (status.message(), first_cause.to_string());
+    let message = status.message();
+    let cause = first_cause.to_string();
     if std::error::Error::source(status).is_none() || message.contains(&cause) {
         format!("{:?}: {message}", status.code())
     } else {

@@ -25,7 +25,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::roster::deadlines::{Deadlines, timeout_with_grace};
 use crate::roster::fence::Fence;
-use crate::roster::membership_of;
+use crate::roster::membership_in;
 use crate::roster::refusal;
 use crate::transport::channel::PeerChannel;
 use crate::transport::dial::{Dialer, Purpose};
@@ -68,7 +68,7 @@ impl Peers {
     ) -> Result<ForwardResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
         let answered = deadlines.timeout_at(deadline, client.forward(request)).await;
-        Ok(self.judge(node_id, answered)?.into_inner())
+        Ok(self.check_answer(node_id, answered)?.into_inner())
     }
 
     /// Takes transactions to the leader that they are for.
@@ -79,7 +79,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<ProposeResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Proposals);
-        Ok(self.answer(node_id, deadline, client.propose(request)).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.propose(request)).await?.into_inner())
     }
 
     /// Asks a node for its status. The answer also carries the node's committed membership, which is adopted
@@ -87,8 +87,8 @@ impl Peers {
     pub async fn status(&self, node_id: u64, deadline: Instant) -> Result<StatusResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
         let epoch = self.dialer.roster().epochs.current();
-        let response = self.answer(node_id, deadline, client.status(StatusRequest {})).await?;
-        if let Some(membership) = membership_of(response.metadata()) {
+        let response = self.await_answer(node_id, deadline, client.status(StatusRequest {})).await?;
+        if let Some(membership) = membership_in(response.metadata()) {
             self.dialer.roster().vouch(membership, epoch);
         }
         Ok(response.into_inner())
@@ -104,18 +104,18 @@ impl Peers {
                 answered => answered.map(|report| Some(report.into_inner())),
             }
         };
-        self.answer(node_id, deadline, call).await
+        self.await_answer(node_id, deadline, call).await
     }
 
     /// Opens the connection for `purpose`, unless it is open or the node cannot be reached.
     pub async fn connect(&self, node_id: u64, purpose: Purpose, deadline: Instant) {
         let mut client = self.client(node_id, purpose);
-        drop(self.answer(node_id, deadline, client.ping(PingRequest::default())).await);
+        drop(self.await_answer(node_id, deadline, client.ping(PingRequest::default())).await);
     }
 
     pub async fn unseal(&self, node_id: u64, deadline: Instant) -> Result<UnsealResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.unseal(UnsealRequest {})).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.unseal(UnsealRequest {})).await?.into_inner())
     }
 
     pub async fn renew_certificate(
@@ -125,7 +125,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<RenewCertificateResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.renew_certificate(request)).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.renew_certificate(request)).await?.into_inner())
     }
 
     pub async fn update_address(
@@ -135,7 +135,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<UpdateAddressResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.update_address(request)).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.update_address(request)).await?.into_inner())
     }
 
     /// Asks a node to check whether it is still a member. `address` is the node's last known record.
@@ -149,7 +149,7 @@ impl Peers {
         self.dialer.roster().hint(node_id, address);
         let mut client = self.client(node_id, Purpose::Calls);
         let call = client.check_membership(CheckMembershipRequest {});
-        Ok(self.answer(node_id, deadline, call).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, call).await?.into_inner())
     }
 
     /// Reports this node's client activity to the leader.
@@ -160,7 +160,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<ReportActivityResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.report_activity(request)).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.report_activity(request)).await?.into_inner())
     }
 
     /// Asks a node for something that only it knows. A node of an earlier release refuses.
@@ -177,7 +177,7 @@ impl Peers {
                 _ => status,
             })
         };
-        Ok(self.answer(node_id, deadline, call).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, call).await?.into_inner())
     }
 
     /// Reports this node's start to a member, and returns that member's record of it.
@@ -188,7 +188,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<RecallResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.recall(request)).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.recall(request)).await?.into_inner())
     }
 
     /// Exchanges the known addresses of members. A node of an earlier release refuses.
@@ -199,7 +199,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<KnownAddresses, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.exchange_addresses(known)).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.exchange_addresses(known)).await?.into_inner())
     }
 
     /// Asks a member to readmit this node, which has lost its stored data.
@@ -210,7 +210,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<RejoinResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.rejoin(request)).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.rejoin(request)).await?.into_inner())
     }
 
     pub(crate) async fn exchange_standings(
@@ -223,7 +223,7 @@ impl Peers {
         // The deadline gets no grace period, because a survey always waits in full for the nodes that are
         // gone.
         let answered = tokio::time::timeout_at(deadline, client.exchange_standings(own)).await;
-        Ok(self.judge(node_id, answered)?.into_inner())
+        Ok(self.check_answer(node_id, answered)?.into_inner())
     }
 
     pub(crate) async fn found_epoch(
@@ -233,7 +233,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<Promotion, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.answer(node_id, deadline, client.found_epoch(request)).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.found_epoch(request)).await?.into_inner())
     }
 
     fn client(&self, node_id: u64, purpose: Purpose) -> ClusterClient<PeerChannel> {
@@ -243,19 +243,23 @@ impl Peers {
     }
 
     /// Awaits `call` until `deadline`, plus the grace for long links, and classifies a failure.
-    async fn answer<T>(
+    async fn await_answer<T>(
         &self,
         node_id: u64,
         deadline: Instant,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, PeerError> {
         let grace = || self.dialer.roster().health.member_call_grace();
-        self.judge(node_id, timeout_with_grace(deadline, grace, call).await)
+        self.check_answer(node_id, timeout_with_grace(deadline, grace, call).await)
     }
 
     /// Converts a call's failure into a `PeerError`. Refusals for this node's epoch or membership are also
     /// passed to the epoch and the fence.
-    fn judge<T>(&self, node_id: u64, answered: Result<Result<T, Status>, Elapsed>) -> Result<T, PeerError> {
+    fn check_answer<T>(
+        &self,
+        node_id: u64,
+        answered: Result<Result<T, Status>, Elapsed>,
+    ) -> Result<T, PeerError> {
         let status = match answered {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => status,
@@ -297,19 +301,21 @@ impl ReadIndexChannel {
     ) -> Result<ReadIndexResponse, PeerError> {
         // The stream is taken out, and put back only once it has answered, so that a late answer can never be
         // mistaken for the answer to a later question.
-        if let Some(mut line) = self.open.take().filter(|line| line.node_id == node_id) {
-            line.questions.try_send(question).ok();
+        if let Some(mut stream) = self.open.take()
+            && stream.node_id == node_id
+        {
+            stream.questions.try_send(question).ok();
             // The stream may have broken while it was idle. The question has no effect, so after a failure it
             // is asked again on a new stream.
-            if let Ok(answer) = self.peers.answer(node_id, deadline, line.next()).await {
-                self.open = Some(line);
+            if let Ok(answer) = self.peers.await_answer(node_id, deadline, stream.next()).await {
+                self.open = Some(stream);
                 return Ok(answer);
             }
         }
 
-        let (answer, line) =
-            self.peers.answer(node_id, deadline, self.open_with_question(node_id, question)).await?;
-        self.open = Some(line);
+        let (answer, stream) =
+            self.peers.await_answer(node_id, deadline, self.open_with_question(node_id, question)).await?;
+        self.open = Some(stream);
         Ok(answer)
     }
 
@@ -323,8 +329,9 @@ impl ReadIndexChannel {
         questions.try_send(question).ok();
         let mut client = self.peers.client(node_id, Purpose::ReadIndex);
         let answers = client.read_index(ReceiverStream::new(outgoing)).await?.into_inner();
-        let mut line = OpenChannel { node_id, questions, answers };
-        Ok((line.next().await?, line))
+        let mut stream = OpenChannel { node_id, questions, answers };
+        let answer = stream.next().await?;
+        Ok((answer, stream))
     }
 }
 

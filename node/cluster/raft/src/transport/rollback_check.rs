@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use conclave_proto::peer::{RecallRequest, RecallResponse};
-
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -34,6 +33,7 @@ const ROLLBACK_CHECK_PAUSE: Duration = Duration::from_millis(25);
 /// `patience` is how long the first answer may take. The remaining members have [`ROLLBACK_CHECK_WAIT`] from
 /// then on.
 pub async fn ask(peers: &Peers, own: Incarnation, others: Vec<u64>, patience: Duration) -> Option<Rejection> {
+    // All members share one deadline, which their answers move.
     let deadline = Mutex::new(Instant::now() + patience);
     let deadline = &deadline;
     let request = RecallRequest { starts: own.progress.starts, start_id: own.start_id };
@@ -104,7 +104,7 @@ impl StartupGate {
         self.open.load(Ordering::Acquire)
     }
 
-    pub async fn opened(&self) {
+    pub async fn wait_until_open(&self) {
         let mut changed = self.changed.subscribe();
         // An error is impossible: `self` holds the sender.
         let _opened = changed.wait_for(|open| *open).await;

@@ -2,7 +2,7 @@
 //! attempt has left at the receiver, and sends only the rest.
 //!
 //! The disk is read and written on threads that may block, a few chunks ahead of the network and no more.
-//! Arriving chunks are checked by the storage's writer before Raft hears of it.
+//! Arriving chunks are checked by the storage's writer before Raft hears of the snapshot.
 
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ use crate::transport::wire;
 
 /// The status code by which the receiver says that it could not store the snapshot.
 pub const NOT_STORED: Code = Code::FailedPrecondition;
-/// Bytes of a file in one message. On a narrow link, a chunk must arrive before the receiver takes the
+/// The most bytes of a file in one message. On a narrow link, a chunk must arrive before the receiver takes the
 /// connection for dead.
 const CHUNK_BYTES: usize = 128 * 1024;
-/// Chunks in memory between the disk and the network.
+/// The most chunks in memory between the disk and the network.
 const CHUNKS_AHEAD: usize = 16;
 /// How long a sender may pause between two parts before the receiver gives up, so that another snapshot can
 /// be received.
@@ -49,14 +49,14 @@ pub fn parts(
     member: u64,
 ) -> impl Stream<Item = SnapshotPart> + Send + use<> {
     let vote = vote_to_proto(vote);
-    stream::once(async move { read(vote, snapshot, progress) }).flatten().map(move |part| {
+    stream::once(async move { spawn_reader(vote, snapshot, progress) }).flatten().map(move |part| {
         catch_ups.note_sent(member, &part);
         part
     })
 }
 
 /// Spawns a task that reads the snapshot from disk, and returns the stream of its header and chunks.
-fn read(
+fn spawn_reader(
     vote: log::Vote,
     snapshot: SnapshotData,
     progress: SnapshotProgressResponse,
@@ -120,11 +120,11 @@ pub async fn progress(inbox: SnapshotInbox) -> Result<SnapshotProgressResponse, 
 
 /// Receives a snapshot from the stream `parts` and installs it.
 ///
-/// `allowed` is called with the leader's vote, and again before each further part, so that a sender that is
+/// `check_sender` is called with the leader's vote, and again before each further part, so that a sender that is
 /// removed meanwhile is cut off.
 pub async fn receive(
     mut parts: Streaming<SnapshotPart>,
-    allowed: impl Fn(Option<&log::Vote>) -> Result<(), Status>,
+    check_sender: impl Fn(Option<&log::Vote>) -> Result<(), Status>,
     inbox: SnapshotInbox,
     raft: Raft,
 ) -> Result<SnapshotResponse, Status> {
@@ -133,8 +133,8 @@ pub async fn receive(
     else {
         return Err(Status::invalid_argument("a snapshot starts with its header"));
     };
-    let vote = wire::required_vote(header.vote.as_ref(), "snapshot.vote").map_err(invalid)?;
-    allowed(header.vote.as_ref())?;
+    let vote = wire::required_vote(header.vote.as_ref(), "snapshot.vote").map_err(invalid_status)?;
+    check_sender(header.vote.as_ref())?;
 
     let meta = header.meta.ok_or_else(|| Status::invalid_argument("the snapshot has no metadata"))?;
     let bytes = header.files.iter().map(|file| file.bytes).fold(0, u64::saturating_add);
@@ -142,11 +142,12 @@ pub async fn receive(
     let writer = blocking(move || inbox.resume(meta, header.files, header.offsets)).await?;
     tracing::info!(bytes, bytes_present, "receiving a snapshot");
 
+    // A task of its own writes the chunks, while this one goes on receiving.
     let (pieces, queue) = mpsc::channel(CHUNKS_AHEAD);
     let writing = tokio::spawn(write_all(writer, queue));
     let feeding = async {
         while let Some(part) = next_part(&mut parts, PART_TIMEOUT).await? {
-            allowed(None)?;
+            check_sender(None)?;
             let Some(Part::Chunk(chunk)) = part.part else {
                 return Err(Status::invalid_argument("after the header there are only chunks"));
             };
@@ -158,6 +159,7 @@ pub async fn receive(
         Ok(())
     };
 
+    // Wait for the writer before any error is reported, so that the inbox is free for the next attempt.
     let fed = feeding.await;
     if fed.is_ok() {
         let _writer_refused_before = pieces.send(Piece::End).await;
@@ -169,7 +171,7 @@ pub async fn receive(
 
     // Check the sender once more. Verifying the data of earlier attempts can take minutes, and no part need
     // follow it.
-    allowed(None)?;
+    check_sender(None)?;
     raft.install_full_snapshot(vote, snapshot.into_snapshot())
         .await
         .map_err(|error| Status::unavailable(format!("raft has stopped: {error}")))
@@ -208,20 +210,21 @@ async fn next_part(
         .map_err(|_| Status::deadline_exceeded("the sender of the snapshot stopped sending"))?
 }
 
+/// Runs work on the inbox on a thread that may block. A storage error becomes the status [`NOT_STORED`].
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, Status> {
     conclave_storage::blocking(work)
         .await
         .map_err(|_| Status::internal("receiving the snapshot failed"))?
-        .map_err(storage)
+        .map_err(not_stored_status)
 }
 
-fn storage(error: StorageError) -> Status {
+fn not_stored_status(error: StorageError) -> Status {
     tracing::warn!(%error, "a snapshot from the leader cannot be stored");
     Status::new(NOT_STORED, error.to_string())
 }
 
-fn invalid(error: impl std::error::Error) -> Status {
+fn invalid_status(error: impl std::error::Error) -> Status {
     Status::invalid_argument(error.to_string())
 }

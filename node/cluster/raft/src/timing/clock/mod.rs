@@ -57,8 +57,9 @@ pub fn system_clock() -> WallClock {
 pub fn boot_clock() -> SteadyClock {
     Arc::new(|| {
         let time = clock_gettime(ClockId::Boottime);
-        let (seconds, nanoseconds) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
-        Duration::new(seconds.unwrap_or_default(), nanoseconds.unwrap_or_default())
+        let seconds = u64::try_from(time.tv_sec).unwrap_or_default();
+        let nanoseconds = u32::try_from(time.tv_nsec).unwrap_or_default();
+        Duration::new(seconds, nanoseconds)
     })
 }
 
@@ -116,6 +117,7 @@ struct Moment {
     at: Duration,
 }
 
+/// The time that most members' wall clocks agree on.
 struct Agreed {
     from: Moment,
     /// The steady clock's reading when the clocks began to agree on this time.
@@ -184,6 +186,8 @@ impl ClusterClock {
         state.heard.retain(|node_id, heard| {
             members.contains(node_id) && now.saturating_sub(heard.at) < HEARD_AGE_MAX
         });
+
+        // This node's own clock counts only if the node is among the members.
         let others = state.heard.iter().filter(|(node_id, _)| **node_id != own);
         let own_ms = members.contains(&own).then_some(wall_ms);
         let clocks = others.map(|(_, heard)| heard.time_at(now)).chain(own_ms).collect();
@@ -228,16 +232,21 @@ impl ClusterClock {
         }
         let cluster_ms = self.now_ms(state_ms);
         let agreed_ms = self.agreed_ms(cluster_ms);
-        self.state.lock().exceeds_limit(cluster_ms, agreed_ms).then(|| agreed_ms - cluster_ms)
+        let is_excessive = self.state.lock().exceeds_limit(cluster_ms, agreed_ms);
+        if is_excessive { Some(agreed_ms - cluster_ms) } else { None }
     }
 
     /// Returns how far the clocks are ahead of the cluster's time, if their jump is beyond the limit or is
     /// still ignored.
     pub fn unaccepted_jump_ms(&self, state_ms: u64) -> Option<u64> {
         let ignored = self.state.lock().ignored;
-        let ahead_ms =
-            ignored.map(|clocks| clocks.time_at((self.steady)()).saturating_sub(self.now_ms(state_ms)));
-        ahead_ms.filter(|ahead_ms| *ahead_ms > SUDDEN_MS).or_else(|| self.excessive_jump_ms(state_ms))
+        if let Some(clocks) = ignored {
+            let ahead_ms = clocks.time_at((self.steady)()).saturating_sub(self.now_ms(state_ms));
+            if ahead_ms > SUDDEN_MS {
+                return Some(ahead_ms);
+            }
+        }
+        self.excessive_jump_ms(state_ms)
     }
 
     /// Sets the cluster's time forward to the clocks if they have jumped, and returns by how much. Call this
@@ -276,6 +285,7 @@ impl ClusterClock {
         time_ms
     }
 
+    /// Returns the cluster's time at the steady time `now`, which is never before `state_ms`.
     fn read(&self, state: &State, state_ms: u64, now: Duration) -> u64 {
         let time_ms = state.time_ms(now).max(state_ms);
         if state.anchor.led {
@@ -307,10 +317,13 @@ impl State {
     /// Guesses the time before any leader was heard: the time that most members agree on, or else the
     /// earliest clock.
     fn guess(&self, now: Duration, wall_ms: u64) -> u64 {
-        let earliest = self.heard.values().map(|heard| heard.time_at(now)).chain([wall_ms]).min();
-        self.agreed.as_ref().map(|agreed| agreed.from.time_at(now)).or(earliest).unwrap_or(wall_ms)
+        if let Some(agreed) = &self.agreed {
+            return agreed.from.time_at(now);
+        }
+        self.heard.values().map(|heard| heard.time_at(now)).fold(wall_ms, u64::min)
     }
 
+    /// Whether clocks that show `clocks_ms` are ahead of the cluster's time by more than the jump limit.
     fn exceeds_limit(&self, cluster_ms: u64, clocks_ms: u64) -> bool {
         self.limit.is_some_and(|limit| clocks_ms.saturating_sub(cluster_ms) > limit.max_ms)
     }
@@ -322,19 +335,21 @@ impl State {
 
         // If there is a jump limit, a sudden jump is ignored until `STEADY_ALONE` after the clocks were last
         // near.
-        let ignored_since = self.ignored.take().and(self.near_at);
+        let was_ignored = self.ignored.take().is_some();
+        let ignored_since = if was_ignored { self.near_at } else { None };
+        let was_near_lately = self.near_at.is_some_and(|at| now.saturating_sub(at) < STEADY_ALONE);
         if self.anchor.led && agreed_ms <= time_ms + SUDDEN_MS {
             self.near_at = Some(now);
-        } else if self.limit.is_some() && self.near_at.is_some_and(|at| now.saturating_sub(at) < STEADY_ALONE)
-        {
+        } else if self.limit.is_some() && was_near_lately {
             self.ignored = Some(Moment { time_ms: agreed_ms, at: now });
             return;
         }
 
         // An agreement keeps its age for as long as the clocks run on steadily.
-        let same = |agreed: &&Agreed| agreed.from.time_at(now).abs_diff(agreed_ms) <= SLACK_MS;
-        let since =
-            self.agreed.as_ref().filter(same).map(|agreed| agreed.since).or(ignored_since).unwrap_or(now);
+        let since = match &self.agreed {
+            Some(agreed) if agreed.from.time_at(now).abs_diff(agreed_ms) <= SLACK_MS => agreed.since,
+            _ => ignored_since.unwrap_or(now),
+        };
         self.agreed = Some(Agreed { from: Moment { time_ms: agreed_ms, at: now }, since });
         if !self.anchor.led {
             return;
@@ -342,15 +357,16 @@ impl State {
 
         // Slow the time down while it is ahead. If it is behind, set it forward once the agreement is old
         // enough.
-        let needed = if together { STEADY_TOGETHER } else { STEADY_ALONE };
-        if time_ms > agreed_ms + if self.anchor.slowed { 0 } else { SLACK_MS } {
+        let tolerated_lead_ms = if self.anchor.slowed { 0 } else { SLACK_MS };
+        let is_ahead = time_ms > agreed_ms + tolerated_lead_ms;
+        let is_behind = time_ms + SLACK_MS < agreed_ms;
+        let needed_age = if together { STEADY_TOGETHER } else { STEADY_ALONE };
+        let is_old_enough = now.saturating_sub(since) >= needed_age;
+        if is_ahead {
             self.anchor = Anchor { from: Moment { time_ms, at: now }, led: true, slowed: true };
         } else if self.anchor.slowed {
             self.anchor = Anchor { from: Moment { time_ms, at: now }, led: true, slowed: false };
-        } else if time_ms + SLACK_MS < agreed_ms
-            && now.saturating_sub(since) >= needed
-            && !self.exceeds_limit(time_ms, agreed_ms)
-        {
+        } else if is_behind && is_old_enough && !self.exceeds_limit(time_ms, agreed_ms) {
             self.anchor.from = Moment { time_ms: agreed_ms, at: now };
         }
     }
