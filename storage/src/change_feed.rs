@@ -137,6 +137,10 @@ impl ChangeFeed {
         let mut recent = self.recent.lock();
         recent.end = Position::end_of(index);
         for change in changes {
+            debug_assert!(
+                recent.changes.back().is_none_or(|last| last.at < change.at),
+                "changes are found by a binary search, so they must be in order"
+            );
             recent.bytes += change.size();
             recent.changes.push_back(change);
         }

@@ -141,7 +141,8 @@ impl<'a> Chunk<'a> {
     fn remember_stored(&mut self, key: Bytes, record: Option<EncodedRecord>) {
         let bytes_before = stored_bytes(record.as_ref());
         self.bytes += key.len() + bytes_before;
-        self.records.insert(key, Slot { bytes_before, record, changed: false });
+        let replaced = self.records.insert(key, Slot { bytes_before, record, changed: false });
+        debug_assert!(replaced.is_none(), "a stored record must not replace what this chunk knows of it");
     }
 
     /// Checks that the entry at `index` may follow the last applied one. A stream of entries from Raft has no
@@ -234,6 +235,7 @@ impl<'a> Chunk<'a> {
     }
 
     fn set(&mut self, key: Bytes, record: Option<EncodedRecord>) {
+        debug_assert!(self.records.contains_key(&key), "a record is read before it is replaced or deleted");
         self.bytes += key.len() + stored_bytes(record.as_ref());
         let slot = self.records.entry(key).or_default();
         slot.record = record;

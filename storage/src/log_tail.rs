@@ -20,6 +20,10 @@ impl Tail {
     /// Adds entries after the log's last one, oldest first.
     pub fn append(&mut self, entries: impl IntoIterator<Item = (Entry, usize)>) {
         for (entry, bytes) in entries {
+            debug_assert!(
+                self.entries.back().is_none_or(|(last, _)| last.log_id.index() + 1 == entry.log_id.index()),
+                "cached entries are found by their position, so they must be consecutive"
+            );
             self.bytes += bytes;
             self.entries.push_back((entry, bytes));
         }

@@ -181,7 +181,8 @@ impl RecordCache {
         write: impl FnOnce(&[RecordUpdate]) -> Result<(), StorageError>,
         changed: Vec<RecordUpdate>,
     ) -> Result<(), StorageError> {
-        self.changes.fetch_add(1, Ordering::SeqCst);
+        let changes_before = self.changes.fetch_add(1, Ordering::SeqCst);
+        debug_assert!(changes_before.is_multiple_of(2), "there is one writer, and it stops after an error");
         write(&changed)?;
 
         // Cache only the records that change often. All other changed keys are evicted.

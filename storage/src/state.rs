@@ -322,6 +322,7 @@ impl SharedState {
     /// Publishes the applied index to readers. Must be called after the entries are in the state.
     pub fn publish_applied(&self, progress: &Progress) {
         let index = progress.index();
+        debug_assert!(index <= self.visible_index(), "an entry is announced before it counts as applied");
         self.applied_time_ms.store(progress.summary.time_ms, Ordering::Release);
         self.applied_index.store(index, Ordering::Release);
         self.applied.send_replace(index);

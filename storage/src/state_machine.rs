@@ -107,6 +107,7 @@ impl StateMachine {
             let ids = txn_ids(&entry);
 
             let mut response = chunk.apply(entry)?;
+            debug_assert_eq!(ids.len(), response.outcomes.len(), "each transaction has one outcome");
             let outcomes = ids.into_iter().zip(response.outcomes.iter().cloned());
             txns.extend(outcomes.map(|(id, outcome)| AppliedTxn { index, id, outcome }));
             if planted::is(Bug::ConflictToldAsDone) {

@@ -48,7 +48,10 @@ impl SyncNotifier {
 
     /// Reports that entries before `end` are durable.
     pub fn mark_synced(&self, end: u64) {
-        self.0.send_modify(|ends| ends.synced = end);
+        self.0.send_modify(|ends| {
+            debug_assert!(end <= ends.written, "entries are written before they are synced");
+            ends.synced = end;
+        });
     }
 
     /// Reports that the log was durably truncated at `end`.

@@ -315,6 +315,8 @@ impl Gathered {
     /// proposed any more.
     fn claim(self, pending: &PendingProposals) -> Option<(LeaderId, Vec<Txn>, OwnedSemaphorePermit)> {
         let leader = self.batch[0].leader;
+        debug_assert!(self.batch.iter().all(|queued| queued.leader == leader), "a batch is for one leader");
+
         let txns = self.batch.into_iter().map(|pending| pending.txn);
         let txns: Vec<Txn> = txns.filter(|txn| pending.claim(txn)).collect();
         if txns.is_empty() {
@@ -344,6 +346,8 @@ async fn append_all(appender: Appender, mut batches: mpsc::Receiver<Gathered>) {
 impl Appender {
     /// Hands one entry to Raft, without waiting for its commit.
     async fn append(&self, leader: LeaderId, txns: Vec<Txn>, permit: OwnedSemaphorePermit) {
+        debug_assert_eq!(leader.node_id, self.node_id, "only the leader that a transaction names appends it");
+
         let ids: Vec<TxnId> = txns.iter().map(TxnId::from).collect();
         metrics::histogram!("conclave_proposed_txns_per_entry").record(ids.len() as f64);
 
