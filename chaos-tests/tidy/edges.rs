@@ -77,7 +77,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "conclave-import",
-        &["conclave-client conclave-cloud conclave-proto conclave-toolkit conclave-vault-storage"],
+        &[API, "conclave-client conclave-cloud conclave-proto conclave-toolkit conclave-vault-storage"],
         &[],
     ),
     ("conclave-console", &[], &[]),

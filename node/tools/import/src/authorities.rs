@@ -4,16 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_client::Request;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value, json};
 
 use crate::engine_items::{make_room, send, send_credentials, send_names};
 use crate::error::ImportError;
-use crate::importer::{Importer, names, read, read_item};
-use crate::json::{set_members, text, texts};
+use crate::importer::{Importer, names, read_as, read_item};
+use crate::json::{Texts, lenient, set_members, texts};
 use crate::mounts::Mount;
 use crate::refusals::Refused;
 use crate::remainder::{self, NotImported};
+use crate::responses::Feature;
 use crate::stored::Folder;
 use crate::stored::engines::issuers::Catalog;
 use crate::stored::engines::item::all_of;
@@ -36,6 +38,46 @@ const SUBJECT_LISTS: [&str; 7] =
 /// that Vault no longer generates.
 const OBSOLETE: [&str; 2] = ["max_crl_entries", "key_bits"];
 
+#[derive(Default, Response)]
+struct Issuer {
+    issuer_id: Option<String>,
+    /// Empty if the server does not have the issuer's key.
+    key_id: String,
+    certificate: Option<String>,
+    revoked: bool,
+}
+
+impl Issuer {
+    fn pem(&self) -> &str {
+        self.certificate.as_deref().unwrap_or_default().trim()
+    }
+}
+
+/// The response of `config/issuers`.
+#[derive(Response)]
+struct IssuersConfig {
+    default: Option<String>,
+}
+
+#[derive(Response)]
+struct PkiRole {
+    issuer_ref: String,
+    key_bits: u64,
+}
+
+#[derive(Response)]
+struct Certificate {
+    certificate: Option<String>,
+    /// Unix seconds, or 0 if the certificate is not revoked.
+    revocation_time: u64,
+}
+
+/// The SSH roles that may be used for any address.
+#[derive(Response)]
+struct ZeroAddress {
+    roles: Texts,
+}
+
 pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
     for name in ["cluster", "urls", "crl"] {
@@ -46,23 +88,23 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         return pki_from_storage(importer, mount, &folder).await;
     }
 
-    let (mut ids, mut is_keyless) = (BTreeMap::new(), false);
+    let mut ids = BTreeMap::new();
+    let mut is_keyless = false;
     for id in importer.names(&format!("{base}issuers")).await? {
         let Some(source) = importer.read_source(&format!("{base}issuer/{id}")).await? else { continue };
-        let here = issuer(importer, base, &source).await?;
-        is_keyless |= !text(&source["key_id"]).is_empty() && text(&here["key_id"]).is_empty();
-        ids.extend(here["issuer_id"].as_str().map(|new| (id, new.to_owned())));
+        let here = issuer(importer, base, &source).await?.unwrap_or_default();
+        is_keyless |= !lenient::<Issuer>(&source).key_id.is_empty() && here.key_id.is_empty();
+        if let Some(id_here) = here.issuer_id {
+            ids.insert(id, id_here);
+        }
     }
     default_issuer(importer, mount, &ids).await?;
     roles(importer, base, &ids).await?;
 
     if importer.selection.selects(base) {
         revocations(importer, base).await?;
-        if importer
-            .read_source(&format!("{base}config/acme"))
-            .await?
-            .is_some_and(|acme| acme["enabled"] == true)
-        {
+        let acme = importer.read_source_as::<Feature>(&format!("{base}config/acme")).await?;
+        if acme.is_some_and(|acme| acme.enabled) {
             importer.skip(format!(
                 "{base}config/acme: write it here once the mount can sign. Accounts cannot be read: clients register again"
             ));
@@ -101,13 +143,16 @@ async fn roles(importer: &mut Importer, base: &str, ids: &BTreeMap<String, Strin
     for name in importer.names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
         let Some(source) = importer.read_source(&path).await? else { continue };
-        let mut role = set_members(&source);
-        if let Some(id) = ids.get(text(&source["issuer_ref"])) {
-            role.insert("issuer_ref".to_owned(), id.as_str().into());
+        let role: PkiRole = lenient(&source);
+
+        let mut body = set_members(&source);
+        if let Some(id) = ids.get(&role.issuer_ref) {
+            body.insert("issuer_ref".to_owned(), id.as_str().into());
         }
-        importer.put("PKI roles", &path, role.into()).await?;
+        importer.put("PKI roles", &path, body.into()).await?;
+
         note_subject(importer, &path, &source);
-        if source["key_bits"] == 224 || source["key_bits"] == 8_192 {
+        if matches!(role.key_bits, 224 | 8_192) {
             importer.skip(format!("{path}: it cannot issue here, since this server generates no keys of its size: choose other key_bits"));
         }
     }
@@ -173,15 +218,21 @@ async fn default_issuer(
     mount: &Mount,
     ids: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+
     let path = format!("{}config/issuers", mount.path);
-    if ids.is_empty()
-        || importer.read_target(&path).await?.map_or(!mount.is_new, |here| here["default"] != "")
-    {
+    let has_no_default = match importer.read_target_as::<IssuersConfig>(&path).await? {
+        Some(here) => here.default.as_deref() == Some(""),
+        None => mount.is_new,
+    };
+    if !has_no_default {
         return Ok(());
     }
 
     let Some(mut source) = importer.read_source(&path).await? else { return Ok(()) };
-    if let Some(id) = ids.get(text(&source["default"])) {
+    if let Some(id) = ids.get(&lenient::<IssuersConfig>(&source).default.unwrap_or_default()) {
         source["default"] = id.as_str().into();
         importer.write("settings of mounts", &path, source).await?;
     }
@@ -194,52 +245,58 @@ fn settings(source: &Value) -> Map<String, Value> {
     members
 }
 
-/// Imports an issuer's certificate, settings and revocation. Returns the issuer as the target has it, or null
+/// Imports an issuer's certificate, settings and revocation. Returns the issuer as the target has it, or `None`
 /// if the target does not have it.
-async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<Value, Failure> {
+async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<Option<Issuer>, Failure> {
     let (_, to) = importer.clients();
-    let item = format!("{base}issuer/{}", text(&source["issuer_id"]));
+    let there: Issuer = lenient(source);
+    let item = format!("{base}issuer/{}", there.issuer_id.as_deref().unwrap_or_default());
+    // The issuer may have another ID at the target, so it is found by its certificate.
     let find = async || {
         for id in names(&to, &format!("{base}issuers")).await? {
-            let here = read_item(&to, Request::get(format!("{base}issuer/{id}"))).await?.unwrap_or_default();
-            if text(&here["certificate"]).trim() == text(&source["certificate"]).trim() {
-                return Ok(here);
+            let found = read_item(&to, Request::get(format!("{base}issuer/{id}"))).await?;
+            if let Some(here) = found.as_ref().map(lenient::<Issuer>)
+                && here.pem() == there.pem()
+            {
+                return Ok(Some(here));
             }
         }
-        Ok::<_, ImportError>(Value::Null)
+        Ok::<_, ImportError>(None)
     };
 
-    let (mut here, mut changes) = (importer.or_skip(&item, find().await)?, Vec::new());
-    let is_new = here.is_null();
+    let mut here = importer.or_skip(&item, find().await)?;
+    let is_new = here.is_none();
     if is_new {
         let import = Request::post(
             format!("{base}issuers/import/cert"),
-            json!({ "pem_bundle": source["certificate"], "issuer_id": source["issuer_id"] }),
+            json!({ "pem_bundle": there.certificate, "issuer_id": there.issuer_id }),
         );
         let is_written = importer.send("certificates of issuers", &item, import).await?;
         here = importer.or_skip(&item, find().await)?;
         // A dry run has not written the issuer. But the issuer would keep its ID, so its settings can follow.
         if is_written && importer.is_dry_run {
-            here = json!({ "issuer_id": source["issuer_id"] });
+            here = Some(Issuer { issuer_id: there.issuer_id.clone(), ..Issuer::default() });
         }
     }
+    let Some(here) = here else { return Ok(None) };
+    let Some(id) = &here.issuer_id else { return Ok(Some(here)) };
 
-    let Some(path) = here["issuer_id"].as_str().map(|id| format!("{base}issuer/{id}")) else {
-        return Ok(here);
-    };
+    let path = format!("{base}issuer/{id}");
+    let mut changes = Vec::new();
     if is_new {
         let mut members = set_members(source);
         members.retain(|name, _| ISSUER_SETTINGS.contains(&name.as_str()));
         changes.push(Request::patch(&path, members.into()));
     }
-    if source["revoked"] == true && here["revoked"] != true {
+    if there.revoked && !here.revoked {
         changes.push(Request::post(format!("{path}/revoke"), json!({})));
     }
+
     for change in changes {
         let sent = importer.attempt(change).await;
         importer.or_skip(&item, sent)?;
     }
-    Ok(here)
+    Ok(Some(here))
 }
 
 /// Imports the revocations of certificates. Without them, a CRL that the target signs with an imported key
@@ -250,15 +307,15 @@ async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure>
     for serial in importer.or_skip(&format!("{base}certs/revoked"), listed)? {
         let path = format!("{base}cert/{serial}");
         let is_revoked = async || {
-            let here = read(&to, Request::get(&path)).await?.unwrap_or_default();
-            Ok::<_, ImportError>(here["revocation_time"].as_u64() > Some(0))
+            let here = read_as::<Certificate>(&to, Request::get(&path)).await?;
+            Ok::<_, ImportError>(here.is_some_and(|here| here.revocation_time > 0))
         };
         if importer.or_skip(&path, is_revoked().await)? {
             continue;
         }
 
-        let Some(source) = importer.read_source(&path).await? else { continue };
-        let revoke = Request::post(format!("{base}revoke"), json!({ "certificate": source["certificate"] }));
+        let Some(source) = importer.read_source_as::<Certificate>(&path).await? else { continue };
+        let revoke = Request::post(format!("{base}revoke"), json!({ "certificate": source.certificate }));
         let sent = importer.attempt_for(&path, revoke).await;
         importer.or_skip(&path, sent)?;
 
@@ -281,7 +338,9 @@ pub async fn ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     }
 
     let path = format!("{base}config/zeroaddress");
-    if let Some(source) = importer.selected(&path).await?.filter(|source| source["roles"][0].is_string()) {
+    if let Some(source) = importer.selected(&path).await?
+        && !lenient::<ZeroAddress>(&source).roles.is_empty()
+    {
         importer.put("settings of mounts", &path, source).await?;
     }
 

@@ -4,14 +4,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use conclave_client::{Error, ErrorKind, Request};
+use conclave_schema::{Choice, OneOf, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::error::reason;
-use crate::importer::journal::{BATCHED, Journal, Note};
+use crate::importer::journal::{BATCHED, Entry, Journal, Note};
 use crate::importer::{DIFFERS, Importer};
-use crate::json::text;
+use crate::json::lenient;
 use crate::ledger::{NAMED, NOT_SELECTED};
 use crate::refusals::Refused;
 use crate::removal::Removal;
@@ -53,7 +54,48 @@ struct Sent {
     keys: Vec<String>,
 }
 
-type Results = Result<Vec<Value>, Error>;
+/// What the cluster has done with one item of a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum Status {
+    Written,
+    /// The cluster has this item already.
+    Same,
+    /// The item has not changed at the source since the last import.
+    Unchanged,
+    /// The item has expired, or was revoked or deleted.
+    Ended,
+    /// The cluster has another item in its place.
+    Differs,
+    Refused,
+}
+
+#[derive(Default, Response)]
+pub struct ItemResult {
+    pub status: OneOf<Status>,
+    pub error: Option<String>,
+}
+
+impl ItemResult {
+    fn new(status: Status) -> Self {
+        Self { status: status.into(), error: None }
+    }
+
+    fn refused(cause: String) -> Self {
+        Self { status: Status::Refused.into(), error: Some(cause) }
+    }
+}
+
+#[derive(Response)]
+struct BatchResponse {
+    results: Vec<Value>,
+}
+
+/// Parses the results in the response to a batch. Each keeps its position, even if it is malformed.
+fn item_results(response: &Value) -> Vec<ItemResult> {
+    lenient::<BatchResponse>(response).results.iter().map(lenient).collect()
+}
+
+type Results = Result<Vec<ItemResult>, Error>;
 
 pub struct Batches {
     kind: &'static str,
@@ -152,24 +194,31 @@ impl Batches {
         sent: &[Sent],
         mut body: Value,
         entries: Vec<Value>,
-    ) -> Result<Vec<Value>, Failure> {
-        let known = known_fingerprints(journal(importer), &entries).await?;
-        body["items"] = entries.as_slice().into();
-        let here = match importer.writer.send(Request::post(&self.route, as_dry_run(body))).await {
-            Ok(answer) => answer.data()["results"].clone(),
+    ) -> Result<Vec<ItemResult>, Failure> {
+        let journal_entries = Vec::from_iter(entries.iter().map(lenient::<Entry>));
+        let known = known_fingerprints(journal(importer), &journal_entries).await?;
+
+        body["items"] = entries.into();
+        let answered = match importer.writer.send(Request::post(&self.route, as_dry_run(body))).await {
+            Ok(answer) => item_results(answer.data()),
             Err(error) if error.kind().is_some_and(ErrorKind::is_refusal) || error.is_too_large() => {
-                Value::Null
+                Vec::new()
             }
             Err(error) => return Err(error.into()),
         };
 
+        let mut answered = answered.into_iter();
         let mut results = Vec::new();
-        for (index, (item, entry)) in sent.iter().zip(&entries).enumerate() {
-            let before = known.get(text(&entry["id"]));
-            results.push(match (text(&here[index]["status"]), before) {
-                ("same" | "unchanged" | "differs", _) | ("ended", Some(_)) => here[index].clone(),
-                ("refused", _) if is_clash(text(&here[index]["error"])) => here[index].clone(),
-                ("", Some(before)) if *before == entry["fingerprint"] => json!({ "status": "unchanged" }),
+        for (item, entry) in sent.iter().zip(&journal_entries) {
+            let here = answered.next().unwrap_or_default();
+            let before = known.get(&entry.id);
+            results.push(match here.status.known() {
+                Some(Status::Same | Status::Unchanged | Status::Differs) => here,
+                Some(Status::Ended) if before.is_some() => here,
+                Some(Status::Refused) if here.error.as_deref().is_some_and(is_clash) => here,
+                None if here.status.is_empty() && before == Some(&entry.fingerprint) => {
+                    ItemResult::new(Status::Unchanged)
+                }
                 _ => throwaway_result(importer, item),
             });
         }
@@ -187,7 +236,12 @@ impl Batches {
         Ok(())
     }
 
-    fn report(&mut self, importer: &mut Importer, sent: Vec<Sent>, results: &[Value]) -> Result<(), Failure> {
+    fn report(
+        &mut self,
+        importer: &mut Importer,
+        sent: Vec<Sent>,
+        results: &[ItemResult],
+    ) -> Result<(), Failure> {
         if sent.len() != results.len() {
             return Err(Failure::refused(format!(
                 "{} has not answered for each item of a batch",
@@ -196,26 +250,26 @@ impl Batches {
         }
 
         for (Sent { path, id, keys }, result) in sent.into_iter().zip(results) {
-            let fate = match text(&result["status"]) {
-                "written" => {
+            let fate = match result.status.known() {
+                Some(Status::Written) => {
                     importer.count_one_of_many(self.kind, &path);
                     Fate::Brought
                 }
-                "same" | "unchanged" => {
+                Some(Status::Same | Status::Unchanged) => {
                     importer.count(&format!("{} as they were", self.kind));
                     Fate::Brought
                 }
-                "ended" => {
+                Some(Status::Ended) => {
                     importer.keep_refusal(ended(&path, &id), "");
                     Fate::Needless("what has expired, or was revoked or deleted here")
                 }
-                _ => {
+                Some(Status::Differs | Status::Refused) | None => {
                     let differs = if self.is_overwritable {
                         DIFFERS
                     } else {
                         "another one is in its place here: remove that, and import again"
                     };
-                    let cause = result["error"].as_str().unwrap_or(differs);
+                    let cause = result.error.as_deref().unwrap_or(differs);
                     importer.skip_one_of_many(self.kind, line(&path, cause));
                     importer.keep_refusal(Refused::BatchItem(path, id.clone()), cause);
                     self.failed.push(id);
@@ -247,25 +301,26 @@ fn is_clash(refusal: &str) -> bool {
     CLASHES.iter().any(|words| refusal.contains(words))
 }
 
-fn throwaway_result(importer: &mut Importer, item: &Sent) -> Value {
+fn throwaway_result(importer: &mut Importer, item: &Sent) -> ItemResult {
     if let Some(cause) = importer.take_refusal(&Refused::BatchItem(item.path.clone(), item.id.clone())) {
-        return json!({ "status": "refused", "error": cause });
+        return ItemResult::refused(cause);
     }
     let has_ended = importer.take_refusal(&ended(&item.path, &item.id)).is_some();
-    json!({ "status": if has_ended { "ended" } else { "written" } })
+    ItemResult::new(if has_ended { Status::Ended } else { Status::Written })
 }
 
 /// Returns the journal's fingerprint for each of `entries` that the journal has, by ID.
 async fn known_fingerprints(
     journal: &Journal,
-    entries: &[Value],
-) -> Result<BTreeMap<String, Value>, Failure> {
+    entries: &[Entry],
+) -> Result<BTreeMap<String, Option<String>>, Failure> {
     if journal.is_first {
         return Ok(BTreeMap::new());
     }
-    let ids = Vec::from_iter(entries.iter().map(|entry| &entry["id"]));
-    let found = journal.lookup(json!({ "ids": ids })).await?.0.into_values();
-    Ok(found.map(|entry| (text(&entry["id"]).to_owned(), entry["fingerprint"].clone())).collect())
+
+    let ids = Vec::from_iter(entries.iter().map(|entry| &entry.id));
+    let (found, _) = journal.lookup(json!({ "ids": ids })).await?;
+    Ok(found.into_values().map(|entry| (entry.id, entry.fingerprint)).collect())
 }
 
 /// Sends a batch, and returns the result of each item. One item can make the whole request fail, by its size
@@ -276,11 +331,11 @@ pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Va
         let mut body = body.clone();
         body["items"] = part.into();
         match writer.send(Request::post(&route, body)).await {
-            Ok(answer) => results.extend(answer.data()["results"].as_array().into_iter().flatten().cloned()),
+            Ok(answer) => results.extend(item_results(answer.data())),
             Err(error) if !error.is_invalid() && !error.is_too_large() => return Err(error),
             Err(error) if part.len() == 1 => {
                 let cause = error.refusal().map_or_else(|| error.to_string(), reason);
-                results.push(json!({ "status": "refused", "error": cause }));
+                results.push(ItemResult::refused(cause));
             }
             Err(_) => parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]),
         }

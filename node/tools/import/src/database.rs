@@ -3,15 +3,18 @@
 //! The source goes on rotating passwords in these databases. So the mount is held before it gets anything
 //! that falls due, and no database is contacted.
 
+use conclave_api::system::HoldResponse;
 use conclave_client::Request;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::importer::{DIFFERS, Importer, read_item};
-use crate::json::{has_members, is_empty, object, set_members, text, texts};
+use crate::json::{has_members, is_empty, lenient, object, pick, set_members};
 use crate::mounts::Mount;
 use crate::refusals::Refused;
+use crate::responses::DatabaseConnection;
 use crate::stored::Folder;
 use crate::stored::engines::database as stored;
 use crate::{engine_items, remainder};
@@ -35,6 +38,12 @@ const STATE_FIELDS: [&str; 9] = [
     "skip_import_rotation",
     "version",
 ];
+
+/// The response of `static-creds/NAME`.
+#[derive(Response)]
+struct StaticCredentials {
+    password: String,
+}
 
 /// The hold on one mount.
 struct Hold<'m> {
@@ -63,10 +72,10 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     }
 
     let held = importer.read_target(HOLD).await?.unwrap_or_default();
-    let mut hold = Hold {
-        mount: base,
-        is_set: held["scope"] == "cluster" || texts(&held["mounts"]).any(|held| held == base),
-    };
+    let is_set = lenient::<HoldResponse>(&held).hold.is_some_and(|hold| {
+        hold.status.scope.as_str() == "cluster" || hold.mounts.iter().flatten().any(|held| held == base)
+    });
+    let mut hold = Hold { mount: base, is_set };
 
     for name in importer.names(&format!("{base}config")).await? {
         connection(importer, &mut hold, &format!("{base}config/{name}")).await?;
@@ -106,12 +115,12 @@ async fn from_storage(importer: &mut Importer, folder: &Folder) -> Result<(), Fa
         if failed.contains(&item.path) || !importer.selection.covers(&path) {
             continue;
         }
-        let Some(here) = importer.read_target(&path).await? else { continue };
-        let details = object(&item.fields["connection_details"]).iter();
-        let dropped = details.filter(|(name, value)| {
+        let Some(here) = importer.read_target_as::<DatabaseConnection>(&path).await? else { continue };
+        let there: DatabaseConnection = lenient(&item.fields);
+        let dropped = object(&there.connection_details).iter().filter(|(name, value)| {
             !is_empty(value)
                 && !HIDDEN.contains(&name.as_str())
-                && here["connection_details"].get(name).is_none()
+                && here.connection_details.get(name).is_none()
         });
         engine_items::note_dropped(importer, &path, &Vec::from_iter(dropped.map(|(name, _)| name.clone())));
     }
@@ -124,7 +133,8 @@ async fn from_storage(importer: &mut Importer, folder: &Folder) -> Result<(), Fa
 
 async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) -> Result<(), Failure> {
     let Some(source) = importer.read_source(path).await? else { return Ok(()) };
-    let mut details = set_members(&source["connection_details"]);
+    let there: DatabaseConnection = lenient(&source);
+    let mut details = set_members(&there.connection_details);
     let mut advice = format!("conclave write {path} password=-");
 
     // Vault shows `key=value` pairs as if they were the path of a URL.
@@ -141,10 +151,10 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
         advice = format!("conclave write {path} username=NAME password=-");
     }
 
-    let mut body: Value = CONNECTION_FIELDS.iter().map(|name| (*name, source[name].clone())).collect();
+    let mut body = pick(&source, &CONNECTION_FIELDS);
     if let Some(target) = importer.read_target(path).await? {
-        if has_members(&target, &body) && has_members(&target["connection_details"], &details.clone().into())
-        {
+        let here: DatabaseConnection = lenient(&target);
+        if has_members(&target, &body) && has_members(&here.connection_details, &details.clone().into()) {
             return Ok(());
         }
         if !importer.overwrites {
@@ -162,7 +172,7 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
         "{path}: its password or private key cannot be read: give it with {advice}. If only the other server knows it \
          (after rotate-root), create another user in the database, and give its username too"
     ));
-    if !is_empty(&source["rotation_period"]) || !is_empty(&source["rotation_schedule"]) {
+    if !is_empty(&there.rotation_period) || !is_empty(&there.rotation_schedule) {
         importer.skip(format!(
             "{path}: this server does not rotate its own password on a schedule: call rotate-root"
         ));
@@ -183,10 +193,10 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
     let (from, to) = importer.clients();
     let current = read_item(&from, Request::get(&credentials)).await;
     let current = importer.or_skip(&credentials, current)?.unwrap_or_default();
-    let password = text(&current["password"]);
+    let StaticCredentials { password } = lenient(&current);
     let is_current = async || {
         let target = read_item(&to, Request::get(&credentials)).await;
-        target.is_ok_and(|target| target.is_some_and(|target| target["password"] == password))
+        matches!(target, Ok(Some(target)) if lenient::<StaticCredentials>(&target).password == password)
     };
 
     let target = importer.read_target(&path).await?;
@@ -215,7 +225,8 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
         _ => {}
     }
 
-    (body["password"], body["skip_import_rotation"]) = (password.into(), true.into());
+    body["password"] = password.as_str().into();
+    body["skip_import_rotation"] = true.into();
     let is_written =
         hold.set(importer, &path).await? && importer.write("static database roles", &path, body).await?;
     if is_written && importer.observe(Refused::Ignored(path), !is_current().await) {

@@ -1,13 +1,14 @@
 //! Sends the engine data that only a stored source has, such as keys and passwords, to
 //! `sys/import/engines/MOUNT`.
 
+use conclave_api::system::HoldResponse;
 use conclave_client::Request;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use crate::batches::{Batches, Item};
 use crate::importer::{Importer, names, read};
-use crate::json::texts;
+use crate::json::lenient;
 use crate::mounts::Mount;
 use crate::remainder;
 use crate::stored::Folder;
@@ -116,7 +117,8 @@ pub async fn note_hold(importer: &mut Importer) -> Result<(), Failure> {
 
     let hold = read(&importer.clients().1, Request::get("sys/hold")).await;
     let hold = importer.or_skip("sys/hold", hold)?.unwrap_or_default();
-    let mounts = Vec::from_iter(texts(&hold["mounts"])).join(", ");
+    let mounts =
+        lenient::<HoldResponse>(&hold).hold.and_then(|hold| hold.mounts).unwrap_or_default().join(", ");
     if !mounts.is_empty() {
         importer.note(format!(
             "{mounts}: held, so nothing is rotated on schedule, and imported leases that run out are not revoked. Stop the \

@@ -41,9 +41,10 @@ impl Gaps {
         Some(format!("the policy {missing:?} did not come"))
     }
 
-    pub fn names_policy(&self, list: &Value) -> bool {
+    /// Whether any of these policies means something else at the target.
+    pub fn names_policy(&self, names: &[String]) -> bool {
         !self.policies.is_empty()
-            && texts(list).any(|name| self.policies.contains(&name.trim().to_lowercase()))
+            && names.iter().any(|name| self.policies.contains(&name.trim().to_lowercase()))
     }
 }
 

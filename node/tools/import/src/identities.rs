@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use crate::error::ImportError;
 use crate::ids::Ids;
 use crate::importer::{DIFFERS, Importer, Outcome, names, read};
-use crate::json::{body, has_members, object, text, texts};
+use crate::json::{body, has_members, lenient, object};
 use crate::mounts::login_obstacle;
+use crate::responses::{Alias, Identity, IdentityList};
 
 const ENTITY_FIELDS: [&str; 4] = ["name", "metadata", "policies", "disabled"];
 const GROUP_FIELDS: [&str; 4] = ["name", "metadata", "policies", "type"];
@@ -21,9 +22,11 @@ struct Item {
     class: &'static str,
     /// The item's API path by name.
     path: String,
-    source: Value,
+    source: Identity,
+    /// The request body that gives an item the source's settings, apart from its members and aliases.
+    fields: Value,
     /// The item at the target, or `None` if the target does not have it.
-    target: Option<Value>,
+    target: Option<Identity>,
     /// The item's ID at the target.
     id: String,
 }
@@ -70,8 +73,7 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
             None => false,
         };
         if !is_complete {
-            let aliases = info["aliases"].as_array().into_iter().flatten();
-            importer.gaps.accessors.extend(aliases.map(|alias| text(&alias["mount_accessor"]).to_owned()));
+            importer.gaps.accessors.extend(info.aliases.iter().map(|alias| alias.accessor().to_owned()));
         }
     }
 
@@ -83,21 +85,19 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
             continue;
         };
 
-        if let Some(members) = item.source["member_entity_ids"].as_array_mut() {
-            members.retain(|id| !importer.offboarded.entity_ids.contains(text(id)));
-        }
-        let mut new = body(GROUP_FIELDS.map(|name| (name, &item.source[name])));
-        let fields = new.clone();
-        new["member_entity_ids"] = members(&item, "member_entity_ids", ids, &present).into();
+        item.source.member_entity_ids.0.retain(|id| !importer.offboarded.entity_ids.contains(id));
+        let entity_ids = members(&item.source.member_entity_ids, ids, &present);
+        let has_only_new = entity_ids.iter().all(|id| present.created.contains(id));
+        let mut new = item.fields.clone();
+        new["member_entity_ids"] = entity_ids.into();
 
         // Mute the cluster's warnings: it is no news that new people get the rights of their groups.
-        let has_only_new = texts(&new["member_entity_ids"]).all(|id| present.created.contains(id));
         let writer = importer.mute(item.target.is_none() && has_only_new);
-        let outcome = write(importer, ids, &mut item, "groups", fields, new).await?;
+        let outcome = write(importer, ids, &mut item, "groups", new).await?;
         importer.writer = writer;
 
         importer.gaps.is_everywhere |=
-            is_gap(outcome, &item) || importer.gaps.names_policy(&item.source["policies"]);
+            is_gap(outcome, &item) || importer.gaps.names_policy(&item.source.policies);
         if outcome != Outcome::Refused {
             present.add(&item);
             groups.push(item);
@@ -105,9 +105,8 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
     }
 
     for item in &groups {
-        let is_complete = if item.source["type"] == "external" {
-            !item.source["alias"]["name"].is_string()
-                || alias(importer, ids, item, &item.source["alias"]).await?
+        let is_complete = if item.source.is_external_group() {
+            item.source.alias.name.is_none() || alias(importer, ids, item, &item.source.alias).await?
         } else {
             memberships(importer, ids, item, &present).await?
         };
@@ -123,12 +122,10 @@ async fn keep_out(
     ids: &Ids,
     id: &str,
     path: &str,
-    info: &Value,
+    info: &Identity,
 ) -> Result<bool, Failure> {
-    let aliases = info["aliases"].as_array().into_iter().flatten();
-    let mut logins = Vec::from_iter(
-        aliases.map(|alias| (ids.translate(text(&alias["mount_accessor"])), text(&alias["name"]))),
-    );
+    let mut logins =
+        Vec::from_iter(info.aliases.iter().map(|alias| (ids.translate(alias.accessor()), alias.name())));
     // The aliases by which the cluster already knows the person go first.
     logins.sort_by_key(|(accessor, name)| !importer.offboarded.has_login(accessor, name));
     let Some(line) = importer.offboarded.recognise(path, id, &logins) else { return Ok(false) };
@@ -143,7 +140,7 @@ async fn keep_out(
 }
 
 /// Returns the ID, the path by name and the summary of each selected entity or group of the source.
-async fn selected(importer: &mut Importer, class: &str) -> Result<Vec<(String, String, Value)>, Failure> {
+async fn selected(importer: &mut Importer, class: &str) -> Result<Vec<(String, String, Identity)>, Failure> {
     let folder = format!("identity/{class}/name");
     if !importer.selection.overlaps(&folder) {
         return Ok(Vec::new());
@@ -157,8 +154,8 @@ async fn selected(importer: &mut Importer, class: &str) -> Result<Vec<(String, S
         Err(ImportError::Fatal(failure)) => return Err(failure),
     };
 
-    let all = object(&listed["key_info"]).iter();
-    let all = all.map(|(id, info)| (id.clone(), format!("{folder}/{}", text(&info["name"])), info.clone()));
+    let summaries = lenient::<IdentityList>(&listed).key_info.into_iter();
+    let all = summaries.map(|(id, info)| (id, format!("{folder}/{}", info.name), info));
     Ok(all.filter(|(_, path, _)| importer.selection.selects(path)).collect())
 }
 
@@ -172,9 +169,12 @@ async fn load(
     let Some(source) = importer.read_source(&format!("identity/{class}/id/{id}")).await? else {
         return Ok(None);
     };
+    let names = if class == "group" { GROUP_FIELDS } else { ENTITY_FIELDS };
+    let fields = body(names.map(|name| (name, &source[name])));
+
     let id = ids.translate(id).to_owned();
-    let target = importer.read_target(&format!("identity/{class}/id/{id}")).await?;
-    Ok(Some(Item { class, path, source, target, id }))
+    let target = importer.read_target_as(&format!("identity/{class}/id/{id}")).await?;
+    Ok(Some(Item { class, path, source: lenient(&source), fields, target, id }))
 }
 
 /// Creates an entity or a group from `new` if the target lacks it, and otherwise updates its `fields`.
@@ -183,7 +183,6 @@ async fn write(
     ids: &mut Ids,
     item: &mut Item,
     kind: &'static str,
-    fields: Value,
     mut new: Value,
 ) -> Result<Outcome, Failure> {
     if item.target.is_none() {
@@ -197,7 +196,7 @@ async fn write(
             return Ok(Outcome::Refused);
         }
 
-        let plain = if new["type"] == "external" { fields } else { new.clone() };
+        let plain = if item.source.is_external_group() { item.fields.clone() } else { new.clone() };
         let plain = Request::post(format!("identity/{class}"), plain);
         new["id"] = item.id.as_str().into();
         let import = Request::post(format!("identity/import/{class}"), new);
@@ -205,32 +204,43 @@ async fn write(
         let Some(created) = importer.create(kind, &item.path, &path, import, plain).await? else {
             return Ok(Outcome::Refused);
         };
-        if let Some(id) = created["id"].as_str().filter(|id| item.id != *id) {
+
+        let id = lenient::<Identity>(&created).id;
+        if !id.is_empty() && id != item.id {
             let changed = if class == "group" { &mut ids.groups } else { &mut ids.entities };
-            changed.insert(std::mem::replace(&mut item.id, id.to_owned()), id.to_owned());
+            changed.insert(std::mem::replace(&mut item.id, id.clone()), id);
         }
         return Ok(Outcome::Same);
     }
 
     let Item { class, path, id, .. } = &*item;
-    if item.source["id"] != *id {
+    if item.source.id != *id {
         importer.note(format!(
             "{path}: it exists here with the ID {id} instead of {}, which changes claims such as sub, and paths with the \
              ID. To keep the ID, delete it here and import again",
-            text(&item.source["id"])
+            item.source.id
         ));
     }
-    importer.put(kind, &format!("identity/{class}/id/{id}"), fields).await
+    importer.put(kind, &format!("identity/{class}/id/{id}"), item.fields.clone()).await
 }
 
 /// Whether an item may lack a restriction at the target.
 fn is_gap(outcome: Outcome, item: &Item) -> bool {
-    let (source, target) = (&item.source, item.target.as_ref().unwrap_or(&Value::Null));
-    let lacks_some = texts(&source["policies"])
-        .any(|policy| texts(&target["policies"]).all(|other| !other.eq_ignore_ascii_case(policy)))
-        || object(&source["metadata"]).iter().any(|(key, value)| target["metadata"][key] != *value)
-        || (source["disabled"] == true && target["disabled"] != true);
-    outcome == Outcome::Refused || (outcome == Outcome::Differs && lacks_some)
+    let missing = Identity::default();
+    let source = &item.source;
+    let target = item.target.as_ref().unwrap_or(&missing);
+
+    let lacks_policy = source
+        .policies
+        .iter()
+        .any(|policy| target.policies.iter().all(|other| !other.eq_ignore_ascii_case(policy)));
+    let lacks_metadata = object(&source.metadata).iter().any(|(key, value)| target.metadata[key] != *value);
+    let is_enabled_only_here = source.disabled && !target.disabled;
+    match outcome {
+        Outcome::Same => false,
+        Outcome::Differs => lacks_policy || lacks_metadata || is_enabled_only_here,
+        Outcome::Refused => true,
+    }
 }
 
 /// Imports an entity with its aliases. Returns whether its logins lead to an entity with the same
@@ -241,85 +251,81 @@ async fn entity(
     item: &mut Item,
     present: &mut Present,
 ) -> Result<bool, Failure> {
-    let fields = body(ENTITY_FIELDS.map(|name| (name, &item.source[name])));
-    let outcome = write(importer, ids, item, "entities", fields.clone(), fields).await?;
+    let new = item.fields.clone();
+    let outcome = write(importer, ids, item, "entities", new).await?;
     if outcome == Outcome::Refused {
         return Ok(false);
     }
 
     present.add(item);
-    let mut is_complete = !is_gap(outcome, item) && !importer.gaps.names_policy(&item.source["policies"]);
-    for one in item.source["aliases"].as_array().into_iter().flatten() {
-        is_complete &= alias(importer, ids, item, one).await?;
+    let mut is_complete = !is_gap(outcome, item) && !importer.gaps.names_policy(&item.source.policies);
+    for source in &item.source.aliases {
+        is_complete &= alias(importer, ids, item, source).await?;
     }
     Ok(is_complete)
 }
 
 /// Imports an alias, and returns whether it now belongs to its owner. An alias is imported even if its mount
 /// is not, because templates in policies read it.
-async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Value) -> Result<bool, Failure> {
-    let accessor = json!(ids.translate(text(&source["mount_accessor"])));
+async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Alias) -> Result<bool, Failure> {
+    let accessor = ids.translate(source.accessor());
     let class = owner.class;
-    let target = owner.target.as_ref().unwrap_or(&Value::Null);
-    let mut present = target["aliases"].as_array().into_iter().flatten().chain([&target["alias"]]);
+    let name = json!(source.name);
 
     // If the owner has an alias at this mount, update it. An entity from an old release can have several at
     // one mount, so the owner's other aliases do not count.
-    let siblings =
-        owner.source["aliases"].as_array().into_iter().flatten().filter(|other| other["id"] != source["id"]);
-    let is_sibling = |alias: &Value| siblings.clone().any(|other| other["id"] == alias["id"]);
-    if let Some(present) = present.find(|alias| alias["mount_accessor"] == accessor && !is_sibling(alias)) {
-        let path = format!("identity/{class}-alias/id/{}", text(&present["id"]));
-        let mut fields = body(["name", "custom_metadata"].map(|name| (name, &source[name])));
+    let is_sibling = |alias: &Alias| {
+        alias.id != source.id && owner.source.aliases.iter().any(|other| other.id == alias.id)
+    };
+    let mut aliases_here =
+        owner.target.iter().flat_map(|target| target.aliases.iter().chain([&target.alias]));
+    if let Some(here) =
+        aliases_here.find(|alias| alias.mount_accessor.as_deref() == Some(accessor) && !is_sibling(alias))
+    {
+        let path = format!("identity/{class}-alias/id/{}", here.id());
+        let mut fields = body([("name", &name), ("custom_metadata", &source.custom_metadata)]);
         if class == "group" {
-            fields["mount_accessor"] = accessor;
+            fields["mount_accessor"] = accessor.into();
         }
-        return Ok(importer.put("aliases", &path, fields).await? == Outcome::Same
-            || present["name"] == source["name"]);
+        return Ok(importer.put("aliases", &path, fields).await? == Outcome::Same || here.name == source.name);
     }
 
     // The alias may exist at the target with another owner.
-    let id = ids.translate(text(&source["id"]));
-    let path = format!("identity/{class}-alias/id/{id}");
-    if let Some(taken) = importer.read_target(&path).await? {
+    let path = format!("identity/{class}-alias/id/{}", ids.translate(source.id()));
+    if let Some(taken) = importer.read_target_as::<Alias>(&path).await? {
         if importer.overwrites {
-            let moved =
-                json!({ "canonical_id": owner.id, "name": source["name"], "mount_accessor": accessor });
+            let moved = json!({ "canonical_id": owner.id, "name": name, "mount_accessor": accessor });
             return importer.send("aliases", &owner.path, Request::post(path, moved)).await;
         }
         importer.skip(format!(
-            "{}: its alias {} at {} belongs to the {class} {} here: -overwrite moves it",
-            owner.path,
-            source["name"],
-            text(&source["mount_path"]),
-            text(&taken["canonical_id"])
+            "{}: its alias {name} at {} belongs to the {class} {} here: -overwrite moves it",
+            owner.path, source.mount_path, taken.canonical_id
         ));
         return Ok(false);
     }
 
-    let mut new = body(["name", "metadata", "custom_metadata"].map(|name| (name, &source[name])));
-    (new["canonical_id"], new["mount_accessor"]) = (owner.id.as_str().into(), accessor);
+    let mut new =
+        body([("name", &name), ("metadata", &source.metadata), ("custom_metadata", &source.custom_metadata)]);
+    new["canonical_id"] = owner.id.as_str().into();
+    new["mount_accessor"] = accessor.into();
     let plain = Request::post(format!("identity/{class}-alias"), new.clone());
-    new["id"] = source["id"].clone();
+    new["id"] = json!(source.id);
     let import = Request::post(format!("identity/import/{class}-alias"), new);
     if importer.create("aliases", &owner.path, &path, import, plain).await?.is_some() {
         return Ok(true);
     }
 
     // No login uses an alias at a mount that is not imported. Only policies that name it are affected.
-    let stays_behind = login_obstacle(text(&source["mount_type"])).is_some();
+    let stays_behind = login_obstacle(&source.mount_type).is_some();
     if stays_behind {
-        importer.gaps.without_aliases.insert(text(&source["mount_accessor"]).to_owned());
+        importer.gaps.without_aliases.insert(source.accessor().to_owned());
     }
     Ok(stays_behind)
 }
 
 /// Returns the target's IDs of a group's members, leaving out the members that the target lacks.
-fn members(group: &Item, field: &str, ids: &Ids, present: &Present) -> Vec<String> {
-    texts(&group.source[field])
-        .map(|id| ids.translate(id).to_owned())
-        .filter(|id| present.all.contains(id))
-        .collect()
+fn members(source_ids: &[String], ids: &Ids, present: &Present) -> Vec<String> {
+    source_ids.iter().map(|id| ids.translate(id).to_owned()).filter(|id| present.all.contains(id)).collect()
 }
 
 /// Sets the members of an internal group. Returns whether the group now has all of its members that exist at
@@ -330,10 +336,11 @@ async fn memberships(
     group: &Item,
     present: &Present,
 ) -> Result<bool, Failure> {
-    let fields = ["member_entity_ids", "member_group_ids"];
-    let [entities, groups] = fields.map(|field| members(group, field, ids, present));
+    let source = &group.source;
+    let entities = members(&source.member_entity_ids, ids, present);
+    let groups = members(&source.member_group_ids, ids, present);
     let missing =
-        fields.iter().flat_map(|field| texts(&group.source[field])).count() - entities.len() - groups.len();
+        source.member_entity_ids.len() + source.member_group_ids.len() - entities.len() - groups.len();
     if missing > 0 {
         importer.skip(format!(
             "{}: {missing} of its members are not here: import them together with the group",
@@ -341,20 +348,21 @@ async fn memberships(
         ));
     }
 
-    let (kind, path) = ("memberships of groups", format!("identity/group/id/{}", group.id));
+    let kind = "memberships of groups";
+    let path = format!("identity/group/id/{}", group.id);
     let Some(target) = &group.target else {
         let request = Request::post(path, json!({ "member_group_ids": groups }));
         return Ok(groups.is_empty() || importer.send(kind, &group.path, request).await?);
     };
 
     let wanted = json!({ "member_entity_ids": entities, "member_group_ids": groups });
-    if has_members(target, &wanted) {
+    let current = json!({ "member_entity_ids": target.member_entity_ids.0, "member_group_ids": target.member_group_ids.0 });
+    if has_members(&current, &wanted) {
         return Ok(true);
     }
 
     // If an interrupted import has created the group and nobody has written it since, it may be overwritten.
-    let is_untouched =
-        target["id"] == group.source["id"] && target["creation_time"] == target["last_update_time"];
+    let is_untouched = target.id == source.id && target.creation_time == target.last_update_time;
     if importer.overwrites || is_untouched {
         return importer.send(kind, &group.path, Request::post(path, wanted)).await;
     }
@@ -362,17 +370,20 @@ async fn memberships(
     // Members that this import has created are always added: no operator can have removed them on purpose.
     let mut extended = json!({});
     let mut is_complete = true;
-    for field in fields {
-        let mut all: BTreeSet<&str> = texts(&target[field]).collect();
-        all.extend(texts(&wanted[field]).filter(|id| present.created.contains(*id)));
-        is_complete &= texts(&wanted[field]).all(|id| all.contains(id));
+    for (field, here, there) in [
+        ("member_entity_ids", &target.member_entity_ids, &entities),
+        ("member_group_ids", &target.member_group_ids, &groups),
+    ] {
+        let mut all = BTreeSet::from_iter(here.iter());
+        all.extend(there.iter().filter(|id| present.created.contains(*id)));
+        is_complete &= there.iter().all(|id| all.contains(id));
         extended[field] = json!(all);
     }
 
     if !has_members(&extended, &wanted) {
         importer.skip(format!("the members of {}: {DIFFERS}", group.path));
     }
-    Ok((has_members(target, &extended)
-        || importer.send(kind, &group.path, Request::post(path, extended)).await?)
-        && is_complete)
+    let is_extended = has_members(&current, &extended)
+        || importer.send(kind, &group.path, Request::post(path, extended)).await?;
+    Ok(is_extended && is_complete)
 }

@@ -10,8 +10,9 @@ use regex::{Captures, Regex};
 use serde_json::Value;
 
 use crate::importer::{Importer, read};
-use crate::json::{object, text};
+use crate::json::lenient;
 use crate::mounts::AUTH;
+use crate::responses::{IdentityList, mount_entries};
 
 /// The paths whose items contain IDs.
 const NEEDED_BY: [&str; 2] = ["sys/policies/acl", "identity"];
@@ -37,19 +38,20 @@ impl Ids {
             return Ok(ids);
         }
 
-        let (source, target) = both(importer, AUTH.path, Request::get).await?;
-        let place = |(path, mount): (&String, &Value)| {
-            (text(&mount["accessor"]).to_owned(), format!("{path} {}", text(&mount["type"])))
-        };
-        ids.accessors = changed(object(&source).iter().map(place), object(&target).iter().map(place));
+        let [source, target] = both(importer, AUTH.path, Request::get).await?;
+        ids.accessors = changed(mount_places(&source), mount_places(&target));
 
         // From storage, entities and groups are imported with their IDs or not at all.
         if importer.is_stored() {
             return Ok(ids);
         }
-        let (source, target) = both(importer, "identity/group/id", Request::list).await?;
+
+        let [source, target] =
+            both(importer, "identity/group/id", Request::list).await?.each_ref().map(lenient);
         ids.groups = changed(names(&source), names(&target));
-        let (source, target) = both(importer, "identity/entity/id", Request::list).await?;
+
+        let [source, target] =
+            both(importer, "identity/entity/id", Request::list).await?.each_ref().map(lenient);
         ids.entities = changed(names(&source), names(&target));
         ids.aliases = changed(aliases(&source, &ids), aliases(&target, &ids));
         Ok(ids)
@@ -67,35 +69,40 @@ impl Ids {
     }
 }
 
-/// Reads a path of both servers. If that fails, the IDs in policies cannot be translated, which counts as a gap.
+/// Reads a path of the source and of the target. If that fails, the IDs in policies cannot be translated, which
+/// counts as a gap.
 async fn both(
     importer: &mut Importer,
     path: &str,
     request: fn(String) -> Request,
-) -> Result<(Value, Value), Failure> {
+) -> Result<[Value; 2], Failure> {
     let (from, to) = importer.clients();
-    let (source, target) =
-        (read(&from, request(path.to_owned())).await, read(&to, request(path.to_owned())).await);
+    let source = read(&from, request(path.to_owned())).await;
+    let target = read(&to, request(path.to_owned())).await;
     importer.gaps.is_everywhere |= source.is_err() || target.is_err();
-    Ok((
+    Ok([
         importer.or_skip(path, source)?.unwrap_or_default(),
         importer.or_skip(path, target)?.unwrap_or_default(),
-    ))
+    ])
 }
 
-fn names(list: &Value) -> impl Iterator<Item = (String, String)> {
-    object(&list["key_info"]).iter().map(|(id, info)| (id.clone(), text(&info["name"]).to_lowercase()))
+/// Returns the accessor of each mount, with its path and type as its name.
+fn mount_places(table: &Value) -> impl Iterator<Item = (String, String)> {
+    mount_entries(table)
+        .into_iter()
+        .map(|(path, mount)| (mount.accessor.unwrap_or_default(), format!("{path} {}", mount.kind)))
 }
 
-fn aliases<'v>(entities: &'v Value, ids: &'v Ids) -> impl Iterator<Item = (String, String)> {
-    let all = object(&entities["key_info"]).values().filter_map(|info| info["aliases"].as_array()).flatten();
-    all.map(|alias| {
-        let name = format!(
-            "{} {}",
-            ids.translate(text(&alias["mount_accessor"])),
-            text(&alias["name"]).to_lowercase()
-        );
-        (text(&alias["id"]).to_owned(), name)
+/// Returns the ID and the name of each entity or group.
+fn names(list: &IdentityList) -> impl Iterator<Item = (String, String)> {
+    list.key_info.iter().map(|(id, info)| (id.clone(), info.name.to_lowercase()))
+}
+
+/// Returns the ID of each alias, with the target's accessor and the login name as its name.
+fn aliases(entities: &IdentityList, ids: &Ids) -> impl Iterator<Item = (String, String)> {
+    entities.key_info.values().flat_map(|entity| &entity.aliases).map(|alias| {
+        let name = format!("{} {}", ids.translate(alias.accessor()), alias.name().to_lowercase());
+        (alias.id().to_owned(), name)
     })
 }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use conclave_client::{Client, ErrorKind, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_vault_storage::Store;
 use jiff::Timestamp;
@@ -14,10 +15,11 @@ use crate::ids::Ids;
 use crate::importer::Importer;
 use crate::importer::journal::Journal;
 use crate::importer::odd_policies::report_holders;
-use crate::json::{object, text};
+use crate::json::lenient;
 use crate::offboarded::Offboarded;
 use crate::refusals::Refusals;
 use crate::report::Report;
+use crate::responses::mount_entries;
 use crate::selection::Selection;
 use crate::stored::Source;
 use crate::{
@@ -29,6 +31,11 @@ use crate::{
 /// How much earlier than its timestamp a snapshot may have been taken. The timestamp is the time of packing,
 /// which comes after the last change, and is rounded.
 const SNAPSHOT_LAG_MS: i64 = 5_000;
+
+#[derive(Response)]
+struct SealStatus {
+    cluster_id: Option<String>,
+}
 
 pub struct Job {
     pub to: Client,
@@ -97,10 +104,10 @@ pub async fn refusals_of_server(
 
     importer.selection.add(policies::PASSWORD_POLICIES);
     let engines = importer.read_source(mounts::ENGINES.path).await?.unwrap_or_default();
-    for (path, mount) in object(&engines) {
+    for (path, mount) in &mount_entries(&engines) {
         // A role may need a key or a connection of its mount, so the whole mount is selected. Secrets and
         // policies need no other items.
-        if importer.selection.overlaps(path) && !matches!(text(&mount["type"]), "kv" | "generic" | "system") {
+        if importer.selection.overlaps(path) && !matches!(mount.kind.as_str(), "kv" | "generic" | "system") {
             importer.selection.add(path);
         }
     }
@@ -148,9 +155,9 @@ async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failu
 }
 
 pub async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
-    let status = async |client: &Client| client.send(Request::get("sys/seal-status")).await;
-    let (source, target) = (status(from).await?, status(to).await?);
-    if source.body()["cluster_id"].is_string() && source.body()["cluster_id"] == target.body()["cluster_id"] {
+    let source: SealStatus = lenient(from.send(Request::get("sys/seal-status")).await?.body());
+    let target: SealStatus = lenient(to.send(Request::get("sys/seal-status")).await?.body());
+    if source.cluster_id.is_some() && source.cluster_id == target.cluster_id {
         return Err(Failure::usage(
             "both addresses belong to the same cluster: --from must be the old server, and VAULT_ADDR or \
              -address the new one",

@@ -1,9 +1,57 @@
 //! Reads and compares the JSON of items.
 
 use std::collections::BTreeSet;
+use std::ops::Deref;
 
-pub use conclave_toolkit::json::object;
+use conclave_schema::encode::View;
+use conclave_schema::response::Schema;
+use conclave_schema::{Encode, Mismatch, Response};
+pub use conclave_toolkit::json::{lenient, object};
+use jiff::Timestamp;
 use serde_json::{Map, Value, json};
+
+/// The strings of a list in a record or response. Other items are skipped, whereas a `Vec<String>` would read
+/// null as an empty name.
+#[derive(Default)]
+pub struct Texts(pub Vec<String>);
+
+impl Texts {
+    pub fn has(&self, wanted: &str) -> bool {
+        self.0.iter().any(|text| text == wanted)
+    }
+}
+
+impl Deref for Texts {
+    type Target = [String];
+
+    fn deref(&self) -> &[String] {
+        &self.0
+    }
+}
+
+impl Encode for Texts {
+    fn view(&self) -> View<'_> {
+        self.0.view()
+    }
+}
+
+impl Response for Texts {
+    const SCHEMA: &'static Schema = Vec::<String>::SCHEMA;
+
+    fn from_json(json: &Value) -> Result<Self, Mismatch> {
+        Ok(Self(texts(json).map(str::to_owned).collect()))
+    }
+}
+
+/// Copies the members in `names` into a new object. A missing member becomes null.
+pub fn pick(record: &Value, names: &[&str]) -> Value {
+    names.iter().map(|name| (*name, record[name].clone())).collect()
+}
+
+/// Parses a time into whole Unix milliseconds, which is this server's precision.
+pub fn unix_ms(time: &str) -> Option<i64> {
+    Some(time.parse::<Timestamp>().ok()?.as_millisecond())
+}
 
 /// Builds a request body from the members that are not null. Missing policies become an empty list, which
 /// removes the old ones.

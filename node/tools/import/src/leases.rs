@@ -7,10 +7,10 @@ use serde_json::{Map, Value, json};
 
 use crate::batches::{Batches, Item};
 use crate::importer::Importer;
-use crate::json::{is_empty, text};
+use crate::json::{is_empty, lenient};
 use crate::removal::Removal;
 use crate::stored::Fate;
-use crate::stored::tokens::{LEASES, Token, TokenStore, duration_ms, is_lease_of_token, time_ms};
+use crate::stored::tokens::{LEASES, Lease, Token, TokenStore, duration_ms, is_lease_of_token, time_ms};
 
 /// Vault's index of leases by token. Below it is each token's name, and below that one record with the ID of
 /// each of the token's leases.
@@ -30,13 +30,15 @@ pub async fn all(importer: &mut Importer, source: &TokenStore) -> Result<(), Fai
             continue;
         }
 
-        let lease = source.json(&key)?.unwrap_or_default();
+        let record = source.json(&key)?.unwrap_or_default();
+        let lease: Lease = lenient(&record);
         if let Some(fate) = fate(source, id, &lease) {
             importer.account(&key, fate)?;
             continue;
         }
 
-        let (mut item, token) = (item(id, &lease), text(&lease["client_token"]));
+        let mut item = item(id, &lease, &record["data"]);
+        let token = &lease.client_token;
         if token.starts_with("b.") || token.starts_with("hvb.") {
             // Vault lets no renewal outlast the batch token. That token's expiry is only in its text, so the
             // lease becomes non-renewable.
@@ -83,38 +85,36 @@ async fn push_of_batch_tokens(
 }
 
 /// Returns why a lease is not imported, or `None` if it is to be sent.
-fn fate(source: &TokenStore, id: &str, lease: &Value) -> Option<Fate> {
+fn fate(source: &TokenStore, id: &str, lease: &Lease) -> Option<Fate> {
     let mount = source.store.mounts().iter().find(|mount| !mount.is_auth && id.starts_with(&mount.path));
     Some(match mount.map(|mount| mount.kind.as_str()) {
         Some("kv" | "generic") => Fate::Needless("the lease of a KV secret, whose end changes nothing"),
         Some("ssh") => Fate::Needless("a one-time password does not come along"),
-        Some("database" | "rabbitmq" | "aws" | "kubernetes" | "pki")
-            if time_ms(&lease["expire_time"]) > 0 =>
-        {
+        Some("database" | "rabbitmq" | "aws" | "kubernetes" | "pki") if time_ms(&lease.expire_time) > 0 => {
             return None;
         }
         _ => Fate::Left("a lease that no engine here can revoke: revoke it on the old server"),
     })
 }
 
-fn item(id: &str, lease: &Value) -> Item {
-    let secret = &lease["secret"];
-    let data: Map<_, _> = SECRETS
-        .into_iter()
-        .filter_map(|name| Some((name.to_owned(), lease["data"].get(name)?.clone())))
-        .collect();
+/// Builds the item for a lease. `response` is the data that the lease's holder was given.
+fn item(id: &str, lease: &Lease, response: &Value) -> Item {
+    let data: Map<_, _> =
+        SECRETS.into_iter().filter_map(|name| Some((name.to_owned(), response.get(name)?.clone()))).collect();
     let body = without_empty(json!({
         "lease_id": id,
-        "issued_ms": time_ms(&lease["issue_time"]),
-        "renewed_ms": time_ms(&lease["last_renewal_time"]),
-        "expires_ms": time_ms(&lease["expire_time"]),
-        "ttl_ms": duration_ms(&secret["lease"]),
-        "max_ttl_ms": duration_ms(&secret["max_ttl"]),
-        "renewable": secret["renewable"],
-        "internal_data": secret["internal_data"],
+        "issued_ms": time_ms(&lease.issue_time),
+        "renewed_ms": time_ms(&lease.last_renewal_time),
+        "expires_ms": time_ms(&lease.expire_time),
+        "ttl_ms": duration_ms(lease.secret.lease),
+        "max_ttl_ms": duration_ms(lease.secret.max_ttl),
+        "renewable": lease.secret.renewable,
+        "internal_data": lease.secret.internal_data,
         "data": data,
     }));
-    let (key, removal) = (format!("{LEASES}{id}"), Removal::Delete(format!("sys/import/leases/{id}")));
+
+    let key = format!("{LEASES}{id}");
+    let removal = Removal::Delete(format!("sys/import/leases/{id}"));
     Item { path: id.to_owned(), id: key.clone(), body, keys: vec![key], removal }
 }
 
@@ -122,7 +122,7 @@ fn set_owner(item: &mut Item, owner: Option<Token>) {
     let Some(owner) = owner else { return };
     // A root token never leaves this machine, so its hashed name is sent instead. That matches no token at
     // the target, so only the expiry time has an effect.
-    item.body["token"] = if owner.is_root() { owner.name.as_str() } else { text(&owner.entry["id"]) }.into();
+    item.body["token"] = if owner.is_root() { owner.name.as_str() } else { owner.entry.id.as_str() }.into();
     item.body["token_expires_ms"] = owner.expires_ms().into();
 }
 

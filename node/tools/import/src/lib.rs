@@ -7,6 +7,11 @@
 //! `job.rs` has the order of the steps. `stored/` makes storage respond as a running server does, so both
 //! kinds of source share the steps. This crate reaches the cluster only through the client library. It parses
 //! no flags, never prompts the user, and reports no secret.
+//!
+//! Records and responses are read into structs by `json::lenient`, which never fails: a member that is missing,
+//! null or of another type counts as empty. A field is an `Option` where "missing" must differ from "empty",
+//! and a `Value` where it is only passed on or has several types. A record that is passed on or compared
+//! as a whole stays JSON, so that members which this program does not know are not lost.
 
 mod authorities;
 mod batches;
@@ -41,6 +46,7 @@ mod refusals;
 mod remainder;
 mod removal;
 mod report;
+mod responses;
 mod routed;
 mod secret_ids;
 mod secrets;

@@ -6,14 +6,16 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_client::Request;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use crate::gaps::{self, Gaps};
 use crate::importer::{DIFFERS, Importer, Outcome, names};
-use crate::json::{differing, is_empty, object, set_members, text, texts};
+use crate::json::{differing, is_empty, lenient, object, set_members, texts};
 use crate::mounts::Mount;
 use crate::remainder::{self, NotImported};
+use crate::responses::Policy;
 use crate::routed::{self, Routed, spare_replaced, was_brought};
 use crate::stored::fields::to_list;
 use crate::stored::logins::{CEL, EC2, OTHER_ACCOUNTS, has_own_mfa};
@@ -89,6 +91,50 @@ const NOT_WRITTEN: [&str; 6] =
 /// Maximum number of records that one line of the report names.
 const CAUSES_MAX: usize = 10;
 
+/// The members of a role or user that need special handling.
+#[derive(Response)]
+struct Role {
+    role_id: Option<String>,
+    token_type: String,
+    local_secret_ids: Option<bool>,
+}
+
+/// The members by which a role, a user, a mapping or settings grant policies. Each is a list, or a
+/// comma-separated string.
+#[derive(Response)]
+struct Grants {
+    token_policies: Value,
+    policies: Value,
+    allowed_policies: Value,
+    /// The policies of a GitHub mapping.
+    value: Value,
+    token_no_default_policy: bool,
+}
+
+/// The settings of an LDAP or GitHub mount.
+#[derive(Response)]
+struct DirectorySettings {
+    organization: Option<String>,
+    url: String,
+    userdn: Option<String>,
+    upndomain: Option<String>,
+    case_sensitive_names: bool,
+}
+
+/// A revocation list of a `cert` mount.
+#[derive(Response)]
+struct Crl {
+    cdp: DistributionPoint,
+    /// An object whose keys are the serial numbers.
+    serials: Value,
+}
+
+/// The place from which the source fetches a revocation list.
+#[derive(Response)]
+struct DistributionPoint {
+    url: Value,
+}
+
 fn paths_of(method: &str) -> Option<&'static MethodPaths> {
     ALL.iter().find(|paths| paths.methods.contains(&method))
 }
@@ -135,8 +181,8 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
 }
 
 async fn note_self_service(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
-    let default = importer.read_target("sys/policies/acl/default").await?.unwrap_or_default();
-    if policy_text::paths(text(&default["policy"])).iter().any(|path| path == "auth/+/change-password") {
+    let default = importer.read_target_as::<Policy>("sys/policies/acl/default").await?.unwrap_or_default();
+    if policy_text::paths(default.text()).iter().any(|path| path == "auth/+/change-password") {
         importer.note(format!(
             "Access is gained by the users at {0}: the default policy here lets them change their own password and second factor. \
              For a shared account, deny {0}change-password and {0}second-factor",
@@ -186,9 +232,10 @@ fn lacks_policy(gaps: &Gaps, source: &Value) -> bool {
 }
 
 fn lacking_policy<'g>(gaps: &'g Gaps, source: &Value) -> Option<&'g String> {
-    let has_default = source["token_policies"].is_array() && source["token_no_default_policy"] != true;
+    let grants: Grants = lenient(source);
+    let has_default = grants.token_policies.is_array() && !grants.token_no_default_policy;
     let lists =
-        ["token_policies", "policies", "allowed_policies", "value"].map(|name| to_list(&source[name]));
+        [&grants.token_policies, &grants.policies, &grants.allowed_policies, &grants.value].map(to_list);
     lists
         .iter()
         .flat_map(texts)
@@ -247,7 +294,8 @@ async fn entries(
             importer.gaps.roles.insert(path);
             continue;
         };
-        let alias = (mount.accessor.clone(), source["role_id"].as_str().unwrap_or(name).to_lowercase());
+        let role: Role = lenient(&source);
+        let alias = (mount.accessor.clone(), role.role_id.as_ref().unwrap_or(name).to_lowercase());
         let target = importer.read_target(&path).await?;
         let is_held_back = hold_back_mapping(importer, mount, &path, &mut source);
 
@@ -277,8 +325,9 @@ async fn entries(
             Outcome::Refused
         };
 
-        with_batch_tokens
-            .extend((importer.is_stored() && source["token_type"] == "batch").then_some(name.as_str()));
+        if importer.is_stored() && role.token_type == "batch" {
+            with_batch_tokens.push(name.as_str());
+        }
         if outcome == Outcome::Refused {
             importer.gaps.roles.insert(path);
         } else if outcome == Outcome::Same && !is_restricted {
@@ -304,7 +353,9 @@ async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPat
     let path = format!("{}config", mount.path);
     let source = importer.read_source(&path).await?;
     let is_open = importer.read_target(&path).await?.is_some_and(|target| !is_unset(&target));
-    if !is_open && source.as_ref().is_some_and(|source| source["case_sensitive_names"] == true) {
+    if !is_open
+        && source.as_ref().is_some_and(|source| lenient::<DirectorySettings>(source).case_sensitive_names)
+    {
         let request = Request::post(&path, json!({ "case_sensitive_names": true }));
         let sent = importer.attempt_for("case_sensitive_names", request).await;
         importer.or_skip(&path, sent)?;
@@ -342,9 +393,12 @@ async fn lacks_enforcements(importer: &mut Importer) -> Result<bool, Failure> {
 
 /// Whether these are the settings of a mount that nobody has set up.
 fn is_unset(settings: &Value) -> bool {
-    settings["organization"] == ""
-        || (settings["url"] == "ldap://127.0.0.1" && settings["userdn"] == "" && settings["upndomain"] == "")
-        || object(settings).values().all(is_empty)
+    let directory: DirectorySettings = lenient(settings);
+    let is_blank = |setting: &Option<String>| setting.as_deref() == Some("");
+    let is_default_github = is_blank(&directory.organization);
+    let is_default_ldap =
+        directory.url == "ldap://127.0.0.1" && is_blank(&directory.userdn) && is_blank(&directory.upndomain);
+    is_default_github || is_default_ldap || object(settings).values().all(is_empty)
 }
 
 /// Imports the settings at `below`. Returns whether roles can rely on the target's settings.
@@ -393,40 +447,44 @@ async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result
 
 /// Imports the revocation lists of a `cert` mount. Returns whether the target has all of them.
 async fn crls(importer: &mut Importer, mount: &Mount) -> Result<bool, Failure> {
-    let (folder, mut is_complete) = (format!("{}crls", mount.path), true);
+    let folder = format!("{}crls", mount.path);
     let listed = names(&importer.clients().0, &folder).await;
+
+    let mut is_complete = true;
     for name in importer.or_skip(&folder, listed)? {
-        let path = format!("{folder}/{name}");
-        // Offer the list, so that the sweep does not delete it from the target if it can no longer be
-        // imported.
-        importer.offer(&path, &path);
-        is_complete &= match importer.selected(&path).await? {
-            Some(crl) if is_empty(&crl["cdp"]["url"]) => {
-                let serials = Vec::from_iter(object(&crl["serials"]).keys().map(String::as_str)).join(" ");
-                let request =
-                    Request::post(format!("sys/import/login-crl/{path}"), json!({ "serials": serials }));
-                let source = json!({ "serials": crl["serials"] });
-                let outcome = Routed::new("revocation lists", &path, &source, request).put(importer).await?;
-                outcome == Outcome::Same
-                    || match routed::read_target(importer, &path).await? {
-                        Some(own) => {
-                            object(&crl["serials"]).keys().all(|serial| !own["serials"][serial].is_null())
-                        }
-                        None => was_brought(importer, &path),
-                    }
-            }
-            fetched => {
-                if fetched.is_some() {
-                    importer.skip(format!(
-                        "{path}: this server fetches no CRL from a URL: write it here with crl=@FILE, now and whenever it \
-                         changes, and import again. Without it, revoked certificates could log in"
-                    ));
-                }
-                routed::read_target(importer, &path).await?.is_some()
-            }
-        };
+        is_complete &= crl(importer, &format!("{folder}/{name}")).await?;
     }
     Ok(is_complete)
+}
+
+/// Imports one revocation list. Returns whether the target has it.
+async fn crl(importer: &mut Importer, path: &str) -> Result<bool, Failure> {
+    // Offer the list, so that the sweep does not delete it from the target if it can no longer be imported.
+    importer.offer(path, path);
+    let Some(crl) = importer.selected(path).await?.as_ref().map(lenient::<Crl>) else {
+        return Ok(routed::read_target(importer, path).await?.is_some());
+    };
+    if !is_empty(&crl.cdp.url) {
+        importer.skip(format!(
+            "{path}: this server fetches no CRL from a URL: write it here with crl=@FILE, now and whenever it \
+             changes, and import again. Without it, revoked certificates could log in"
+        ));
+        return Ok(routed::read_target(importer, path).await?.is_some());
+    }
+
+    let serials = Vec::from_iter(object(&crl.serials).keys().map(String::as_str));
+    let request =
+        Request::post(format!("sys/import/login-crl/{path}"), json!({ "serials": serials.join(" ") }));
+    let source = json!({ "serials": crl.serials });
+    if Routed::new("revocation lists", path, &source, request).put(importer).await? == Outcome::Same {
+        return Ok(true);
+    }
+
+    // A different list at the target is enough if it revokes all that the source's does.
+    Ok(match routed::read_target(importer, path).await?.as_ref().map(lenient::<Crl>) {
+        Some(here) => serials.iter().all(|serial| !here.serials[serial].is_null()),
+        None => was_brought(importer, path),
+    })
 }
 
 /// Imports a role or a user.
@@ -437,7 +495,9 @@ async fn entry(
     source: &Value,
     is_new: bool,
 ) -> Result<Outcome, Failure> {
-    let (kind, mut body) = ("roles and users", set_members(source));
+    let kind = "roles and users";
+    let role: Role = lenient(source);
+    let mut body = set_members(source);
     for member in ["ttl", "token_ttl"] {
         body.extend(capped_ttl(source, member).map(|max| (member.to_owned(), max.clone())));
     }
@@ -458,7 +518,7 @@ async fn entry(
 
     body.retain(|name, _| !NOT_WRITTEN.contains(&name.as_str()));
     // An update of a role must not include this field, even with its current value.
-    if source["local_secret_ids"] == false {
+    if role.local_secret_ids == Some(false) {
         body.remove("local_secret_ids");
     }
 
@@ -478,7 +538,7 @@ async fn entry(
 
     // Mute the cluster's warnings: it is no news that a new role gets the rights of its entity.
     let writer = importer.mute(is_new);
-    let has_id = role_id(importer, method, path, source, is_new).await;
+    let has_id = role_id(importer, method, path, &role, is_new).await;
     importer.writer = writer;
     if has_id? {
         return Ok(outcome);
@@ -499,10 +559,10 @@ async fn role_id(
     importer: &mut Importer,
     method: &str,
     path: &str,
-    source: &Value,
+    source: &Role,
     is_new: bool,
 ) -> Result<bool, Failure> {
-    let body = json!({ "role_id": source["role_id"] });
+    let body = json!({ "role_id": source.role_id });
     if method == "approle" {
         let path = format!("{path}/role-id");
         let body = if importer.is_stored() { Some(body) } else { importer.read_source(&path).await? };
@@ -513,8 +573,8 @@ async fn role_id(
         return Ok(outcome? == Outcome::Same);
     }
 
-    if text(&source["role_id"]).is_empty()
-        || importer.read_target(path).await?.is_some_and(|target| target["role_id"] == source["role_id"])
+    if source.role_id.as_deref().is_none_or(str::is_empty)
+        || importer.read_target_as::<Role>(path).await?.is_some_and(|target| target.role_id == source.role_id)
     {
         return Ok(true);
     }

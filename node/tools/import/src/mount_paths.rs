@@ -2,14 +2,14 @@
 //! removes the mounts that the source no longer has.
 
 use conclave_client::Request;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Map, Value};
 
 use crate::importer::journal::{Note, SINGLE};
 use crate::importer::{Importer, names, read};
-use crate::json::{object, text};
 use crate::mounts::{self, AUTH, BUILT_IN, ENGINES, Table};
 use crate::removal::Removal;
+use crate::responses::{MountEntries, MountEntry, mount_entries};
 use crate::server::Server;
 
 /// A mount of an earlier import that the source no longer has.
@@ -23,13 +23,21 @@ pub struct Gone {
     is_shared: bool,
 }
 
+#[derive(Response)]
+struct TrashConfig {
+    /// How long disabled mounts are kept, in seconds. 0 means that there is no trash.
+    retention: Option<u64>,
+}
+
 /// Returns all mounts of a server by their full paths.
-async fn all_of(server: &Server) -> Result<Map<String, Value>, Failure> {
-    let mut all = Map::new();
+async fn all_mounts(server: &Server) -> Result<MountEntries, Failure> {
+    let mut all = MountEntries::new();
     for table in [AUTH, ENGINES] {
         let mounts = read(server, Request::get(table.path)).await?.unwrap_or_default();
         all.extend(
-            object(&mounts).iter().map(|(name, mount)| (format!("{}{name}", table.prefix), mount.clone())),
+            mount_entries(&mounts)
+                .into_iter()
+                .map(|(name, mount)| (format!("{}{name}", table.prefix), mount)),
         );
     }
     Ok(all)
@@ -38,13 +46,14 @@ async fn all_of(server: &Server) -> Result<Map<String, Value>, Failure> {
 /// Fails if a mount at the target is in the way, and otherwise returns the mounts to remove. Changes nothing.
 pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
     let (from, to) = importer.clients();
-    let (sources, mut targets) = (all_of(&from).await?, all_of(&to).await?);
+    let sources = all_mounts(&from).await?;
+    let mut targets = all_mounts(&to).await?;
     let gone = gone(importer, &targets).await?;
     targets.retain(|path, _| gone.iter().all(|mount| mount.created.as_ref() != Some(path)));
 
-    let (targets, mut lines) = (Value::from(targets), Vec::new());
+    let mut lines = Vec::new();
     for (path, source) in &sources {
-        let (kind, target) = (text(&source["type"]), &targets[path]);
+        let kind = source.kind.as_str();
         if BUILT_IN.contains(&kind) || kind == "token" {
             importer.settle(path);
             continue;
@@ -53,17 +62,22 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
             continue;
         }
 
-        let nested = object(&targets)
+        let nested = targets
             .keys()
             .find(|other| *other != path && (other.starts_with(path) || path.starts_with(*other)));
-        let is_imported = target["accessor"] == source["accessor"]
-            || importer.journal.as_ref().is_some_and(|journal| journal.is_untouched(path, target));
+        let is_imported = |target: &MountEntry| {
+            target.accessor == source.accessor
+                || importer
+                    .journal
+                    .as_ref()
+                    .is_some_and(|journal| journal.is_untouched(path, &target.journal_item()))
+        };
         if let Some(cause) = mounts::conflict(path, source, &targets) {
             lines.push(format!("{path}: {cause}"));
         } else if let Some(other) = nested {
             lines.push(format!("{path}: it overlaps the mount {other} here: move that one away"));
-        } else if target.is_object()
-            && !is_imported
+        } else if let Some(target) = targets.get(path)
+            && !is_imported(target)
             && (!importer.overwrites || importer.namespace().is_some())
             && !is_unused(&to, path, target).await?
         {
@@ -83,12 +97,12 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
 }
 
 /// Whether `mount` is a key-value mount without secrets. New clusters often have one.
-async fn is_unused(to: &Server, path: &str, mount: &Value) -> Result<bool, Failure> {
-    let folder = format!("{path}{}", if mounts::is_versioned(mount) { "metadata/" } else { "" });
-    Ok(matches!(text(&mount["type"]), "kv" | "generic") && names(to, &folder).await?.is_empty())
+async fn is_unused(to: &Server, path: &str, mount: &MountEntry) -> Result<bool, Failure> {
+    let folder = format!("{path}{}", if mount.is_versioned() { "metadata/" } else { "" });
+    Ok(matches!(mount.kind.as_str(), "kv" | "generic") && names(to, &folder).await?.is_empty())
 }
 
-async fn gone(importer: &mut Importer, targets: &Map<String, Value>) -> Result<Vec<Gone>, Failure> {
+async fn gone(importer: &mut Importer, targets: &MountEntries) -> Result<Vec<Gone>, Failure> {
     let (Some(journal), mut gone) = (&importer.journal, Vec::new()) else { return Ok(Vec::new()) };
     for (id, note) in &journal.singles {
         if let Removal::Mount(accessor) = &note.removal
@@ -97,10 +111,12 @@ async fn gone(importer: &mut Importer, targets: &Map<String, Value>) -> Result<V
         {
             let created = targets
                 .iter()
-                .find(|(_, mount)| mount["accessor"] == *accessor)
+                .find(|(_, mount)| mount.accessor.as_ref() == Some(accessor))
                 .map(|(path, _)| path.clone());
             let is_shared = created.is_none()
-                && targets.get(&note.path).is_some_and(|mount| journal.is_as_noted(note, mount));
+                && targets
+                    .get(&note.path)
+                    .is_some_and(|mount| journal.is_as_noted(note, &mount.journal_item()));
             gone.push(Gone { id: *id, note: note.clone(), created, is_shared });
         }
     }
@@ -109,8 +125,8 @@ async fn gone(importer: &mut Importer, targets: &Map<String, Value>) -> Result<V
     if gone.is_empty() || importer.overwrites {
         return Ok(gone);
     }
-    let has_trash =
-        importer.read_target("sys/trash/config").await?.is_some_and(|trash| trash["retention"] != 0);
+    let trash = importer.read_target_as::<TrashConfig>("sys/trash/config").await?;
+    let has_trash = trash.is_some_and(|trash| trash.retention != Some(0));
     gone.retain(|mount| match &mount.created {
         Some(path) if !has_trash && !path.starts_with(AUTH.prefix) => {
             importer.skip(format!("the mount {path} is gone there, but is still here, since there is no trash: -overwrite deletes it"));

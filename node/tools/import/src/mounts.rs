@@ -6,8 +6,9 @@ use serde_json::{Map, Value, json};
 
 use crate::importer::journal::Change;
 use crate::importer::{DIFFERS, Importer};
-use crate::json::{has_members, is_empty, object, set_members, text, texts};
+use crate::json::{has_members, is_empty, lenient, object, set_members};
 use crate::removal::Removal;
+use crate::responses::{MountEntries, MountEntry, mount_entries};
 use crate::stored;
 
 /// Types of mounts that every server has built in. Their data is imported or reported elsewhere.
@@ -56,23 +57,22 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
         return Ok(Vec::new());
     }
 
-    let source_mounts = importer.read_source(table.path).await?.unwrap_or_default();
-    let mut target_mounts = importer.read_target(table.path).await?.unwrap_or_default();
-    if let Some(mounts) = target_mounts.as_object_mut() {
-        mounts.retain(|name, _| !importer.disabled.contains(&format!("{}{name}", table.prefix)));
-    }
+    let source_mounts = mount_entries(&importer.read_source(table.path).await?.unwrap_or_default());
+    let mut target_mounts = mount_entries(&importer.read_target(table.path).await?.unwrap_or_default());
+    target_mounts.retain(|name, _| !importer.disabled.contains(&format!("{}{name}", table.prefix)));
     importer.settle(table.path);
 
     let mut mounts = Vec::new();
-    for (name, source) in object(&source_mounts) {
-        let target = &target_mounts[name];
+    for (name, source) in &source_mounts {
+        let target = target_mounts.get(name);
+        let accessor = source.accessor.clone().unwrap_or_default();
         let mut mount = Mount {
             path: format!("{}{name}", table.prefix),
-            kind: text(&source["type"]).to_owned(),
-            accessor: text(&source["accessor"]).to_owned(),
-            accessor_here: text(target.get("accessor").unwrap_or(&source["accessor"])).to_owned(),
-            is_versioned: is_versioned(source),
-            is_new: !target.is_object(),
+            kind: source.kind.clone(),
+            accessor_here: target.and_then(|target| target.accessor.as_ref()).unwrap_or(&accessor).clone(),
+            accessor,
+            is_versioned: source.is_versioned(),
+            is_new: target.is_none(),
         };
         if BUILT_IN.contains(&mount.kind.as_str()) || !importer.selection.overlaps(&mount.path) {
             continue;
@@ -95,13 +95,16 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
         if !establish(importer, table, &path, &mount, source, target).await? {
             continue;
         }
-        mount.is_new |= target["accessor"] == source["accessor"]
+        mount.is_new |= target.is_some_and(|target| target.accessor == source.accessor)
             && importer.journal.as_ref().is_some_and(|journal| journal.is_fresh(&mount.path));
         if mount.is_new || is_complete {
             tune(importer, &path, &mount, source, target).await?;
         }
-        if target.is_object() && is_complete && mount.kind != "token" {
-            describe(importer, &path, &source["description"], &target["description"]).await?;
+        if let Some(target) = target
+            && is_complete
+            && mount.kind != "token"
+        {
+            describe(importer, &path, &source.description, &target.description).await?;
         }
         mounts.push(mount);
     }
@@ -114,34 +117,30 @@ async fn establish(
     table: Table,
     path: &str,
     mount: &Mount,
-    source: &Value,
-    target: &Value,
+    source: &MountEntry,
+    target: Option<&MountEntry>,
 ) -> Result<bool, Failure> {
-    let identity = json!({ "accessor": mount.accessor });
-    let change = importer.change(&mount.path, &identity, (!mount.is_new).then_some(target)).await?;
+    let there = json!({ "accessor": mount.accessor });
+    let here = target.map(MountEntry::journal_item);
+    let change = importer.change(&mount.path, &there, here.as_ref()).await?;
     if matches!(change, Change::New | Change::Changed) {
         importer.intend(&mount.path, Removal::Mount(mount.accessor.clone())).await?;
         if mount.is_new && !create(importer, table, path, mount, source).await? {
             return Ok(false);
         }
-        importer.done(&mount.path, &identity, if mount.is_new { &identity } else { target }).await?;
+        importer.done(&mount.path, &there, here.as_ref().unwrap_or(&there)).await?;
     }
 
-    for name in texts(&source["unknown_config"]) {
+    for name in source.unknown_config.iter() {
         importer.note(format!("{}: this server does not have the setting {name} of mounts", mount.path));
     }
     Ok(change != Change::DeletedHere)
 }
 
-pub fn is_versioned(mount: &Value) -> bool {
-    mount["options"]["version"] == "2"
-}
-
 /// Returns why a mount at the target is in the way of this one, or `None` if none is.
-pub fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<String> {
-    let moved = object(target_mounts)
-        .iter()
-        .find(|(other, target)| *other != name && target["accessor"] == source["accessor"]);
+pub fn conflict(name: &str, source: &MountEntry, target_mounts: &MountEntries) -> Option<String> {
+    let moved =
+        target_mounts.iter().find(|(other, target)| *other != name && target.accessor == source.accessor);
     if let Some((other, _)) = moved {
         return Some(format!(
             "it is at {other} here: move it to the same path on both servers, and import again"
@@ -149,11 +148,11 @@ pub fn conflict(name: &str, source: &Value, target_mounts: &Value) -> Option<Str
     }
 
     let target = target_mounts.get(name)?;
-    let kind = |mount: &Value| match text(&mount["type"]) {
-        "kv" | "generic" => format!("key-value version {}", if is_versioned(mount) { 2 } else { 1 }),
+    let kind = |mount: &MountEntry| match mount.kind.as_str() {
+        "kv" | "generic" => format!("key-value version {}", if mount.is_versioned() { 2 } else { 1 }),
         other => other.to_owned(),
     };
-    if target["accessor"] == source["accessor"] && is_versioned(source) && !is_versioned(target) {
+    if target.accessor == source.accessor && source.is_versioned() && !target.is_versioned() {
         return Some(format!(
             "it has got versions there: run conclave kv enable-versioning {name}, and import again with -overwrite"
         ));
@@ -172,16 +171,16 @@ async fn create(
     table: Table,
     path: &str,
     mount: &Mount,
-    source: &Value,
+    source: &MountEntry,
 ) -> Result<bool, Failure> {
-    let mut config = set_members(&source["config"]);
+    let mut config = set_members(&source.config);
     config.remove(LOCKOUT);
     // Vault keeps the type `generic` of a mount from before version 0.8.3, even when versioning is enabled on
     // it.
     let kind = if mount.kind == "generic" && mount.is_versioned { "kv" } else { &mount.kind };
     let mut body = json!({
-        "type": kind, "description": source["description"], "options": source["options"], "config": config,
-        "local": source["local"], "seal_wrap": source["seal_wrap"],
+        "type": kind, "description": source.description, "options": source.options, "config": config,
+        "local": source.local, "seal_wrap": source.seal_wrap,
     });
 
     let plain = Request::post(path, body.clone());
@@ -215,10 +214,10 @@ async fn tune(
     importer: &mut Importer,
     path: &str,
     mount: &Mount,
-    source: &Value,
-    target: &Value,
+    source: &MountEntry,
+    target: Option<&MountEntry>,
 ) -> Result<(), Failure> {
-    let mut config = set_members(&source["config"]);
+    let mut config = set_members(&source.config);
     if mount.kind == "token" {
         config.remove("token_type");
     }
@@ -226,24 +225,22 @@ async fn tune(
         config.remove(LOCKOUT);
     }
 
-    let (item, wanted) = (format!("{}(settings)", mount.path), Value::from(config.clone()));
-    let change = match mount.is_new {
-        true => Change::New,
-        false => importer.change(&item, &wanted, Some(&target["config"])).await?,
-    };
+    let item = format!("{}(settings)", mount.path);
+    let wanted = Value::from(config.clone());
+    let current = target.map_or(&Value::Null, |target| &target.config);
+    let change =
+        if mount.is_new { Change::New } else { importer.change(&item, &wanted, Some(current)).await? };
     match (change, &importer.journal) {
-        (Change::New, _) if !target.is_object() => config.retain(|name, _| name == LOCKOUT),
+        (Change::New, _) if target.is_none() => config.retain(|name, _| name == LOCKOUT),
         (Change::New, _) => {}
-        (Change::Changed, Some(journal)) => {
-            config = object(&journal.update(&item, &wanted, &target["config"])).clone()
-        }
+        (Change::Changed, Some(journal)) => config = object(&journal.update(&item, &wanted, current)).clone(),
         _ => return Ok(()),
     }
 
-    let is_same = has_members(&target["config"], &config.clone().into());
+    let is_same = has_members(current, &config.clone().into());
     // Every server has the token mount, so its existence does not show that somebody has configured it.
     let is_default = (mount.kind == "token" || importer.is_stored())
-        && object(&target["config"]).iter().all(|(name, value)| name == "token_type" || is_empty(value));
+        && object(current).iter().all(|(name, value)| name == "token_type" || is_empty(value));
     if !(is_same || mount.is_new || is_default || importer.overwrites || change == Change::Changed) {
         importer.skip(format!("{path}/tune: {DIFFERS}"));
         return Ok(());
@@ -262,7 +259,7 @@ async fn tune(
     let is_tuned = is_same || importer.send("settings of mounts", &mount.path, request).await?;
     if is_tuned && importer.is_stored() && !importer.is_dry_run {
         let tuned = importer.read_target(path).await?.unwrap_or_default();
-        importer.done(&item, &wanted, &tuned["config"]).await?;
+        importer.done(&item, &wanted, &lenient::<MountEntry>(&tuned).config).await?;
     }
     Ok(())
 }

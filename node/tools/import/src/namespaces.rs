@@ -3,17 +3,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_client::Request;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
 use crate::error::ImportError;
-use crate::importer::journal::JOURNALS;
-use crate::importer::{Importer, names, read};
-use crate::json::{text, texts};
+use crate::importer::journal::{Head, JOURNALS};
+use crate::importer::{Importer, names, read_as};
+use crate::json::{Texts, lenient};
 use crate::mounts::{BUILT_IN, Mount};
 use crate::policy_text;
+use crate::responses::Policy;
 
 pub const POLICIES: &str = "sys/policies/acl/";
+
+/// The part of a journal's state that says what its namespace has at the target.
+#[derive(Response)]
+struct Claims {
+    namespace: String,
+    claims: Texts,
+}
+
+/// The response to a dry run of a policy.
+#[derive(Response)]
+struct PolicyDryRun {
+    holders: Option<u64>,
+}
 
 /// Loads the policies and mounts that imports of other namespaces have claimed.
 pub async fn load_claims(importer: &mut Importer) -> Result<(), Failure> {
@@ -30,19 +45,21 @@ pub async fn load_claims(importer: &mut Importer) -> Result<(), Failure> {
 
     let mut claims = BTreeMap::new();
     for name in sources.iter().filter(|name| importer.journal.as_ref().is_none_or(|own| own.name != **name)) {
-        let head = read(&to, Request::get(format!("{JOURNALS}/{name}"))).await?.unwrap_or_default();
-        let namespace = text(&head["state"]["namespace"]);
-        claims.extend(texts(&head["state"]["claims"]).map(|path| (path.to_owned(), namespace.to_owned())));
+        let head: Head = read_as(&to, Request::get(format!("{JOURNALS}/{name}"))).await?.unwrap_or_default();
+        let state: Claims = lenient(&head.state);
+        claims.extend(state.claims.iter().map(|path| (path.clone(), state.namespace.clone())));
     }
 
     // A claimed policy that differs from the source's is a gap. An import from storage skips this check,
     // because it compares all policies anyway.
-    let is_live = !importer.is_stored();
-    for path in claims.keys().filter(|_| is_live) {
-        let Some(name) = path.strip_prefix(POLICIES).filter(|name| *name != "default") else { continue };
-        let source = read(&from, Request::get(path)).await.ok().flatten().unwrap_or_default();
-        if importer.read_target(path).await?.unwrap_or_default()["policy"] != source["policy"] {
-            importer.gaps.policies.insert(name.to_owned());
+    if !importer.is_stored() {
+        for path in claims.keys() {
+            let Some(name) = path.strip_prefix(POLICIES).filter(|name| *name != "default") else { continue };
+            let source: Policy = read_as(&from, Request::get(path)).await.ok().flatten().unwrap_or_default();
+            let target: Policy = importer.read_target_as(path).await?.unwrap_or_default();
+            if target.policy != source.policy {
+                importer.gaps.policies.insert(name.to_owned());
+            }
         }
     }
 
@@ -113,9 +130,10 @@ pub async fn is_taken(importer: &mut Importer, path: &str, exists: bool) -> Resu
 /// If the check is refused, holders are assumed.
 async fn has_holders(importer: &Importer, path: &str) -> Result<bool, Failure> {
     let body = json!({ "policy": r#"path "*" { capabilities = ["deny"] }"#, "limit": 1 });
-    match read(&importer.clients().1, Request::post(path.replacen("/acl/", "/dry-run/", 1), body)).await {
+    let request = Request::post(path.replacen("/acl/", "/dry-run/", 1), body);
+    match read_as::<PolicyDryRun>(&importer.clients().1, request).await {
         Err(ImportError::Item(_)) => Ok(true),
-        found => Ok(found?.unwrap_or_default()["holders"] != 0),
+        found => Ok(found?.is_none_or(|dry_run| dry_run.holders != Some(0))),
     }
 }
 
@@ -141,9 +159,8 @@ pub async fn report_reach(importer: &mut Importer, mounts: [&[Mount]; 2]) -> Res
             continue;
         }
 
-        let policy = importer.read_target(&path).await?.unwrap_or_default();
-        let reached =
-            owners.iter().filter(|(mount, _)| policy_text::grants_below(text(&policy["policy"]), mount));
+        let policy: Policy = importer.read_target_as(&path).await?.unwrap_or_default();
+        let reached = owners.iter().filter(|(mount, _)| policy_text::grants_below(policy.text(), mount));
         let reached =
             Vec::from_iter(reached.map(|(mount, namespace)| format!("{mount} (there {namespace}{mount})")));
         if !reached.is_empty() {

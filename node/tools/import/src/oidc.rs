@@ -2,12 +2,13 @@
 //! roles, scopes, assignments, providers, and clients with their IDs and secrets.
 
 use conclave_client::Request;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use crate::ids::Ids;
 use crate::importer::{DIFFERS, Importer, Outcome, read};
-use crate::json::{body, has_members, text, texts};
+use crate::json::{Texts, body, has_members, lenient, pick};
 use crate::routed::{Routed, spare_replaced, was_brought};
 
 const BASE: &str = "identity/oidc";
@@ -16,17 +17,55 @@ const ISSUER_PATH: &str = "/v1/identity/oidc";
 /// The name of the key and of the provider that every server has.
 const DEFAULT: &str = "default";
 
+/// The settings of identity tokens, or of a provider.
+#[derive(Response)]
+struct IssuerSetting {
+    issuer: Option<String>,
+}
+
+impl IssuerSetting {
+    fn is_blank(&self) -> bool {
+        self.issuer.as_deref() == Some("")
+    }
+
+    fn url(&self) -> &str {
+        self.issuer.as_deref().unwrap_or_default()
+    }
+}
+
+/// A role or a scope.
+#[derive(Response)]
+struct ClaimsTemplate {
+    template: String,
+}
+
+#[derive(Response)]
+struct Assignment {
+    entity_ids: Texts,
+    group_ids: Texts,
+}
+
+#[derive(Response)]
+struct Key {
+    /// Only a stored source has the key pair.
+    signing_key: Option<Value>,
+}
+
+#[derive(Response)]
+struct Leader {
+    leader_address: Option<String>,
+}
+
 pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let path = format!("{BASE}/config");
-    if let Some(source) = importer.selected(&path).await?
-        && (source["issuer"] != "" || importer.is_stored())
+    if let Some(source) = importer.selected(&path).await?.as_ref().map(lenient::<IssuerSetting>)
+        && (!source.is_blank() || importer.is_stored())
     {
-        let body = json!({ "issuer": source["issuer"] });
-        if importer.put_over(|target| target["issuer"] == "", "OIDC settings", &path, body).await?
-            == Outcome::Same
-            && source["issuer"] != ""
-        {
-            note_issuer(importer, &path, text(&source["issuer"]));
+        let is_default = |target: &Value| lenient::<IssuerSetting>(target).is_blank();
+        let outcome =
+            importer.put_over(is_default, "OIDC settings", &path, json!({ "issuer": source.issuer })).await?;
+        if outcome == Outcome::Same && !source.is_blank() {
+            note_issuer(importer, &path, source.url());
         }
     }
 
@@ -39,15 +78,15 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let has_roles = !roles.is_empty();
     for (kind, list) in [("OIDC roles", roles), ("OIDC scopes", items(importer, "scope").await?)] {
         for (_, path, mut source) in list {
-            source["template"] = ids.replace(text(&source["template"])).into();
+            source["template"] = ids.replace(&lenient::<ClaimsTemplate>(&source).template).into();
             importer.put(kind, &path, source).await?;
         }
     }
 
     for (_, path, source) in items(importer, "assignment").await? {
-        let target =
-            |field: &str| texts(&source[field]).map(|id| ids.translate(id).to_owned()).collect::<Vec<_>>();
-        let body = json!({ "entity_ids": target("entity_ids"), "group_ids": target("group_ids") });
+        let Assignment { entity_ids, group_ids } = lenient(&source);
+        let translate = |list: &[String]| Vec::from_iter(list.iter().map(|id| ids.translate(id).to_owned()));
+        let body = json!({ "entity_ids": translate(&entity_ids), "group_ids": translate(&group_ids) });
         importer.put("OIDC assignments", &path, body).await?;
     }
 
@@ -62,7 +101,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
 
     if has_roles
         && importer.is_stored()
-        && importer.read_source(&path).await?.is_none_or(|config| config["issuer"] == "")
+        && importer.read_source_as::<IssuerSetting>(&path).await?.is_none_or(|config| config.is_blank())
     {
         note_no_issuer(importer, &path);
     }
@@ -103,7 +142,7 @@ async fn key(importer: &mut Importer, name: &str, path: &str, source: Value) -> 
 
     // Without a key pair, only the settings are imported. The default key gets its pairs when it is first
     // used.
-    if source["signing_key"].is_null() {
+    if lenient::<Key>(&source).signing_key.is_none() {
         return importer.put_over(is_built_in, "OIDC keys", path, settings).await.map(drop);
     }
 
@@ -127,7 +166,9 @@ async fn stored_provider(
     is_used: bool,
 ) -> Result<(), Failure> {
     let settings = body(["allowed_client_ids", "scopes_supported"].map(|name| (name, &written[name])));
-    let (mut shown, address) = (settings.clone(), text(&written["issuer"]));
+    let setting: IssuerSetting = lenient(&written);
+    let address = setting.url();
+    let mut shown = settings.clone();
     if !address.is_empty() {
         shown["issuer"] = format!("{address}{ISSUER_PATH}/provider/{name}").into();
     }
@@ -168,19 +209,20 @@ async fn provider(
     importer: &mut Importer,
     name: &str,
     path: &str,
-    mut source: Value,
+    source: Value,
     is_used: bool,
 ) -> Result<(), Failure> {
-    let issuer = source["issuer"].take();
-    let address = text(&issuer).split_once(ISSUER_PATH).map_or("", |(address, _)| address);
+    let setting: IssuerSetting = lenient(&source);
+    let address = setting.url().split_once(ISSUER_PATH).map_or("", |(address, _)| address);
 
     // A response does not say whether the issuer was set. If it was not, it is the server's own address.
     let Some(from) = importer.clients().0.client().cloned() else { return Ok(()) };
     let leader = from.send(Request::get("sys/leader")).await;
     let is_own = from.addresses().iter().any(|own| own.trim_end_matches('/') == address)
-        || leader.is_ok_and(|leader| leader.body()["leader_address"] == address);
+        || leader
+            .is_ok_and(|leader| lenient::<Leader>(leader.body()).leader_address.as_deref() == Some(address));
 
-    let mut shown = json!({ "allowed_client_ids": source["allowed_client_ids"], "scopes_supported": source["scopes_supported"] });
+    let mut shown = pick(&source, &["allowed_client_ids", "scopes_supported"]);
     let mut body = shown.clone();
     let built_in = json!({ "allowed_client_ids": ["*"], "scopes_supported": [] });
     if name == DEFAULT && !is_used && has_members(&shown, &built_in) {
@@ -193,7 +235,8 @@ async fn provider(
              with conclave write {path} issuer={address}; otherwise give services the new issuer"
         ));
     } else {
-        (shown["issuer"], body["issuer"]) = (issuer.clone(), address.into());
+        shown["issuer"] = json!(setting.issuer);
+        body["issuer"] = address.into();
     }
 
     match importer.read_target(path).await? {
@@ -222,7 +265,7 @@ async fn is_unused(importer: &mut Importer) -> Result<bool, Failure> {
 
 async fn client(importer: &mut Importer, name: &str, path: &str, source: Value) -> Result<(), Failure> {
     let kind = "OIDC clients";
-    let credentials = json!({ "client_id": source["client_id"], "client_secret": source["client_secret"] });
+    let credentials = pick(&source, &["client_id", "client_secret"]);
     if importer.read_target(path).await?.is_some_and(|target| has_members(&target, &credentials)) {
         return importer.put(kind, path, source).await.map(drop);
     }

@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 use crate::error::ImportError;
 use crate::ids::Ids;
 use crate::importer::journal::Change;
-use crate::importer::{DIFFERS, Importer, names, read};
-use crate::json::{has_members, set_members, text};
+use crate::importer::{DIFFERS, Importer, names, read_as};
+use crate::json::{has_members, lenient, set_members};
 use crate::namespaces;
 use crate::policy_text::{self, PLACEHOLDER, Rewritten};
 use crate::removal::Removal;
+use crate::responses::Policy;
 use crate::routed::was_brought;
 
 const KIND: &str = "policies";
@@ -75,12 +76,12 @@ async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]
         let is_sound = if there.contains(name) && importer.selection.selects(&path) {
             acl(importer, &path, ids, only_paths).await?
         } else if there.contains(name) {
-            let source = read(&from, Request::get(&path)).await.ok().flatten().unwrap_or_default();
-            let target = importer.read_target(&path).await?;
-            keeps_default(importer, &path, text(&source["policy"])).await?
+            let source: Policy = read_as(&from, Request::get(&path)).await.ok().flatten().unwrap_or_default();
+            let target = importer.read_target_as::<Policy>(&path).await?;
+            keeps_default(importer, &path, source.text()).await?
                 || target.is_some_and(|target| {
-                    policy_text::rewrite(text(&source["policy"]), ids)
-                        .is_some_and(|own| target["policy"] == confined(&own.text, only_paths))
+                    policy_text::rewrite(source.text(), ids)
+                        .is_some_and(|own| target.policy == Some(confined(&own.text, only_paths)))
                 })
         } else {
             // Only the target has this policy. In a namespace that is harmless, because such a name is
@@ -113,7 +114,8 @@ async fn acl(
     only_paths: Option<&[String]>,
 ) -> Result<bool, Failure> {
     let Some(source) = importer.read_source(path).await? else { return Ok(false) };
-    let original = text(&source["policy"]);
+    let there: Policy = lenient(&source);
+    let original = there.text();
 
     let is_known = importer.journal.as_ref().is_some_and(|journal| journal.knows(path));
     if !is_known && keeps_default(importer, path, original).await? {
@@ -140,12 +142,14 @@ async fn acl(
         ));
         return Ok(false);
     };
+    let wanted = confined(&rewritten.text, only_paths);
     let mut body = writable(&source);
-    body["policy"] = confined(&rewritten.text, only_paths).into();
+    body["policy"] = wanted.as_str().into();
 
     // Compare with the target's policy, to decide whether it may be written.
     let target = importer.read_target(path).await?.unwrap_or_default();
-    let present = text(&target["policy"]);
+    let here: Policy = lenient(&target);
+    let present = here.text();
     let has_denies = policy_text::has_denies_of(present, &rewritten.text);
     // A policy in one of these three states may be overwritten, because the server or an earlier import has
     // written it, and no operator.
@@ -153,7 +157,7 @@ async fn acl(
     let is_outdated = present == original && present != rewritten.text;
     let is_default = path == DEFAULT && policy_text::is_unchanged_default(present);
 
-    if body["policy"] != present && namespaces::is_taken(importer, path, !is_missing && !is_default).await? {
+    if wanted != present && namespaces::is_taken(importer, path, !is_missing && !is_default).await? {
         importer.gaps.policies.insert(path.trim_start_matches(namespaces::POLICIES).to_owned());
         return Ok(!importer.is_stored());
     }
@@ -181,8 +185,8 @@ async fn acl(
     }
 
     let mut request = body.clone();
-    if body["cas_required"] == true || target["cas_required"] == true {
-        request["cas"] = target.get("version").cloned().unwrap_or(json!(-1));
+    if there.cas_required || here.cas_required {
+        request["cas"] = here.version.unwrap_or(-1).into();
     }
     match importer.attempt(Request::post(path, request)).await {
         Ok(()) => importer.count_written(KIND, path),
@@ -282,8 +286,8 @@ async fn keeps_default(importer: &mut Importer, path: &str, source: &str) -> Res
     if importer.namespace().is_none() && !importer.claims.contains_key(path) {
         return Ok(true);
     }
-    let target = importer.read_target(path).await?.unwrap_or_default();
-    Ok(policy_text::is_unchanged_default(text(&target["policy"])))
+    let target: Policy = importer.read_target_as(path).await?.unwrap_or_default();
+    Ok(policy_text::is_unchanged_default(target.text()))
 }
 
 /// Writes a stand-in for a policy that the target has refused, and reports the refusal. Returns whether the

@@ -1,12 +1,14 @@
 //! Reports the source's data that its API does not return, with advice on how to migrate each kind.
 
 use conclave_client::{ErrorCode, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
 use crate::importer::Importer;
-use crate::json::{is_empty, object, text, texts};
+use crate::json::{is_empty, lenient, object};
 use crate::mounts::Mount;
+use crate::responses::{Headers, Listing};
 use crate::stored::system::NO_UI;
 
 /// Maximum number of names in one line of the report.
@@ -33,12 +35,7 @@ pub struct NotImported {
 
 impl NotImported {
     pub const fn list(path: &'static str, advice: &'static str) -> Self {
-        Self {
-            request: Request::list,
-            path,
-            found: |data| texts(&data["keys"]).map(str::to_owned).collect(),
-            advice,
-        }
+        Self { request: Request::list, path, found: |data| lenient::<Listing>(data).keys.0, advice }
     }
 
     const fn read(path: &'static str, found: fn(&Value) -> Vec<String>, advice: &'static str) -> Self {
@@ -52,17 +49,7 @@ const ALL: &[NotImported] = &[
         |data| object(data).keys().cloned().collect(),
         "audit devices name files and addresses of the other server: enable them here with 'conclave audit enable'",
     ),
-    NotImported::read(
-        "sys/config/auditing/request-headers",
-        |data| {
-            object(&data["headers"])
-                .keys()
-                .filter(|name| !DEFAULT_AUDIT_HEADERS.contains(&name.as_str()))
-                .cloned()
-                .collect()
-        },
-        SAME_WAY,
-    ),
+    NotImported::read("sys/config/auditing/request-headers", added_audit_headers, SAME_WAY),
     NotImported::read("sys/config/cors", |data| set(data, &["allowed_origins"]), SAME_WAY),
     NotImported::read(
         "sys/config/control-group",
@@ -117,9 +104,25 @@ fn set(data: &Value, fields: &[&str]) -> Vec<String> {
     fields.iter().filter(|field| !is_empty(&data[field])).map(|field| (*field).to_owned()).collect()
 }
 
+fn added_audit_headers(response: &Value) -> Vec<String> {
+    let names = lenient::<Headers>(response).headers.into_iter().map(|(name, _)| name);
+    names.filter(|name| !DEFAULT_AUDIT_HEADERS.contains(&name.as_str())).collect()
+}
+
+#[derive(Response)]
+struct PluginCatalog {
+    detailed: Vec<Plugin>,
+}
+
+#[derive(Response)]
+struct Plugin {
+    name: String,
+    builtin: bool,
+}
+
 fn external_plugins(catalog: &Value) -> Vec<String> {
-    let all = catalog["detailed"].as_array().into_iter().flatten();
-    all.filter(|plugin| plugin["builtin"] != true).map(|plugin| text(&plugin["name"]).to_owned()).collect()
+    let plugins = lenient::<PluginCatalog>(catalog).detailed.into_iter();
+    plugins.filter(|plugin| !plugin.builtin).map(|plugin| plugin.name).collect()
 }
 
 pub async fn all(importer: &mut Importer) -> Result<(), Failure> {

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use conclave_client::{Answer, Client, Error, ErrorCode, ErrorKind, Request};
 use conclave_proto::wire::{HEADER_IMPORT, WARNING_IMPORT};
+use conclave_schema::Response;
 use serde_json::Value;
 
 use crate::error::{ImportError, reason};
+use crate::json::lenient;
 use crate::stored::Source;
 
 /// The pauses before each retry of a request that a rate limit or a full queue has refused, in milliseconds.
@@ -77,6 +79,11 @@ pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
 /// Returns the data of a response, or `None` if it is not found.
 pub async fn read(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
     read_with(server, request, Reading::Plain).await
+}
+
+/// Like [`read`], but parses the response.
+pub async fn read_as<T: Response>(server: &Server, request: Request) -> Result<Option<T>, ImportError> {
+    Ok(read(server, request).await?.as_ref().map(lenient))
 }
 
 /// Like [`read`], but an internal error fails only the item, because Vault refuses some reads with one.

@@ -1,15 +1,17 @@
 //! Imports the server-wide settings from a stored source: audited headers, CORS, the autopilot and quotas.
 
 use conclave_client::Request;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use crate::error::ImportError;
 use crate::importer::journal::Change;
 use crate::importer::{DIFFERS, Importer, read};
-use crate::json::{has_members, is_empty, object, set_members, texts};
+use crate::json::{Texts, has_members, is_empty, lenient, object, set_members};
 use crate::remainder::DEFAULT_AUDIT_HEADERS;
 use crate::removal::Removal;
+use crate::responses::{Feature, Headers};
 use crate::stored::system::NO_UI;
 
 const KIND: &str = "settings of the server";
@@ -18,6 +20,20 @@ const CORS: &str = "sys/config/cors";
 const UI_HEADERS: &str = "sys/config/ui/headers";
 const AUTOPILOT: &str = "sys/storage/raft/autopilot/configuration";
 const QUOTAS: &str = "sys/quotas/config";
+
+#[derive(Response)]
+struct StoredCors {
+    /// Vault stores this flag as a number.
+    enabled: Value,
+}
+
+#[derive(Response)]
+struct QuotaConfig {
+    enable_rate_limit_audit_logging: bool,
+    enable_rate_limit_response_headers: bool,
+    rate_limit_exempt_paths: Texts,
+    absolute_rate_limit_exempt_paths: Texts,
+}
 
 pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
     if let Some(headers) = importer.selected(HEADERS).await? {
@@ -35,17 +51,19 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
     }
 
     match importer.selected(CORS).await? {
-        Some(cors) if is_empty(&cors["enabled"]) => importer.settle(CORS),
+        Some(cors) if is_empty(&lenient::<StoredCors>(&cors).enabled) => importer.settle(CORS),
         Some(cors) => {
             let mut body = set_members(&cors);
             body.remove("enabled");
-            setting(importer, CORS, &body.into(), &|data| (data["enabled"] == true).then_some(data)).await?;
+            setting(importer, CORS, &body.into(), &|data| lenient::<Feature>(&data).enabled.then_some(data))
+                .await?;
         }
         None => {}
     }
 
     if let Some(config) = importer.selected(UI_HEADERS).await? {
-        let names = Vec::from_iter(object(&config["headers"]).keys().map(String::as_str));
+        let Headers { headers } = lenient(&config);
+        let names = Vec::from_iter(headers.keys().map(String::as_str));
         importer.skip(format!("{UI_HEADERS} ({}): {NO_UI}", names.join(", ")));
     }
 
@@ -55,22 +73,24 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
     }
 
     if let Some(config) = importer.selected(QUOTAS).await? {
-        let flags = ["enable_rate_limit_audit_logging", "enable_rate_limit_response_headers"];
-        let mut body = Value::from_iter(flags.map(|name| (name, config[name] == true)));
-        let exempt = texts(&config["rate_limit_exempt_paths"])
-            .chain(texts(&config["absolute_rate_limit_exempt_paths"]));
-        body["rate_limit_exempt_paths"] = json!(Vec::from_iter(exempt));
-        let has_limits = read(&importer.clients().1, Request::list("sys/quotas/rate-limit"))
-            .await
-            .is_ok_and(|list| list.is_some());
-        importer
-            .put_over(
-                |target| !has_limits && flags.iter().all(|name| target[name] != true),
-                KIND,
-                QUOTAS,
-                body,
-            )
-            .await?;
+        let config: QuotaConfig = lenient(&config);
+        let exempt_paths =
+            [config.rate_limit_exempt_paths.0, config.absolute_rate_limit_exempt_paths.0].concat();
+        let body = json!({
+            "enable_rate_limit_audit_logging": config.enable_rate_limit_audit_logging,
+            "enable_rate_limit_response_headers": config.enable_rate_limit_response_headers,
+            "rate_limit_exempt_paths": exempt_paths,
+        });
+
+        let limits = read(&importer.clients().1, Request::list("sys/quotas/rate-limit")).await;
+        let has_limits = matches!(limits, Ok(Some(_)));
+        let is_default = |target: &Value| {
+            let target: QuotaConfig = lenient(target);
+            !has_limits
+                && !target.enable_rate_limit_audit_logging
+                && !target.enable_rate_limit_response_headers
+        };
+        importer.put_over(is_default, KIND, QUOTAS, body).await?;
     }
 
     for folder in ["sys/quotas/lease-count", "sys/quotas/rate-limit"] {

@@ -10,12 +10,11 @@ use conclave_toolkit::failure::Failure;
 use futures::stream::{self, StreamExt as _};
 use serde_json::json;
 
-use crate::batches::{as_dry_run, deliver};
+use crate::batches::{Status, as_dry_run, deliver};
 use crate::error::ImportError;
 use crate::error::reason;
 use crate::importer::journal::{BATCHED, Journal, Note, SINGLE};
 use crate::importer::{Importer, read, read_item};
-use crate::json::text;
 use crate::removal::Removal;
 use crate::stored::kv;
 
@@ -67,11 +66,14 @@ impl Importer {
             let mut gone = Vec::new();
             page = next;
             compared += entries.len();
-            // An entry without a fingerprint belongs to an item that has been removed already.
-            for (id, entry) in
-                entries.iter().filter(|(id, entry)| !journal.is_offered(**id) && entry["fingerprint"] != "")
-            {
-                gone.extend(choose(self, journal.open_note(*id, entry)?).map(|note| (*id, note)));
+            for (id, entry) in &entries {
+                let is_removed = entry.fingerprint.as_deref() == Some("");
+                if !journal.is_offered(*id)
+                    && !is_removed
+                    && let Some(note) = choose(self, journal.open_note(*id, entry)?)
+                {
+                    gone.push((*id, note));
+                }
             }
             swept.extend(gone.iter().map(|(id, _)| *id));
             for (_, note, cause) in self.remove_all(BATCHED, gone).await? {
@@ -202,10 +204,12 @@ impl Importer {
             .await?
             .pop()
             .unwrap_or_default();
-        match text(&result["status"]) {
-            "ended" => Ok(Swept::Removed),
-            "differs" => Err(ImportError::Item("it has changed here: -overwrite deletes it".to_owned())),
-            _ => Err(ImportError::Item(text(&result["error"]).to_owned())),
+        match result.status.known() {
+            Some(Status::Ended) => Ok(Swept::Removed),
+            Some(Status::Differs) => {
+                Err(ImportError::Item("it has changed here: -overwrite deletes it".to_owned()))
+            }
+            _ => Err(ImportError::Item(result.error.unwrap_or_default())),
         }
     }
 }

@@ -10,12 +10,12 @@ use crate::batches::{Batches, Item};
 use crate::error::ImportError;
 use crate::gaps::Gaps;
 use crate::importer::Importer;
-use crate::json::{is_empty, text, texts};
+use crate::json::{is_empty, lenient};
 use crate::leases;
 use crate::ledger::{NAMED, NOT_SELECTED};
 use crate::removal::Removal;
 use crate::stored::Fate;
-use crate::stored::tokens::{LEASES, TOKENS, Token, TokenStore, duration_ms, time_ms};
+use crate::stored::tokens::{LEASES, LoginNames, TOKENS, Token, TokenStore, duration_ms, time_ms};
 
 /// The maximum number of ancestors that the cluster allows.
 const ANCESTORS_MAX: u8 = 32;
@@ -26,6 +26,9 @@ const CUBBYHOLE_BYTES_MAX: usize = conclave_proto::wire::RECORD_BYTES_MAX - 16 *
 /// and the control group in `internal_meta` are.
 const KNOWN_FIELDS: &str = "type id accessor parent policies path meta display_name num_uses creation_time ttl \
     explicit_max_ttl role period entity_id bound_cidrs namespace_id cubbyhole_id DisplayName NumUses CreationTime ExplicitMaxTTL";
+
+/// The fields of a stored token that the target gets as they are.
+const COPIED_FIELDS: [&str; 6] = ["accessor", "policies", "meta", "role", "entity_id", "bound_cidrs"];
 
 const ENDED: &str = "a token that has ended";
 pub const ROOT: &str = "a root token: use this cluster's own, or better a login";
@@ -102,7 +105,7 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
 
 impl Tokens<'_> {
     fn inherited(&mut self, gaps: &Gaps, token: &Token, depth: u8) -> Result<Inherited, ImportError> {
-        let id = text(&token.entry["parent"]);
+        let id = token.entry.parent.as_str();
         if let Some(known) = self.parents.get(id) {
             return Ok(*known);
         }
@@ -135,7 +138,7 @@ impl Tokens<'_> {
     /// Returns the auth mount that has issued a token. A wrapping token has the path of whatever it wraps,
     /// and counts as issued by the token store.
     fn mount(&self, token: &Token) -> Option<&Mount> {
-        let is_wrapping = token.entry["policies"][0] == "response-wrapping";
+        let is_wrapping = token.entry.policies.first().is_some_and(|policy| policy == "response-wrapping");
         let path = if is_wrapping { "token/" } else { token.lease_id.strip_prefix("auth/")? };
         self.source.store.mounts().iter().find(|mount| mount.is_auth && path.starts_with(&mount.path))
     }
@@ -147,19 +150,21 @@ impl Tokens<'_> {
         };
         if token.is_root() {
             return Some(ROOT);
-        } else if !token.entry.as_object().is_some_and(|entry| entry.iter().all(is_known)) {
+        }
+        if !token.record.as_object().is_some_and(|entry| entry.iter().all(is_known)) {
             return Some(UNKNOWN);
         }
 
         let mount = self.mount(token).filter(|mount| crate::mounts::login_obstacle(&mount.kind).is_none());
         let Some(mount) = mount else { return Some(NO_METHOD) };
 
-        let (entity, subject) = (text(&token.entry["entity_id"]), subject(mount, token));
+        let entity = &token.entry.entity_id;
+        let subject = subject(mount, token);
         let lacks_role =
             |folder: &&str| gaps.roles.contains(&format!("auth/{}{folder}/{subject}", mount.path));
         let lacks_identity = gaps.entities.contains(entity) || gaps.accessors.contains(&mount.accessor);
         let is_restricted = gaps.is_everywhere
-            || gaps.names_policy(&token.entry["policies"])
+            || gaps.names_policy(&token.entry.policies)
             || (!entity.is_empty() && lacks_identity)
             || ["role", "roles", "users", "certs"].iter().any(lacks_role);
         is_restricted.then_some(RESTRICTED)
@@ -179,17 +184,19 @@ impl Tokens<'_> {
             format!("{mount}{}", token.name)
         };
         // The ID includes the accessor, because a custom token ID can be reused for another token.
-        let id = format!("{}/{}", token.name, text(&token.entry["accessor"]));
+        let id = format!("{}/{}", token.name, token.entry.accessor);
         let (cubbyhole, mut keys) = self.cubbyhole(importer, token)?;
         keys.push(format!("{TOKENS}{}", token.name));
-        keys.extend((!token.lease.is_null()).then(|| format!("{LEASES}{}", token.lease_id)));
+        if token.has_lease {
+            keys.push(format!("{LEASES}{}", token.lease_id));
+        }
 
         let ends_ms = token.expires_ms().min(inherited.ends_ms);
         let taken_ms = self.source.store.origin().taken.as_millisecond().unsigned_abs();
         let obstacle = self.obstacle(&importer.gaps, token).or(inherited.obstacle);
-        let entity = text(&token.entry["entity_id"]);
+        let entity = token.entry.entity_id.as_str();
 
-        let fate = if token.entry.is_object() && ends_ms <= taken_ms {
+        let fate = if token.record.is_object() && ends_ms <= taken_ms {
             Fate::Needless(ENDED)
         } else if !importer.selection.selects(&path) {
             Fate::Left(NOT_SELECTED)
@@ -209,7 +216,7 @@ impl Tokens<'_> {
             importer.translate_policies(&mut body)?;
             body["cubbyhole"] = cubbyhole.into();
             // Vault renews no token of a deleted role.
-            let role = text(&token.entry["role"]);
+            let role = &token.entry.role;
             if !role.is_empty()
                 && let Some(folder) = importer.folder("auth/token/")
                 && folder.get(&format!("roles/{role}"))?.is_none()
@@ -250,14 +257,17 @@ impl Tokens<'_> {
     }
 
     fn body(&self, token: &Token, inherited: Inherited) -> Value {
-        let (entry, auth) = (&token.entry, &token.lease["auth"]);
-        let created_s = first(&[&entry["creation_time"], &entry["CreationTime"]]).as_u64();
-        let created_ms =
-            created_s.map_or(time_ms(&token.lease["issue_time"]), |seconds| seconds.saturating_mul(1_000));
-        let (mut expires_ms, renewed_ms) = (token.expires_ms(), time_ms(&token.lease["last_renewal_time"]));
+        let Token { entry, lease, record, .. } = token;
+        let auth = &lease.auth;
+        let created_ms = match first_nonzero(entry.creation_time, entry.old_creation_time) {
+            seconds @ 1.. => seconds.unsigned_abs().saturating_mul(1_000),
+            _ => time_ms(&lease.issue_time),
+        };
+        let renewed_ms = time_ms(&lease.last_renewal_time);
+        let mut expires_ms = token.expires_ms();
 
         // Only the lease has the limits that come from a token role.
-        let limits = [&auth["explicit_max_ttl"], &entry["explicit_max_ttl"], &entry["ExplicitMaxTTL"]];
+        let limits = [auth.explicit_max_ttl, entry.explicit_max_ttl, entry.old_explicit_max_ttl];
         let mut limits_ms = limits.map(duration_ms).to_vec();
         // The child of a root token becomes an orphan. That must not let it outlive the root token.
         if inherited.generation == 0 && inherited.ends_ms != u64::MAX {
@@ -267,47 +277,46 @@ impl Tokens<'_> {
 
         let login = self.mount(token).filter(|mount| mount.kind != "token").map(|mount| {
             let subject = subject(mount, token);
-            let alias = auth["alias"]["name"].as_str().unwrap_or(&subject);
+            let alias = auth.alias.name.as_ref().unwrap_or(&subject);
             leases::without_empty(
-                json!({ "alias": alias, "subject": subject, "internal_data": auth["internal_data"] }),
+                json!({ "alias": alias, "subject": subject, "internal_data": auth.internal_data }),
             )
         });
 
-        json!({
-            "token": entry["id"],
-            "parent": (inherited.generation > 0).then_some(&entry["parent"]),
-            "accessor": entry["accessor"],
-            "envelope_key": text(&entry["id"]).starts_with("hvs.").then_some(&self.envelope_key),
+        let mut body = json!({
+            "token": entry.id,
+            "parent": (inherited.generation > 0).then_some(&entry.parent),
+            "envelope_key": entry.id.starts_with("hvs.").then_some(&self.envelope_key),
             "lease_id": token.lease_id,
-            "policies": entry["policies"],
-            "meta": entry["meta"],
-            "display_name": first(&[&entry["display_name"], &entry["DisplayName"]]),
-            "role": entry["role"],
-            "entity_id": entry["entity_id"],
-            "bound_cidrs": entry["bound_cidrs"],
+            "display_name": first_nonempty(&[&entry.display_name, &entry.old_display_name]),
             "num_uses": token.uses(),
-            "renewable": auth["renewable"],
+            "renewable": auth.renewable,
             "created_ms": created_ms,
             "renewed_ms": renewed_ms,
             "expires_ms": expires_ms,
-            "ttl_ms": duration_ms(first(&[&entry["ttl"], &auth["lease"]])),
-            "renewed_for_ms": (renewed_ms > 0).then(|| duration_ms(&auth["lease"])),
-            "max_ttl_ms": duration_ms(&auth["max_ttl"]),
+            "ttl_ms": duration_ms(first_nonzero(entry.ttl, auth.lease)),
+            "renewed_for_ms": (renewed_ms > 0).then(|| duration_ms(auth.lease)),
+            "max_ttl_ms": duration_ms(auth.max_ttl),
             "explicit_max_ttl_ms": limits_ms.into_iter().filter(|limit_ms| *limit_ms > 0).min(),
-            "period_ms": duration_ms(first(&[&auth["period"], &entry["period"]])),
+            "period_ms": duration_ms(first_nonzero(auth.period, entry.period)),
             "login": login,
-        })
+        });
+        for name in COPIED_FIELDS {
+            body[name] = record[name].clone();
+        }
+        body
     }
 }
 
 /// Reports a token that is not imported, with enough detail to find the application that uses it.
 fn leave(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
-    let policies = texts(&token.entry["policies"]).map(|name| match importer.gaps.policies.contains(name) {
+    let policies = token.entry.policies.iter().map(|name| match importer.gaps.policies.contains(name) {
         true => format!("{name} [missing or different here]"),
         false => name.to_owned(),
     });
     let policies = Vec::from_iter(policies).join(", ");
-    let [path, name] = ["path", "display_name"].map(|field| text(&token.entry[field]));
+    let path = &token.entry.path;
+    let name = &token.entry.display_name;
     importer.skip_one_of_many("tokens", format!("{path} ({name:?} with {policies}): {obstacle}"));
     Fate::Left(NAMED)
 }
@@ -315,17 +324,25 @@ fn leave(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
 /// Returns the user or role whose settings govern a token's renewals. The order of the fields matters,
 /// because holders can choose some of the metadata.
 fn subject(mount: &Mount, token: &Token) -> String {
-    let (meta, auth) = (&token.entry["meta"], &token.lease["auth"]);
-    let internal = &auth["internal_data"];
-    let name = match mount.kind.as_str() {
-        "token" => return text(&token.entry["role"]).to_owned(),
-        "userpass" | "ldap" | "github" => first(&[&meta["username"], &auth["alias"]["name"]]),
-        "cert" => &meta["cert_name"],
-        _ => first(&[&internal["role_name"], &internal["role"], &meta["role"], &meta["role_name"]]),
-    };
-    text(name).to_lowercase()
+    let meta = &token.entry.meta;
+    let auth = &token.lease.auth;
+    match mount.kind.as_str() {
+        "token" => token.entry.role.clone(),
+        "userpass" | "ldap" | "github" => {
+            first_nonempty(&[&meta.username, auth.alias.name.as_deref().unwrap_or_default()]).to_lowercase()
+        }
+        "cert" => meta.cert_name.to_lowercase(),
+        _ => {
+            let internal: LoginNames = lenient(&auth.internal_data);
+            first_nonempty(&[&internal.role_name, &internal.role, &meta.role, &meta.role_name]).to_lowercase()
+        }
+    }
 }
 
-fn first<'v>(choices: &[&'v Value]) -> &'v Value {
-    choices.iter().copied().find(|choice| !is_empty(choice)).unwrap_or(&Value::Null)
+fn first_nonempty<'t>(texts: &[&'t str]) -> &'t str {
+    texts.iter().copied().find(|text| !text.is_empty()).unwrap_or_default()
+}
+
+fn first_nonzero(preferred: i64, fallback: i64) -> i64 {
+    if preferred == 0 { fallback } else { preferred }
 }

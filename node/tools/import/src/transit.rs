@@ -4,19 +4,42 @@
 use std::collections::BTreeSet;
 
 use conclave_client::Request;
+use conclave_schema::{Object, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use crate::engine_items;
 use crate::importer::{Importer, Server, names, read_item};
-use crate::json::has_members;
+use crate::json::{has_members, lenient, pick};
 use crate::mounts::Mount;
+use crate::responses::TransitKey;
 use crate::stored::Folder;
 use crate::stored::engines::item::{EngineItem, all_of};
-use crate::stored::engines::transit as stored;
+use crate::stored::engines::transit::{self as stored, StoredKey};
 
 /// The members of a key that show whether it has changed.
 const COMPARED: [&str; 4] = ["type", "latest_version", "min_decryption_version", "min_encryption_version"];
+
+#[derive(Response)]
+struct CacheConfig {
+    size: Option<u64>,
+}
+
+#[derive(Response)]
+struct KeysConfig {
+    disable_upsert: bool,
+}
+
+#[derive(Response)]
+struct Backup {
+    backup: Option<String>,
+}
+
+#[derive(Response)]
+struct Export {
+    /// The key material by version.
+    keys: Option<Object>,
+}
 
 pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
@@ -31,7 +54,8 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         );
         let path = format!("{base}cache-config");
         if let Some(source) = importer.selected(&path).await? {
-            importer.put_over(|here| here["size"] == 0, "settings of mounts", &path, source).await?;
+            let is_default = |here: &Value| lenient::<CacheConfig>(here).size == Some(0);
+            importer.put_over(is_default, "settings of mounts", &path, source).await?;
         }
     }
 
@@ -53,7 +77,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         return Ok(());
     }
     let is_off_at_source =
-        importer.read_source(&path).await?.is_some_and(|source| source["disable_upsert"] == true);
+        importer.read_source_as::<KeysConfig>(&path).await?.is_some_and(|source| source.disable_upsert);
     // If a key is missing, upserts are turned off. An encryption would otherwise create a new key under its
     // name.
     let is_off = is_off_at_source || !is_complete;
@@ -75,7 +99,8 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
     let Some(source) = importer.read_source(&path).await? else { return Ok(false) };
     let target = importer.read_target(&path).await?;
 
-    if source["exportable"] != true || source["allow_plaintext_backup"] != true {
+    let there: TransitKey = lenient(&source);
+    if !there.exportable || !there.allow_plaintext_backup {
         let namesake = if target.is_some() { ". The key of this name here may be another one" } else { "" };
         importer.skip(format!(
             "{path}: it may not be backed up, so what it has encrypted cannot be decrypted here. Allow that for good with \
@@ -85,15 +110,16 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
         return Ok(target.is_some());
     }
 
-    let outline: Value = COMPARED.iter().map(|name| (*name, source[name].clone())).collect();
+    let outline = pick(&source, &COMPARED);
     let (from, to) = importer.clients();
     if let Some(target) = &target {
-        let is_same_key = has_newest_version(&from, &to, base, name, target).await;
+        let here: TransitKey = lenient(target);
+        let is_same_key = has_newest_version(&from, &to, base, name, &here).await;
         if is_same_key && has_members(target, &outline) {
             return Ok(true);
         }
         // Not even `-overwrite` replaces a key that can decrypt something which the new one cannot.
-        if !is_same_key || target["min_decryption_version"] != source["min_decryption_version"] {
+        if !is_same_key || here.min_decryption_version != there.min_decryption_version {
             importer.skip(format!(
                 "{path}: it has other versions here, and replacing it would lose what they have encrypted. If nothing needs \
                  them, delete the key here and import again; or read {base}backup/{name} there, and write it to \
@@ -111,7 +137,7 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
 
     let backup = read_item(&from, Request::get(format!("{base}backup/{name}"))).await;
     let Some(backup) = importer.or_skip(&path, backup)? else { return Ok(target.is_some()) };
-    let body = json!({ "force": target.is_some(), "backup": backup["backup"] });
+    let body = json!({ "force": target.is_some(), "backup": lenient::<Backup>(&backup).backup });
     // A refused restore has the status 500.
     let restored = read_item(&to, Request::post(format!("{base}restore/{name}"), body)).await;
     if importer.or_skip(&path, restored)?.is_none() {
@@ -124,11 +150,13 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
 }
 
 /// Whether the source has the target's newest version of the key. Every version of every type has an HMAC key to compare.
-async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, target: &Value) -> bool {
-    let request = || Request::get(format!("{base}export/hmac-key/{name}/{}", target["latest_version"]));
+async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, target: &TransitKey) -> bool {
+    let Some(version) = target.latest_version else { return false };
+    let request = || Request::get(format!("{base}export/hmac-key/{name}/{version}"));
     match (read_item(from, request()).await, read_item(to, request()).await) {
         (Ok(Some(source)), Ok(Some(target))) => {
-            source["keys"].is_object() && source["keys"] == target["keys"]
+            let [there, here] = [source, target].map(|export| lenient::<Export>(&export).keys);
+            there.is_some() && there == here
         }
         _ => false,
     }
@@ -138,9 +166,10 @@ async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, 
 async fn new_versions(importer: &mut Importer, folder: &Folder, kept: &[String]) -> Result<(), Failure> {
     let mut items = Vec::new();
     for key in stored::keys(folder).flatten().filter(|key| kept.contains(&key.path)).take(kept.len()) {
-        let there = folder.json(&key.path.replacen("keys/", "policy/", 1))?.unwrap_or_default();
-        let here = importer.read_target(&format!("{}{}", folder.path, key.path)).await?;
-        if here.is_some_and(|here| here["latest_version"].as_u64() < there["latest_version"].as_u64()) {
+        let there: StoredKey =
+            lenient(&folder.json(&key.path.replacen("keys/", "policy/", 1))?.unwrap_or_default());
+        let here = importer.read_target_as::<TransitKey>(&format!("{}{}", folder.path, key.path)).await?;
+        if here.is_some_and(|here| here.latest_version < there.latest_version) {
             items.push(EngineItem::new(format!("{}/versions", key.path), key.fields));
         }
     }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use conclave_schema::Response;
 use serde_json::{Value, json};
 
-use crate::json::{text, texts};
+use crate::json::{Texts, lenient};
 use crate::report::{Report, split_line};
 use crate::stored::system::{AUDIT_DEVICES, LOCKOUTS, NO_UI};
 use crate::{ledger, tokens};
@@ -19,6 +20,24 @@ const UNKNOWN: &str = ". So it was not compared: give a token that may read it, 
 /// Maximum number of items that the text names for one cause.
 const SHOWN_MAX: usize = 5;
 
+/// The JSON of an import's report.
+#[derive(Response)]
+struct ImportData {
+    left: Texts,
+    notes: Texts,
+}
+
+/// The JSON of a comparison's report.
+#[derive(Response)]
+struct ComparisonData {
+    different: Texts,
+    unknown: Texts,
+    notes: Texts,
+    settings_to_make: Texts,
+    not_compared: String,
+    counts: Value,
+}
+
 /// Items by their cause, which includes the remedy.
 #[derive(Default)]
 struct Causes(BTreeMap<String, Vec<String>>);
@@ -27,6 +46,12 @@ impl Causes {
     fn add(&mut self, line: &str, remedy: &str) {
         let (item, cause) = split_line(line).unwrap_or((line, "others"));
         self.0.entry([cause, remedy].concat()).or_default().push(item.to_owned());
+    }
+
+    fn add_all(&mut self, lines: &[String], remedy: &str) {
+        for line in lines {
+            self.add(line, remedy);
+        }
     }
 
     fn text(&self, heading: &str) -> String {
@@ -58,14 +83,15 @@ pub struct Verdict {
 
 impl Verdict {
     pub fn of_import(imported: &Report, is_partial: bool) -> Self {
+        let imported: ImportData = lenient(&imported.data);
         let mut verdict = Self { is_partial, ..Self::default() };
-        for line in texts(&imported.data["left"]) {
+        for line in imported.left.iter() {
             let is_expected = BY_HAND.iter().any(|cause| line.ends_with(cause))
                 || (is_partial && line.ends_with(ledger::NAMESPACE));
             let list = if is_expected { &mut verdict.by_hand } else { &mut verdict.blockers };
             list.add(line, "");
         }
-        texts(&imported.data["notes"]).for_each(|line| verdict.notes.add(line, ""));
+        verdict.notes.add_all(&imported.notes, "");
         verdict
     }
 
@@ -74,19 +100,22 @@ impl Verdict {
     }
 
     pub fn report(mut self, compared: &Report) -> Report {
+        let compared: ComparisonData = lenient(&compared.data);
+
         // If there are blockers, the differences are listed apart. Most follow from what was left behind, and
         // would hide it.
         let mut further = Causes::default();
         let list = if self.is_safe() { &mut self.blockers } else { &mut further };
-        texts(&compared.data["different"]).for_each(|line| list.add(line, DIFFERENT));
-        texts(&compared.data["unknown"]).for_each(|line| list.add(line, UNKNOWN));
-        texts(&compared.data["notes"]).for_each(|line| self.notes.add(line, ""));
+        list.add_all(&compared.different, DIFFERENT);
+        list.add_all(&compared.unknown, UNKNOWN);
+        self.notes.add_all(&compared.notes, "");
+        self.by_hand.add_all(&compared.settings_to_make, "");
 
-        let settings = &compared.data["settings_to_make"];
-        texts(settings).for_each(|line| self.by_hand.add(line, ""));
-
-        let condition =
-            if settings.is_null() { "" } else { " once every node has the settings under \"To do by hand\"" };
+        let condition = if compared.settings_to_make.is_empty() {
+            ""
+        } else {
+            " once every node has the settings under \"To do by hand\""
+        };
         let conclusion = match (self.is_safe(), self.is_partial) {
             (true, false) => format!("It is safe to switch{condition}."),
             (true, true) => format!("For what was selected, it is safe to switch{condition}."),
@@ -96,7 +125,7 @@ impl Verdict {
         };
         let text = format!(
             "Imported into a throwaway node, and compared that with the other server.\nNot compared: {}.\n{}{}{}{}\n{conclusion}\n",
-            text(&compared.data["not_compared"]),
+            compared.not_compared,
             self.notes.text("Notes"),
             self.by_hand.text("To do by hand"),
             further.text("Differences, which may follow from the blockers"),
@@ -105,7 +134,7 @@ impl Verdict {
 
         let data = json!({
             "safe": self.is_safe(), "blockers": self.blockers.json(), "differences": further.json(), "by_hand": self.by_hand.json(),
-            "notes": self.notes.json(), "compared": &compared.data["counts"],
+            "notes": self.notes.json(), "compared": compared.counts,
         });
         Report { has_failed: !self.is_safe(), ..Report::new(text, data) }
     }

@@ -6,18 +6,71 @@ use conclave_client::Client;
 use conclave_cloud::Variables;
 use conclave_cloud::aws::{self, Chain};
 use conclave_cloud::http::{Request, Tls};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use url::Url;
 
 use super::source::{Options, Secret, Store, Version, ask, pages, secure_url, unix_ms};
 use crate::error::ImportError;
-use crate::json::{text, texts};
+use crate::json::{Texts, lenient};
 
 const SERVER: &str = "AWS Secrets Manager";
 const SERVICE: &str = "secretsmanager";
 const STAGES: [&str; 3] = ["AWSPREVIOUS", "AWSCURRENT", "AWSPENDING"];
 const PAGE_ITEMS: u32 = 100;
+
+#[derive(Response)]
+pub struct ListedSecret {
+    #[api(rename = "Name")]
+    name: String,
+    #[api(rename = "ARN")]
+    arn: Option<String>,
+    #[api(rename = "Description")]
+    description: String,
+    #[api(rename = "Tags")]
+    tags: Vec<Tag>,
+    #[api(rename = "CreatedDate")]
+    created: Value,
+    #[api(rename = "DeletedDate")]
+    deleted: Value,
+    #[api(rename = "RotationEnabled")]
+    is_rotated: bool,
+}
+
+#[derive(Response)]
+struct Tag {
+    #[api(rename = "Key")]
+    key: String,
+    #[api(rename = "Value")]
+    value: String,
+}
+
+#[derive(Response)]
+struct ListedVersion {
+    #[api(rename = "VersionId")]
+    id: String,
+    #[api(rename = "CreatedDate")]
+    created: Value,
+    #[api(rename = "VersionStages")]
+    stages: Texts,
+}
+
+#[derive(Response)]
+struct SecretValue {
+    #[api(rename = "CreatedDate")]
+    created: Option<Value>,
+    #[api(rename = "SecretString")]
+    text: Option<String>,
+    #[api(rename = "SecretBinary")]
+    base64: Option<String>,
+}
+
+#[derive(Response)]
+struct ResourcePolicy {
+    #[api(rename = "ResourcePolicy")]
+    text: String,
+}
 
 pub struct SecretsManager {
     url: Url,
@@ -73,7 +126,7 @@ impl SecretsManager {
         })
     }
 
-    async fn all(&self, action: &str, items: &str, body: &Value) -> Result<Vec<Value>, ImportError> {
+    async fn all<T: Response>(&self, action: &str, items: &str, body: &Value) -> Result<Vec<T>, ImportError> {
         pages((items, "NextToken"), async |next| {
             let mut body = body.clone();
             body["MaxResults"] = PAGE_ITEMS.into();
@@ -86,16 +139,16 @@ impl SecretsManager {
     }
 
     /// Returns the report's lines for the secret's features in AWS that are not imported.
-    async fn left(&self, entry: &Value) -> Result<Vec<String>, ImportError> {
+    async fn left(&self, entry: &ListedSecret) -> Result<Vec<String>, ImportError> {
         let mut left = Vec::new();
-        if entry["RotationEnabled"] == true {
+        if entry.is_rotated {
             left.push(
                 "its rotation, which goes on there: cancel it, import again, and use RotateSecret here"
                     .to_owned(),
             );
         }
-        match self.call("GetResourcePolicy", &json!({ "SecretId": entry["ARN"] })).await {
-            Ok(answer) if text(&answer["ResourcePolicy"]).is_empty() => {}
+        match self.call("GetResourcePolicy", &json!({ "SecretId": entry.arn })).await {
+            Ok(answer) if lenient::<ResourcePolicy>(&answer).text.is_empty() => {}
             Ok(_) => left.push(
                 "its resource policy: write it here with PutResourcePolicy, above all if it denies"
                     .to_owned(),
@@ -110,58 +163,64 @@ impl SecretsManager {
 }
 
 impl Store for SecretsManager {
+    type Entry = ListedSecret;
+
     fn shown(&self) -> String {
         format!("{} ({})", self.url.origin().ascii_serialization(), self.region)
     }
 
-    async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError> {
-        let listed = self.all("ListSecrets", "SecretList", &json!({})).await?;
-        let kept = listed.into_iter().filter(|entry| entry["DeletedDate"].is_null());
+    async fn list(&self) -> Result<BTreeMap<String, ListedSecret>, ImportError> {
+        let listed = self.all::<ListedSecret>("ListSecrets", "SecretList", &json!({})).await?;
+        let kept = listed.into_iter().filter(|entry| entry.deleted.is_null());
         // This cluster's AWS API keeps the name `/a/b/` at the path `~/a/b/~`.
         let tilde = |is_needed: bool| if is_needed { "~" } else { "" };
         let path = |name: &str| [tilde(name.starts_with('/')), name, tilde(name.ends_with('/'))].concat();
-        Ok(kept.map(|entry| (path(text(&entry["Name"])), entry)).collect())
+        Ok(kept.map(|entry| (path(&entry.name), entry)).collect())
     }
 
-    async fn describe(&self, _: &str, entry: &Value) -> Result<Secret, ImportError> {
-        let arn = text(&entry["ARN"]);
+    async fn describe(&self, _: &str, entry: &ListedSecret) -> Result<Secret, ImportError> {
+        let arn = entry.arn.as_deref().unwrap_or_default();
         let request = json!({ "SecretId": arn, "IncludeDeprecated": true });
         let mut versions = Vec::new();
-        for listed in self.all("ListSecretVersionIds", "Versions", &request).await? {
+        for listed in self.all::<ListedVersion>("ListSecretVersionIds", "Versions", &request).await? {
             versions.push(Version {
-                id: text(&listed["VersionId"]).to_owned(),
-                created_ms: unix_ms(&listed["CreatedDate"]),
+                id: listed.id,
+                created_ms: unix_ms(&listed.created),
+                rank: STAGES.iter().position(|stage| listed.stages.has(stage)),
                 // The labels are taken from the list, so that all are from the same moment.
-                labels: texts(&listed["VersionStages"]).map(str::to_owned).collect(),
-                rank: STAGES
-                    .iter()
-                    .position(|stage| texts(&listed["VersionStages"]).any(|label| label == *stage)),
+                labels: listed.stages.0,
                 ..Version::default()
             });
         }
 
-        let tags = entry["Tags"].as_array().into_iter().flatten();
         Ok(Secret {
-            created_ms: unix_ms(&entry["CreatedDate"]),
-            description: text(&entry["Description"]).to_owned(),
+            created_ms: unix_ms(&entry.created),
+            description: entry.description.clone(),
             arn_suffix: arn.rsplit('-').next().unwrap_or_default().to_owned(),
-            tags: tags.map(|tag| (text(&tag["Key"]).to_owned(), text(&tag["Value"]).to_owned())).collect(),
+            tags: entry.tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
             versions,
             left: self.left(entry).await?,
             ..Secret::default()
         })
     }
 
-    async fn read_value(&self, _: &str, entry: &Value, version: &mut Version) -> Result<(), ImportError> {
-        let request = json!({ "SecretId": entry["ARN"], "VersionId": version.id });
+    async fn read_value(
+        &self,
+        _: &str,
+        entry: &ListedSecret,
+        version: &mut Version,
+    ) -> Result<(), ImportError> {
+        let request = json!({ "SecretId": entry.arn, "VersionId": version.id });
         // A failed rotation leaves `AWSPENDING` on an empty version. That label is dropped, because it would
         // block the next rotation at the target.
         let value = self.call("GetSecretValue", &request).await;
         let value = value.inspect_err(|_| version.labels.retain(|label| label != "AWSPENDING"))?;
+        let value: SecretValue = lenient(&value);
+
         // Some servers list other creation times than they return with the value.
-        version.created_ms = value.get("CreatedDate").map_or(version.created_ms, unix_ms);
-        version.text = value["SecretString"].as_str().map(str::to_owned);
-        version.base64 = value["SecretBinary"].as_str().map(str::to_owned);
+        version.created_ms = value.created.as_ref().map_or(version.created_ms, unix_ms);
+        version.text = value.text;
+        version.base64 = value.base64;
         version.is_binary = version.base64.is_some();
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conclave_cloud::Variables;
 use conclave_cloud::azure::{self, Chain, Cloud};
 use conclave_cloud::http::{Request, Tls, below};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use url::Url;
@@ -13,9 +14,39 @@ use super::source::{
     Options, Secret, Store, Version, ask, last_segment, pages, secure_url, text_map, unix_ms,
 };
 use crate::error::ImportError;
+use crate::json::lenient;
 
 const SERVER: &str = "Azure Key Vault";
 const API_VERSION: &str = "api-version=7.4";
+
+/// A secret or one of its versions, as it is listed or read. Only a read has the value.
+#[derive(Default, Response)]
+pub struct SecretItem {
+    /// The item's URL, which ends in the secret's name or the version's ID.
+    id: String,
+    value: Option<String>,
+    #[api(rename = "contentType")]
+    content_type: Option<String>,
+    tags: Value,
+    attributes: Attributes,
+    /// Whether the secret belongs to a certificate.
+    managed: bool,
+}
+
+/// The state of a secret or version. Times are in Unix seconds.
+#[derive(Default, Response)]
+struct Attributes {
+    enabled: Option<bool>,
+    created: Value,
+    nbf: Option<i64>,
+    exp: Option<i64>,
+}
+
+impl SecretItem {
+    fn is_enabled(&self) -> bool {
+        self.attributes.enabled != Some(false)
+    }
+}
 
 pub struct KeyVault {
     url: Url,
@@ -66,7 +97,7 @@ impl KeyVault {
         .await
     }
 
-    async fn all(&self, path: &[&str]) -> Result<Vec<Value>, ImportError> {
+    async fn all(&self, path: &[&str]) -> Result<Vec<SecretItem>, ImportError> {
         pages(("value", "nextLink"), async |next| {
             let mut url = self.url_of(path);
             // Only the link's query is used, so that the token goes to no other server.
@@ -80,31 +111,31 @@ impl KeyVault {
 }
 
 impl Store for KeyVault {
+    type Entry = SecretItem;
+
     fn shown(&self) -> String {
         self.url.origin().ascii_serialization()
     }
 
-    async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError> {
+    async fn list(&self) -> Result<BTreeMap<String, SecretItem>, ImportError> {
         let listed = self.all(&["secrets"]).await?;
-        Ok(listed.into_iter().map(|entry| (last_segment(&entry["id"]).to_owned(), entry)).collect())
+        Ok(listed.into_iter().map(|entry| (last_segment(&entry.id).to_owned(), entry)).collect())
     }
 
-    async fn describe(&self, name: &str, entry: &Value) -> Result<Secret, ImportError> {
-        let mut secret = Secret { tags: text_map(&entry["tags"]), ..Secret::default() };
-        let is_enabled = |item: &Value| item["attributes"]["enabled"] != false;
+    async fn describe(&self, name: &str, entry: &SecretItem) -> Result<Secret, ImportError> {
+        let mut secret = Secret { tags: text_map(&entry.tags), ..Secret::default() };
         let listed = self.all(&["secrets", name, "versions"]).await?;
         for version in &listed {
-            let (id, attributes) = (last_segment(&version["id"]), &version["attributes"]);
             let properties = json!({
-                "content_type": version["contentType"].as_str(),
-                "nbf": attributes["nbf"].as_i64(),
-                "exp": attributes["exp"].as_i64(),
-                "tags": text_map(&version["tags"]),
+                "content_type": version.content_type,
+                "nbf": version.attributes.nbf,
+                "exp": version.attributes.exp,
+                "tags": text_map(&version.tags),
             });
             secret.versions.push(Version {
-                id: id.to_owned(),
-                created_ms: unix_ms(&attributes["created"]),
-                is_unavailable: !is_enabled(version),
+                id: last_segment(&version.id).to_owned(),
+                created_ms: unix_ms(&version.attributes.created),
+                is_unavailable: !version.is_enabled(),
                 settings: [("azure", properties)].into(),
                 ..Version::default()
             });
@@ -115,13 +146,13 @@ impl Store for KeyVault {
         let newest_ms = secret.versions.iter().map(|version| version.created_ms).max();
         let is_tied =
             secret.versions.iter().filter(|version| Some(version.created_ms) == newest_ms).count() > 1;
-        let current = if is_tied && is_enabled(entry) {
-            self.get(self.url_of(&["secrets", name])).await?
+        let current = if is_tied && entry.is_enabled() {
+            lenient(&self.get(self.url_of(&["secrets", name])).await?)
         } else {
-            Value::Null
+            SecretItem::default()
         };
-        let is_current = |version: &Version| match last_segment(&current["id"]) {
-            "" => version.is_unavailable && !is_enabled(entry),
+        let is_current = |version: &Version| match last_segment(&current.id) {
+            "" => version.is_unavailable && !entry.is_enabled(),
             id => version.id == id,
         };
         for version in &mut secret.versions {
@@ -130,16 +161,16 @@ impl Store for KeyVault {
 
         secret.created_ms =
             secret.versions.iter().map(|version| version.created_ms).min().unwrap_or_default();
-        secret.note_disabled(listed.iter().filter(|version| !is_enabled(version)).count());
-        if entry["managed"] == true {
+        secret.note_disabled(listed.iter().filter(|version| !version.is_enabled()).count());
+        if entry.managed {
             secret.left.push("the certificate that it belongs to: nothing renews it here".to_owned());
         }
         Ok(secret)
     }
 
-    async fn read_value(&self, name: &str, _: &Value, version: &mut Version) -> Result<(), ImportError> {
+    async fn read_value(&self, name: &str, _: &SecretItem, version: &mut Version) -> Result<(), ImportError> {
         let answer = self.get(self.url_of(&["secrets", name, &version.id])).await?;
-        version.text = answer["value"].as_str().map(str::to_owned);
+        version.text = lenient::<SecretItem>(&answer).value;
         Ok(())
     }
 }

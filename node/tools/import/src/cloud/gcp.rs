@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conclave_cloud::Variables;
 use conclave_cloud::google::Chain;
 use conclave_cloud::http::{self, Request, Tls, below};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 use url::Url;
@@ -13,10 +14,39 @@ use super::source::{
     Options, Secret, Store, Version, ask, last_segment, pages, secure_url, text_map, unix_ms,
 };
 use crate::error::ImportError;
-use crate::json::{object, text};
+use crate::json::lenient;
 
 const SERVER: &str = "Google Secret Manager";
 const PAGE_ITEMS: &str = "250";
+
+#[derive(Response)]
+pub struct ListedSecret {
+    name: String,
+    #[api(rename = "createTime")]
+    created: Value,
+    labels: Value,
+    annotations: Value,
+    /// The number of the version that each alias stands for. Google writes its 64-bit numbers as strings.
+    #[api(rename = "versionAliases")]
+    aliases: BTreeMap<String, Option<String>>,
+    #[api(rename = "expireTime")]
+    expiry: Value,
+    rotation: Value,
+    topics: Value,
+}
+
+#[derive(Response)]
+struct ListedVersion {
+    name: String,
+    #[api(rename = "createTime")]
+    created: Value,
+    state: String,
+}
+
+#[derive(Response)]
+struct Payload {
+    data: String,
+}
 
 pub struct SecretManager {
     /// The URL of the project, or of its region.
@@ -62,7 +92,7 @@ impl SecretManager {
 
     /// Returns all items of a list. The last segment of `path` is also the member of each page that has the
     /// items.
-    async fn all(&self, path: &[&str]) -> Result<Vec<Value>, ImportError> {
+    async fn all<T: Response>(&self, path: &[&str]) -> Result<Vec<T>, ImportError> {
         pages((path.last().copied().unwrap_or_default(), "nextPageToken"), async |next| {
             let mut url = below(&self.parent, path.iter().copied());
             url.query_pairs_mut()
@@ -75,55 +105,61 @@ impl SecretManager {
 }
 
 impl Store for SecretManager {
+    type Entry = ListedSecret;
+
     fn shown(&self) -> String {
         self.parent.to_string()
     }
 
-    async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError> {
-        let listed = self.all(&["secrets"]).await?;
-        Ok(listed.into_iter().map(|entry| (last_segment(&entry["name"]).to_owned(), entry)).collect())
+    async fn list(&self) -> Result<BTreeMap<String, ListedSecret>, ImportError> {
+        let listed = self.all::<ListedSecret>(&["secrets"]).await?;
+        Ok(listed.into_iter().map(|entry| (last_segment(&entry.name).to_owned(), entry)).collect())
     }
 
-    async fn describe(&self, name: &str, entry: &Value) -> Result<Secret, ImportError> {
+    async fn describe(&self, name: &str, entry: &ListedSecret) -> Result<Secret, ImportError> {
         let mut secret = Secret {
-            created_ms: unix_ms(&entry["createTime"]),
-            tags: text_map(&entry["labels"]),
-            settings: [("gcp", json!({ "annotations": text_map(&entry["annotations"]) }))].into(),
+            created_ms: unix_ms(&entry.created),
+            tags: text_map(&entry.labels),
+            settings: [("gcp", json!({ "annotations": text_map(&entry.annotations) }))].into(),
             ..Secret::default()
         };
 
-        let listed = self.all(&["secrets", name, "versions"]).await?;
+        let listed = self.all::<ListedVersion>(&["secrets", name, "versions"]).await?;
         for version in &listed {
-            let number = last_segment(&version["name"]);
-            // Google writes its 64-bit numbers as strings.
-            let aliases = object(&entry["versionAliases"]).iter().filter(|(_, target)| *target == number);
+            let number = last_segment(&version.name);
+            let aliases = entry.aliases.iter().filter(|(_, target)| target.as_deref() == Some(number));
             secret.versions.push(Version {
                 number: number.parse().unwrap_or_default(),
-                created_ms: unix_ms(&version["createTime"]),
+                created_ms: unix_ms(&version.created),
                 labels: aliases.map(|(alias, _)| alias.clone()).collect(),
-                is_unavailable: version["state"] != "ENABLED",
+                is_unavailable: version.state != "ENABLED",
                 ..Version::default()
             });
         }
 
-        secret.note_disabled(listed.iter().filter(|version| version["state"] == "DISABLED").count());
-        for (member, left) in [
-            ("expireTime", "its expiry: delete the secret here when its time is over"),
-            ("rotation", "its rotation schedule: configure a rotation here"),
-            ("topics", "its Pub/Sub topics: subscribe to this cluster's events"),
+        secret.note_disabled(listed.iter().filter(|version| version.state == "DISABLED").count());
+        for (feature, left) in [
+            (&entry.expiry, "its expiry: delete the secret here when its time is over"),
+            (&entry.rotation, "its rotation schedule: configure a rotation here"),
+            (&entry.topics, "its Pub/Sub topics: subscribe to this cluster's events"),
         ] {
-            if !entry[member].is_null() {
+            if !feature.is_null() {
                 secret.left.push(left.to_owned());
             }
         }
         Ok(secret)
     }
 
-    async fn read_value(&self, name: &str, _: &Value, version: &mut Version) -> Result<(), ImportError> {
+    async fn read_value(
+        &self,
+        name: &str,
+        _: &ListedSecret,
+        version: &mut Version,
+    ) -> Result<(), ImportError> {
         let url = below(&self.parent, ["secrets", name, "versions", &format!("{}:access", version.number)]);
         let answer = self.get(url).await?;
         // Google omits empty fields.
-        version.base64 = answer.get("payload").map(|payload| text(&payload["data"]).to_owned());
+        version.base64 = answer.get("payload").map(|payload| lenient::<Payload>(payload).data);
         Ok(())
     }
 }

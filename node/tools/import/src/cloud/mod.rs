@@ -14,6 +14,7 @@ use std::path::PathBuf;
 
 use conclave_client::{Client, Request};
 use conclave_proto::path::SecretPath;
+use conclave_schema::{Choice, OneOf, Response};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location};
 use futures::stream::{self, StreamExt as _};
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 use self::source::{Options, Secret, Store, Version};
 use crate::error::ImportError;
 use crate::importer::{DIFFERS, Importer};
-use crate::json::text;
+use crate::json::lenient;
 use crate::report::Report;
 use crate::selection::Selection;
 use crate::server::Writer;
@@ -35,6 +36,21 @@ const CONCURRENCY: usize = 8;
 /// Maximum size of a secret's values, in bytes. One request must hold all of them, even where a text is
 /// stored beside its fields.
 const VALUES_BYTES_MAX: usize = 1_500_000;
+
+/// How a secret compares with the cluster's, and whether it was written.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum Outcome {
+    New,
+    Same,
+    Imported,
+    Differs,
+}
+
+#[derive(Response)]
+struct ImportResponse {
+    outcome: OneOf<Outcome>,
+    dropped_versions: u64,
+}
 
 /// The command's flags.
 pub struct Flags {
@@ -106,9 +122,9 @@ async fn copy_all(
             }
             was_refused |= copied.is_err();
             let Some((outcome, left)) = importer.or_skip(&path, copied)? else { continue };
-            match outcome.as_str() {
-                "imported" => importer.count_written("secrets", &path),
-                "same" => importer.count("secrets as they were"),
+            match outcome.known() {
+                Some(Outcome::Imported) => importer.count_written("secrets", &path),
+                Some(Outcome::Same) => importer.count("secrets as they were"),
                 _ => importer.skip(format!("{path}: {DIFFERS}")),
             }
             left.iter().for_each(|left| importer.skip(format!("{path}: {left}")));
@@ -124,7 +140,7 @@ async fn copy_all(
     Ok(())
 }
 
-async fn list(store: &impl Store) -> Result<BTreeMap<String, Value>, Failure> {
+async fn list<S: Store>(store: &S) -> Result<BTreeMap<String, S::Entry>, Failure> {
     store.list().await.map_err(|error| match error {
         ImportError::Item(message) => Failure::refused(format!("cannot list the secrets: {message}")),
         ImportError::Fatal(failure) => failure,
@@ -132,34 +148,34 @@ async fn list(store: &impl Store) -> Result<BTreeMap<String, Value>, Failure> {
 }
 
 /// The import of one secret.
-struct Transfer<'a> {
+struct Transfer<'a, E> {
     writer: &'a Writer,
     flags: &'a Flags,
     place: Location,
     name: String,
     /// The secret's entry in the cloud's list.
-    entry: Value,
+    entry: E,
 }
 
-impl Transfer<'_> {
+impl<E> Transfer<'_, E> {
     /// Imports the secret. Returns the cluster's outcome, and the report's lines for what is left behind.
     /// Returns `None` if `only_new` is set and the secret is not new.
     async fn run(
         &self,
-        store: &impl Store,
+        store: &impl Store<Entry = E>,
         only_new: bool,
-    ) -> Result<Option<(String, Vec<String>)>, ImportError> {
+    ) -> Result<Option<(OneOf<Outcome>, Vec<String>)>, ImportError> {
         // A name such as `a/../b` must not lead to another path.
         SecretPath::parse(&self.name)
             .map_err(|error| ImportError::Item(format!("its name is no path here: {error}")))?;
-        if only_new && self.compare("").await? != "new" {
+        if only_new && self.compare("").await? != Outcome::New {
             return Ok(None);
         }
 
         let mut secret = store.describe(&self.name, &self.entry).await?;
         let (listing, left_before) = (secret.listing(), secret.left.len());
-        if !only_new && self.compare(&listing).await? == "same" {
-            return Ok(Some(("same".to_owned(), secret.left)));
+        if !only_new && self.compare(&listing).await? == Outcome::Same {
+            return Ok(Some((Outcome::Same.into(), secret.left)));
         }
 
         let unread = self.read_values(store, &mut secret).await?;
@@ -175,15 +191,20 @@ impl Transfer<'_> {
         });
         let answer = self.send(body).await?;
 
-        if let Some(dropped @ 1..) = answer["dropped_versions"].as_u64() {
+        let dropped = answer.dropped_versions;
+        if dropped > 0 {
             secret.left.push(format!("its {dropped} oldest versions: max_versions keeps no more"));
         }
-        Ok(Some((text(&answer["outcome"]).to_owned(), secret.left)))
+        Ok(Some((answer.outcome, secret.left)))
     }
 
     /// Reads the values and sorts the versions. Returns the indexes of the versions that could not be read,
     /// and fails if none could be.
-    async fn read_values(&self, store: &impl Store, secret: &mut Secret) -> Result<Vec<usize>, ImportError> {
+    async fn read_values(
+        &self,
+        store: &impl Store<Entry = E>,
+        secret: &mut Secret,
+    ) -> Result<Vec<usize>, ImportError> {
         for version in secret.versions.iter_mut().filter(|one| !one.is_unavailable) {
             let name = if version.id.is_empty() { version.number.to_string() } else { version.id.clone() };
             let name = version.labels.iter().fold(name, |name, label| format!("{name} ({label})"));
@@ -208,16 +229,16 @@ impl Transfer<'_> {
     }
 
     /// Asks the cluster whether the secret is `new`, or the `same` as when it had this listing.
-    async fn compare(&self, listing: &str) -> Result<Value, ImportError> {
+    async fn compare(&self, listing: &str) -> Result<OneOf<Outcome>, ImportError> {
         match self.send(json!({ "listing": listing })).await {
             // An earlier release cannot answer this question.
-            Err(error) if error.is_invalid() => Ok(Value::Null),
-            answer => Ok(answer?["outcome"].clone()),
+            Err(error) if error.is_invalid() => Ok(OneOf::default()),
+            answer => Ok(answer?.outcome),
         }
     }
 
-    async fn send(&self, body: Value) -> Result<Value, conclave_client::Error> {
+    async fn send(&self, body: Value) -> Result<ImportResponse, conclave_client::Error> {
         let request = Request::post(self.place.path(Kind::Import), body).query("action", "import:Secret");
-        Ok(self.writer.send(request).await?.data().clone())
+        Ok(lenient(self.writer.send(request).await?.data()))
     }
 }

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use conclave_cloud::http::{self, Answer, Backoff, Request, Tls};
 use conclave_proto::aws_signature;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde::Serialize;
 use serde_json::{Value, json};
 use url::Url;
 
 use crate::error::ImportError;
+use crate::json::lenient;
 
 /// Maximum size of a response. It fits a page of a list, with all tags that its secrets can have.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -39,16 +41,24 @@ const FIRST_PAUSE: Duration = Duration::from_millis(400);
 const PAGES_MAX: usize = 100_000;
 
 pub trait Store {
+    /// A secret's entry in the cloud's list.
+    type Entry;
+
     /// Returns the store's name for the report.
     fn shown(&self) -> String;
 
     /// Returns the names of all secrets, each with its entry in the cloud's list.
-    async fn list(&self) -> Result<BTreeMap<String, Value>, ImportError>;
+    async fn list(&self) -> Result<BTreeMap<String, Self::Entry>, ImportError>;
 
     /// Reads everything about a secret except its values, which never change.
-    async fn describe(&self, name: &str, entry: &Value) -> Result<Secret, ImportError>;
+    async fn describe(&self, name: &str, entry: &Self::Entry) -> Result<Secret, ImportError>;
 
-    async fn read_value(&self, name: &str, entry: &Value, version: &mut Version) -> Result<(), ImportError>;
+    async fn read_value(
+        &self,
+        name: &str,
+        entry: &Self::Entry,
+        version: &mut Version,
+    ) -> Result<(), ImportError>;
 }
 
 /// The flags that say where a store is.
@@ -219,14 +229,15 @@ async fn send(
 
 /// Collects all items of a paginated list. `page` fetches one page, given the member `next` of the page
 /// before it.
-pub async fn pages(
+pub async fn pages<T: Response>(
     (items, next): (&str, &str),
     page: impl AsyncFn(Option<&str>) -> Result<Value, ImportError>,
-) -> Result<Vec<Value>, ImportError> {
-    let (mut all, mut cursor) = (Vec::new(), None);
+) -> Result<Vec<T>, ImportError> {
+    let mut all = Vec::new();
+    let mut cursor = None;
     for _ in 0..PAGES_MAX {
         let answer = page(cursor.as_deref()).await?;
-        all.extend(answer[items].as_array().into_iter().flatten().cloned());
+        all.extend(answer[items].as_array().into_iter().flatten().map(lenient::<T>));
         match answer[next].as_str().filter(|next| !next.is_empty()) {
             None => return Ok(all),
             Some(next) if cursor.as_deref() == Some(next) => break,
@@ -242,8 +253,8 @@ pub fn text_map(value: &Value) -> BTreeMap<String, String> {
 }
 
 /// Returns the part of a resource's name after the last slash.
-pub fn last_segment(name: &Value) -> &str {
-    name.as_str().and_then(|name| name.rsplit('/').next()).unwrap_or_default()
+pub fn last_segment(name: &str) -> &str {
+    name.rsplit('/').next().unwrap_or_default()
 }
 
 /// Converts Unix seconds or an RFC 3339 text to Unix milliseconds.

@@ -8,8 +8,9 @@ use serde_json::json;
 
 use super::{ENTITIES, GROUPS, Results, Source, alias_id, distinct, login_of, membership_id, policies};
 use crate::importer::Importer;
-use crate::json::{has_members, texts};
-use crate::stored::identity::{Alias, entities, groups};
+use crate::json::{has_members, lenient};
+use crate::responses::Identity;
+use crate::stored::identity::{Alias, Group, entities, groups};
 
 /// Returns the groups in `open`, and all groups nested in them.
 fn with_descendants(mut open: Vec<String>, mut children: BTreeMap<String, Vec<String>>) -> BTreeSet<String> {
@@ -40,23 +41,7 @@ impl Source<'_> {
                 let mut is_here = !failed.contains(&one.id)
                     && parents.iter().all(|parent| !failed.contains(&membership_id(parent, &one.id)));
                 if !importer.selection.covers(&format!("{GROUPS}{}", one.name)) {
-                    let target = importer
-                        .read_target(&format!("identity/group/id/{}", one.id))
-                        .await?
-                        .unwrap_or_default();
-                    let members = BTreeSet::from_iter(texts(&target["member_entity_ids"]));
-                    is_here = has_members(
-                        &target,
-                        &json!({ "id": one.id, "policies": policies(&one.policies), "parent_group_ids": parents }),
-                    ) && one
-                        .alias
-                        .as_ref()
-                        .is_none_or(|alias| target["alias"]["name"] == alias.name)
-                        && one.entity_ids.iter().all(|id| {
-                            members.contains(id.as_str())
-                                || !self.existing.contains(id)
-                                || importer.offboarded.entity_ids.contains(id)
-                        });
+                    is_here = self.has_group(importer, &one, &parents).await?;
                 }
 
                 for parent in parents {
@@ -65,8 +50,7 @@ impl Source<'_> {
                         children_here.entry(parent.clone()).or_default().push(one.id.clone());
                     }
                 }
-                if !is_here || held_back.contains(&one.id) || importer.gaps.names_policy(&json!(one.policies))
-                {
+                if !is_here || held_back.contains(&one.id) || importer.gaps.names_policy(&one.policies) {
                     open.push(one.id);
                 }
             }
@@ -112,6 +96,28 @@ impl Source<'_> {
         Ok(())
     }
 
+    /// Whether the target has a group with the source's policies, parents, alias and members.
+    async fn has_group(
+        &self,
+        importer: &mut Importer,
+        group: &Group,
+        parents: &[&String],
+    ) -> Result<bool, Failure> {
+        let target =
+            importer.read_target(&format!("identity/group/id/{}", group.id)).await?.unwrap_or_default();
+        let here: Identity = lenient(&target);
+
+        let wanted =
+            json!({ "id": group.id, "policies": policies(&group.policies), "parent_group_ids": parents });
+        let has_alias =
+            group.alias.as_ref().is_none_or(|alias| here.alias.name.as_ref() == Some(&alias.name));
+        let members = BTreeSet::from_iter(here.member_entity_ids.iter());
+        let has_entities = group.entity_ids.iter().all(|id| {
+            members.contains(id) || !self.existing.contains(id) || importer.offboarded.entity_ids.contains(id)
+        });
+        Ok(has_members(&target, &wanted) && has_alias && has_entities)
+    }
+
     /// Records as gaps the entities that lack a restriction or are held back, and their aliases.
     pub(super) async fn find_gaps_of_entities(
         &self,
@@ -133,15 +139,15 @@ impl Source<'_> {
                         .read_target(&format!("identity/entity/id/{}", one.id))
                         .await?
                         .unwrap_or_default();
-                    let has = |alias: &Alias| {
-                        target["aliases"].as_array().into_iter().flatten().any(|own| own["id"] == alias.id)
-                    };
+                    let here: Identity = lenient(&target);
+                    let has =
+                        |alias: &Alias| here.aliases.iter().any(|own| own.id.as_ref() == Some(&alias.id));
                     let wanted = json!({ "id": one.id, "policies": policies(&one.policies), "disabled": one.disabled, "metadata": one.metadata });
                     is_here = has_members(&target, &wanted) && distinct(&one.aliases).all(has);
                 }
 
                 let gaps = &mut importer.gaps;
-                let has_own_gap = !is_here || gaps.names_policy(&json!(one.policies));
+                let has_own_gap = !is_here || gaps.names_policy(&one.policies);
                 let is_held_back =
                     held_back.contains(&one.id) || (held_while_member.contains(&one.id) && !has_own_gap);
                 if is_held_back {

@@ -15,12 +15,13 @@ use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_client::{Client, ErrorCode, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::importer::{Importer, WRITE_ONLY, names};
-use crate::json::{differing, is_empty, object, text};
+use crate::json::{differing, is_empty, lenient, object};
 use crate::removal::Removal;
 use crate::report::Report;
 use crate::server::{Server, send};
@@ -101,6 +102,46 @@ impl State {
     }
 }
 
+/// The cluster's record of a journal, apart from its entries.
+#[derive(Default, Response)]
+pub struct Head {
+    run: u64,
+    /// The [`State`] that the last run has written.
+    pub state: Value,
+}
+
+/// A journal entry, as the cluster stores it.
+#[derive(Response)]
+pub struct Entry {
+    /// The group, a slash, and the item's ID in hexadecimal digits.
+    pub id: String,
+    /// The encrypted [`Note`], in Base64.
+    note: String,
+    /// The fingerprint of a batched item. It is empty once the item has been removed.
+    pub fingerprint: Option<String>,
+    /// Whether an import has removed the item, and a restore has brought this entry back.
+    removed: bool,
+}
+
+impl Entry {
+    fn item_id(&self) -> Option<u128> {
+        let (_group, digits) = self.id.split_once('/')?;
+        u128::from_str_radix(digits, 16).ok()
+    }
+}
+
+#[derive(Response)]
+struct Page {
+    items: Vec<Entry>,
+    next: Option<String>,
+}
+
+/// The response to deleting a journal, which takes several requests if it is large.
+#[derive(Response)]
+struct Deletion {
+    done: Option<bool>,
+}
+
 pub struct Journal {
     pub source: Arc<Source>,
     client: Client,
@@ -131,10 +172,10 @@ impl Journal {
             &hmac::sign(&mac, format!("name {}", store.namespace().id).as_bytes()).as_ref()[..12],
         );
 
-        let head = match send(&client, Request::get(format!("{JOURNALS}/{name}"))).await {
-            Ok(answer) => answer.data().clone(),
+        let head: Head = match send(&client, Request::get(format!("{JOURNALS}/{name}"))).await {
+            Ok(answer) => lenient(answer.data()),
             // There is no journal yet.
-            Err(error) if error.code() == Some(ErrorCode::NotFound) => Value::Null,
+            Err(error) if error.code() == Some(ErrorCode::NotFound) => Head::default(),
             Err(error) if matches!(error.code(), Some(ErrorCode::NoRoute | ErrorCode::Unsupported)) => {
                 return Err(Failure::refused(
                     "this server cannot import from storage: VAULT_ADDR or -address must lead to Conclave, of this release or later",
@@ -148,7 +189,7 @@ impl Journal {
             }
         };
 
-        let last = State::deserialize(&head["state"]).unwrap_or_default();
+        let last = State::deserialize(&head.state).unwrap_or_default();
         let state = State {
             index: origin.index,
             taken_ms: origin.taken.as_millisecond(),
@@ -162,7 +203,7 @@ impl Journal {
             ));
         }
 
-        let run = head["run"].as_u64().unwrap_or_default();
+        let run = head.run;
         let mut journal = Self {
             source,
             client,
@@ -189,7 +230,7 @@ impl Journal {
             for (id, entry) in entries {
                 let mut note = self.open_note(id, &entry)?;
                 if let Some(single) = &mut note.single {
-                    single.was_removed |= entry["removed"] == true;
+                    single.was_removed |= entry.removed;
                 }
                 self.singles.insert(id, note);
             }
@@ -239,13 +280,13 @@ impl Journal {
     pub async fn lookup(
         &self,
         mut request: Value,
-    ) -> Result<(BTreeMap<u128, Value>, Option<Value>), Failure> {
-        let mut data = self.post("/lookup", request.clone()).await?;
-        let id = |entry: &Value| u128::from_str_radix(text(&entry["id"]).split_once('/')?.1, 16).ok();
-        let entries = data.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten();
-        let entries = entries.filter_map(|entry| Some((id(entry)?, entry.take()))).collect();
-        request["after"] = data["next"].clone();
-        Ok((entries, data["next"].is_string().then_some(request)))
+    ) -> Result<(BTreeMap<u128, Entry>, Option<Value>), Failure> {
+        let page: Page = lenient(&self.post("/lookup", request.clone()).await?);
+        let entries = page.items.into_iter().filter_map(|entry| Some((entry.item_id()?, entry))).collect();
+
+        let Some(next) = page.next else { return Ok((entries, None)) };
+        request["after"] = next.into();
+        Ok((entries, Some(request)))
     }
 
     /// Writes the entries that have a note, and deletes the others.
@@ -279,9 +320,9 @@ impl Journal {
         Value::from_iter([("id", format!("{group}/{id:x}")), ("note", sealed.unwrap_or_default())])
     }
 
-    pub fn open_note(&self, id: u128, entry: &Value) -> Result<Note, Failure> {
+    pub fn open_note(&self, id: u128, entry: &Entry) -> Result<Note, Failure> {
         let open = || {
-            let mut bytes = BASE64.decode(text(&entry["note"])).ok()?;
+            let mut bytes = BASE64.decode(&entry.note).ok()?;
             let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
             let nonce = Nonce::assume_unique_for_key(*nonce);
             serde_json::from_slice(
@@ -498,7 +539,12 @@ impl Importer {
 pub async fn forget(client: Client) -> Result<Report, Failure> {
     let sources = names(&Server::Live(client.clone()), JOURNALS).await?;
     for name in &sources {
-        while send(&client, Request::delete(format!("{JOURNALS}/{name}"))).await?.data()["done"] == false {}
+        loop {
+            let answer = send(&client, Request::delete(format!("{JOURNALS}/{name}"))).await?;
+            if lenient::<Deletion>(answer.data()).done != Some(false) {
+                break;
+            }
+        }
     }
     Ok(Report::new(
         format!("Journals of imports that were deleted: {}\n", sources.len()),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use conclave_client::{Client, Request};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_vault_storage::Store;
 use serde_json::{Value, json};
@@ -16,16 +17,17 @@ use crate::error::ImportError;
 use crate::gaps::Gaps;
 use crate::id_set::IdSet;
 use crate::importer::journal::{Change, Journal};
-use crate::json::{differing, has_members, texts};
+use crate::json::{differing, has_members, lenient};
 use crate::ledger::{Balance, Ledger};
 use crate::offboarded::Offboarded;
 use crate::progress::Progress;
 use crate::refusals::{Refusals, Refused};
 use crate::removal::Removal;
 use crate::report::{Report, line};
+use crate::responses::Listing;
 use crate::selection::Selection;
 use crate::server::Writer;
-pub use crate::server::{Server, read, read_item};
+pub use crate::server::{Server, read, read_as, read_item};
 use crate::stored::{Fate, Folder};
 
 /// Maximum number of lines in one list of the report, for each kind of numerous items.
@@ -228,6 +230,16 @@ impl Importer {
     pub async fn read_target(&mut self, path: &str) -> Result<Option<Value>, Failure> {
         let found = read(&self.clients().1, Request::get(path)).await;
         self.or_skip(path, found)
+    }
+
+    /// Like [`Importer::read_source`], but parses the response.
+    pub async fn read_source_as<T: Response>(&mut self, path: &str) -> Result<Option<T>, Failure> {
+        Ok(self.read_source(path).await?.as_ref().map(lenient))
+    }
+
+    /// Like [`Importer::read_target`], but parses the response.
+    pub async fn read_target_as<T: Response>(&mut self, path: &str) -> Result<Option<T>, Failure> {
+        Ok(self.read_target(path).await?.as_ref().map(lenient))
     }
 
     /// Like [`Importer::read_source`], but returns `None` if the path is not selected.
@@ -590,5 +602,5 @@ fn counts(imported: &BTreeMap<String, u64>) -> String {
 
 pub async fn names(server: &Server, path: &str) -> Result<Vec<String>, ImportError> {
     let listed = read(server, Request::list(path)).await?.unwrap_or_default();
-    Ok(texts(&listed["keys"]).map(str::to_owned).collect())
+    Ok(lenient::<Listing>(&listed).keys.0)
 }

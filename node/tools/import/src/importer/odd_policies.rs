@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use super::{Importer, names, read};
 use crate::error::ImportError;
-use crate::json::{text, texts};
+use crate::json::{lenient, texts};
+use crate::responses::Identity;
 use crate::stored::fields::to_list;
 use crate::{gaps, policy_names};
 
@@ -38,11 +39,13 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
             Some(name) => {
                 gaps::hold_back(&mut item[field]);
                 // Use the path by name, because an entity or group may have another ID at the target.
-                let path =
-                    match (path.starts_with("identity/"), path.split_once("/id/"), item["name"].as_str()) {
-                        (true, Some((class, _)), Some(name)) => format!("{class}/name/{name}"),
-                        _ => path.to_owned(),
-                    };
+                let item_name = lenient::<Identity>(item).name;
+                let path = match path.split_once("/id/") {
+                    Some((class, _)) if path.starts_with("identity/") && !item_name.is_empty() => {
+                        format!("{class}/name/{item_name}")
+                    }
+                    _ => path.to_owned(),
+                };
                 importer.holders.push(Holder { path, field, policy: (*name).to_owned() });
             }
             None => {
@@ -87,8 +90,10 @@ pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
 async fn is_held_back(importer: &Importer, holder: &Holder) -> Result<bool, ImportError> {
     let target = read(&importer.clients().1, Request::get(&holder.path)).await?.unwrap_or_default();
     // An entity or group is created by its name, and updated by its ID.
-    let by_id =
-        holder.path.split_once("/name/").map(|(class, _)| format!("{class}/id/{}", text(&target["id"])));
+    let by_id = holder
+        .path
+        .split_once("/name/")
+        .map(|(class, _)| format!("{class}/id/{}", lenient::<Identity>(&target).id));
     let is_planned = by_id.iter().chain([&holder.path]).any(|path| importer.planned.contains(path));
     Ok(is_planned || gaps::is_held_back(&to_list(&target[holder.field])))
 }

@@ -9,21 +9,43 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use conclave_client::Request;
+use conclave_schema::{Object, Response};
 use conclave_toolkit::failure::Failure;
 use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::error::ImportError;
-use crate::importer::{DIFFERS, Importer, Server, names, read};
-use crate::json::{is_empty, object, set_members};
+use crate::importer::{DIFFERS, Importer, Server, names, read, read_as};
+use crate::json::{is_empty, lenient, object, set_members, unix_ms};
 use crate::mounts::Mount;
+use crate::responses::{SecretVersion, VersionState};
 use crate::server::Writer;
 
 /// Number of secrets that are copied concurrently.
 const CONCURRENCY: usize = 16;
 /// Maximum size of a secret's versions, in bytes: one request must hold all of them.
 const VERSIONS_BYTES_MAX: usize = 4 * 1000 * 1000;
+
+/// The metadata of a KV v2 secret.
+#[derive(Response)]
+struct Metadata {
+    updated_time: String,
+    current_version: Option<u64>,
+    /// How often the metadata was written. Vault does not have this member.
+    current_metadata_version: u64,
+    max_versions: Option<u64>,
+    cas_required: Option<bool>,
+    delete_version_after: Option<String>,
+    custom_metadata: Object,
+    versions: BTreeMap<String, VersionState>,
+}
+
+/// The limit in a mount's configuration, or in a secret's metadata.
+#[derive(Response)]
+struct VersionLimit {
+    max_versions: u64,
+}
 
 /// The result for one secret.
 enum SecretOutcome {
@@ -66,11 +88,11 @@ pub struct LowerLimits {
 
 impl LowerLimits {
     pub fn below(config: &Value) -> Self {
-        Self { of_mount: config["max_versions"].as_u64().unwrap_or_default(), count: 0, example: None }
+        Self { of_mount: lenient::<VersionLimit>(config).max_versions, count: 0, example: None }
     }
 
     pub fn see(&mut self, path: &str, metadata: &Value) {
-        if (1..self.of_mount).contains(&metadata["max_versions"].as_u64().unwrap_or_default()) {
+        if (1..self.of_mount).contains(&lenient::<VersionLimit>(metadata).max_versions) {
             self.count += 1;
             self.example.get_or_insert_with(|| path.to_owned());
         }
@@ -197,14 +219,15 @@ async fn plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, Impor
 
 async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<SecretOutcome, ImportError> {
     let metadata = format!("{mount}metadata/{name}");
-    let Some(source) = read(servers.from, Request::get(&metadata)).await? else {
+    let Some(source_json) = read(servers.from, Request::get(&metadata)).await? else {
         return Ok(SecretOutcome::Same);
     };
-    servers.limits.borrow_mut().see(&format!("{mount}{name}"), &source);
+    servers.limits.borrow_mut().see(&format!("{mount}{name}"), &source_json);
 
-    let target = read(servers.to, Request::get(&metadata)).await?;
+    let source: Metadata = lenient(&source_json);
+    let target = read_as::<Metadata>(servers.to, Request::get(&metadata)).await?;
     if let Some(target) = &target {
-        if fingerprint(target) == fingerprint(&source) {
+        if is_same_secret(target, &source) {
             return Ok(SecretOutcome::Same);
         }
         if !servers.overwrites && !is_unchanged_since_import(target, &source) {
@@ -213,25 +236,29 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
     }
 
     let numbers = readable(&source);
-    let destroyed = object(&source["versions"]).values().filter(|state| state["destroyed"] == true).count();
-    let deleted = object(&source["versions"]).len() - destroyed - numbers.len();
+    let destroyed = source.versions.values().filter(|state| state.is_destroyed()).count();
+    let deleted = source.versions.len() - destroyed - numbers.len();
+
     let mut data = BTreeMap::new();
-    let (mut bytes, mut cut) = (0, 0);
+    let mut bytes = 0;
+    let mut cut = 0;
     // Go from the newest version to the oldest, so that the size limit leaves the oldest behind.
     for number in numbers.iter().rev() {
         let request = Request::get(format!("{mount}data/{name}")).query("version", number.to_string());
-        let Some(found) = read(servers.from, request).await? else { continue };
-        bytes += found["data"].to_string().len();
+        let Some(version) = read_as::<SecretVersion>(servers.from, request).await? else { continue };
+        bytes += version.data.to_string().len();
         if bytes > VERSIONS_BYTES_MAX {
             cut += 1;
-        } else if found["data"].is_object() {
-            data.insert(number.to_string(), found["data"].clone());
+        } else if version.data.is_object() {
+            data.insert(number.to_string(), version.data);
         }
     }
 
-    let cas = target.map(|target| target["current_version"].clone());
-    let options = cas.map_or_else(Map::new, |cas| Map::from_iter([("cas".to_owned(), cas)]));
-    let body = json!({ "metadata": source, "data": data, "options": options });
+    let options = match target {
+        Some(target) => json!({ "cas": target.current_version }),
+        None => json!({}),
+    };
+    let body = json!({ "metadata": source_json, "data": data, "options": options });
     servers.write(Request::post(format!("{mount}import/{name}"), body)).await?;
     if cut > 0 {
         return Ok(SecretOutcome::Partial(format!(
@@ -242,50 +269,51 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
 }
 
 /// Whether all versions at the target come from the source, and none was deleted only at the target.
-fn is_unchanged_since_import(target: &Value, source: &Value) -> bool {
-    let (ours, theirs) = (object(&target["versions"]), object(&source["versions"]));
-    let oldest = theirs.keys().filter_map(|number| number.parse::<u64>().ok()).min().unwrap_or(u64::MAX);
-    let (kept, readable_at_source) = (readable(target), readable(source));
-    let is_theirs = |(number, state): (&String, &Value)| {
+fn is_unchanged_since_import(target: &Metadata, source: &Metadata) -> bool {
+    let oldest =
+        source.versions.keys().filter_map(|number| number.parse::<u64>().ok()).min().unwrap_or(u64::MAX);
+    let readable_here = readable(target);
+    let readable_there = readable(source);
+
+    let is_from_source = |(number, here): (&String, &VersionState)| {
         let is_gone_at_source = number.parse::<u64>().is_ok_and(|number| number < oldest);
-        let is_known = theirs
+        let is_known = source
+            .versions
             .get(number)
-            .is_some_and(|theirs| unix_ms(&theirs["created_time"]) == unix_ms(&state["created_time"]));
+            .is_some_and(|there| unix_ms(&there.created_time) == unix_ms(&here.created_time));
         let number = number.parse().unwrap_or_default();
-        is_gone_at_source || (is_known && (kept.contains(&number) || !readable_at_source.contains(&number)))
+        let is_deleted_only_here = readable_there.contains(&number) && !readable_here.contains(&number);
+        is_gone_at_source || (is_known && !is_deleted_only_here)
     };
-    target["current_metadata_version"].as_u64().unwrap_or_default() == 0 && ours.iter().all(is_theirs)
+    target.current_metadata_version == 0 && target.versions.iter().all(is_from_source)
 }
 
-/// Returns the properties that are equal on two servers if they have the same secret.
-fn fingerprint(metadata: &Value) -> (Option<i64>, Value, Value, Vec<u64>, Vec<Option<i64>>) {
-    let settings =
-        json!([metadata["max_versions"], metadata["cas_required"], metadata["delete_version_after"]]);
-    let custom = if object(&metadata["custom_metadata"]).is_empty() {
-        Value::Null
-    } else {
-        metadata["custom_metadata"].clone()
+/// Whether two servers have the same secret, judging by its metadata.
+fn is_same_secret(target: &Metadata, source: &Metadata) -> bool {
+    let creation_times = |metadata: &Metadata| {
+        Vec::from_iter(metadata.versions.values().map(|state| unix_ms(&state.created_time)))
     };
-    let created =
-        object(&metadata["versions"]).values().map(|state| unix_ms(&state["created_time"])).collect();
-    (unix_ms(&metadata["updated_time"]), settings, custom, readable(metadata), created)
+    let has_same_settings = target.max_versions == source.max_versions
+        && target.cas_required == source.cas_required
+        && target.delete_version_after == source.delete_version_after
+        && target.custom_metadata == source.custom_metadata;
+
+    has_same_settings
+        && unix_ms(&target.updated_time) == unix_ms(&source.updated_time)
+        && readable(target) == readable(source)
+        && creation_times(target) == creation_times(source)
 }
 
 /// Returns the numbers of the versions that are neither deleted nor destroyed.
-fn readable(metadata: &Value) -> Vec<u64> {
+fn readable(metadata: &Metadata) -> Vec<u64> {
     let now = Timestamp::now().as_millisecond();
-    let is_readable = |state: &Value| {
-        state["destroyed"] != true && unix_ms(&state["deletion_time"]).is_none_or(|deleted| deleted > now)
+    let is_readable = |state: &VersionState| {
+        !state.is_destroyed() && unix_ms(&state.deletion_time).is_none_or(|deleted| deleted > now)
     };
-    let versions = object(&metadata["versions"]).iter().filter(|(_, state)| is_readable(state));
+    let versions = metadata.versions.iter().filter(|(_, state)| is_readable(state));
     let mut numbers: Vec<u64> = versions.filter_map(|(number, _)| number.parse().ok()).collect();
     numbers.sort_unstable();
     numbers
-}
-
-/// Parses a time into whole Unix milliseconds, which is this server's precision.
-fn unix_ms(time: &Value) -> Option<i64> {
-    Some(time.as_str()?.parse::<Timestamp>().ok()?.as_millisecond())
 }
 
 #[cfg(test)]
@@ -317,11 +345,15 @@ mod tests {
             (json!({ "2": version(2, true), "3": version(3, true) }), false),
             (json!({ "4": version(4, false), "5": version(5, false) }), false),
         ] {
-            assert_eq!(is_unchanged_since_import(&target(versions.clone()), &source), is_older, "{versions}");
+            assert_eq!(
+                is_unchanged_since_import(&lenient(&target(versions.clone())), &lenient(&source)),
+                is_older,
+                "{versions}"
+            );
         }
         let mut described = target(json!({ "2": version(2, false) }));
         described["current_metadata_version"] = 1.into();
-        assert!(!is_unchanged_since_import(&described, &source));
+        assert!(!is_unchanged_since_import(&lenient(&described), &lenient(&source)));
     }
 
     #[test]
@@ -338,8 +370,8 @@ mod tests {
         target["versions"]["2"]["created_time"] = "2026-01-02T03:04:05.123Z".into();
         target["versions"]["1"]["destroyed"] = true.into();
         target["oldest_version"] = 0.into();
-        assert!(fingerprint(&source) == fingerprint(&target));
-        assert_eq!(readable(&source), [2]);
+        assert!(is_same_secret(&lenient(&target), &lenient(&source)));
+        assert_eq!(readable(&lenient(&source)), [2]);
         for (pointer, value) in [
             ("/versions/2/destroyed", json!(true)),
             ("/updated_time", json!("2026-01-02T03:04:05.124Z")),
@@ -348,7 +380,7 @@ mod tests {
         ] {
             let mut other = target.clone();
             *other.pointer_mut(pointer).unwrap() = value;
-            assert!(fingerprint(&source) != fingerprint(&other), "{pointer}");
+            assert!(!is_same_secret(&lenient(&other), &lenient(&source)), "{pointer}");
         }
     }
 }

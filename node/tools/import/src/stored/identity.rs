@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_vault_storage::{Entry, Timestamp};
 use prost::Message;
@@ -13,7 +14,7 @@ use super::logins::rebase;
 use super::mfa::{Enrolment, decode};
 use super::{Area, Class, Folder};
 use crate::error::ImportError;
-use crate::json::text;
+use crate::json::lenient;
 
 pub const AREA: Area = Area { types: &["identity"], is_auth: false, read, list, classify };
 
@@ -62,6 +63,26 @@ const OIDC: &[(&str, &str, &[Field])] = &[
         ],
     ),
 ];
+
+/// A stored OIDC key.
+#[derive(Response)]
+struct NamedKey {
+    signing_key: KeyPair,
+    next_signing_key: KeyPair,
+    /// The public keys that are published, including those of the two pairs.
+    key_ring: Vec<PublishedKey>,
+}
+
+#[derive(Response)]
+struct KeyPair {
+    kid: Option<String>,
+}
+
+#[derive(Response)]
+struct PublishedKey {
+    key_id: Option<String>,
+    expire_at: Value,
+}
 
 #[derive(Message)]
 struct Bucket {
@@ -196,20 +217,26 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
 
     // A key also gets the retired public keys of its ring, which may still verify tokens.
     if key.starts_with(KEYS) {
-        let is_pair =
-            |id: &Value| *id == stored["signing_key"]["kid"] || *id == stored["next_signing_key"]["kid"];
+        let named: NamedKey = lenient(&stored);
         let mut retired = Vec::new();
-        for one in ring(&stored).filter(|one| !is_pair(&one["key_id"])) {
-            let public = folder.json(&format!("{PUBLIC_KEYS}{}", text(&one["key_id"])))?;
-            retired.extend(public.map(|key| json!({ "key": key, "expire_at": time(&one["expire_at"]) })));
+        for published in &named.key_ring {
+            if published.key_id == named.signing_key.kid || published.key_id == named.next_signing_key.kid {
+                continue;
+            }
+            let id = published.key_id.as_deref().unwrap_or_default();
+            if let Some(public) = folder.json(&format!("{PUBLIC_KEYS}{id}"))? {
+                retired.push(json!({ "key": public, "expire_at": time(&published.expire_at) }));
+            }
         }
         data["retired_keys"] = retired.into();
     }
     Ok(Some(data))
 }
 
-fn ring(key: &Value) -> impl Iterator<Item = &Value> {
-    key["key_ring"].as_array().into_iter().flatten()
+/// Whether the ring of the stored OIDC key in `entry` has the public key `id`.
+fn publishes(entry: &Entry, id: &str) -> bool {
+    let Ok(stored) = entry.json() else { return false };
+    lenient::<NamedKey>(&stored).key_ring.iter().any(|published| published.key_id.as_deref() == Some(id))
 }
 
 fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
@@ -221,8 +248,7 @@ fn classify(folder: &Folder, key: &str) -> Class {
     if let Some(path) = OIDC.iter().find_map(|(api, stored, _)| rebase(key, stored, api)) {
         Class::Item(path)
     } else if let Some(id) = key.strip_prefix(PUBLIC_KEYS) {
-        let has_it = |named: &Entry| named.json().is_ok_and(|key| ring(&key).any(|one| one["key_id"] == id));
-        match folder.scan(KEYS).flatten().find(has_it) {
+        match folder.scan(KEYS).flatten().find(|named| publishes(named, id)) {
             Some(named) => classify(folder, &named.key[folder.prefix.len()..]),
             None => Class::Needless("public keys that are no longer published"),
         }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{Area, Class, Folder, nothing};
 use crate::error::ImportError;
-use crate::json::text;
+use crate::responses::has_versions;
 
 pub const AREA: Area = Area { types: &["kv", "generic"], is_auth: false, read, list: nothing, classify };
 pub const ROUTE: &str = "sys/import/secrets";
@@ -89,8 +89,7 @@ pub struct Data {
 
 /// Returns the folder below which a KV v2 mount stores its data, or `None` for KV v1.
 pub fn base(folder: &Folder) -> Option<String> {
-    (folder.entry["options"]["version"] == "2")
-        .then(|| format!("{}/", text(&folder.entry["backend_aware_uuid"])))
+    has_versions(&folder.entry.options).then(|| format!("{}/", folder.entry.backend_aware_uuid))
 }
 
 pub fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {

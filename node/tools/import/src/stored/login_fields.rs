@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_schema::Response;
 use serde_json::{Value, json};
 
 use super::fields::{
     Field, ZERO_TIME, converted, ignored, lists, renamed, same, seconds, to_list, to_seconds,
 };
-use crate::json::{text, texts};
+use crate::json::{lenient, text, texts};
 
 /// The token settings of a role. Vault before 1.2 has only the names without `token_`. Later versions keep
 /// the old names that a client has used, and return them too.
@@ -235,8 +236,14 @@ pub fn time(stored: &Value) -> Value {
     if stored == ZERO_TIME { Value::Null } else { stored.clone() }
 }
 
+/// The choice of metadata that a cloud's login method gives to aliases and tokens.
+#[derive(Response)]
+struct MetadataHandler {
+    auth_metadata: Value,
+}
+
 fn chosen_metadata(handler: &Value) -> Value {
-    handler["auth_metadata"].clone()
+    lenient::<MetadataHandler>(handler).auth_metadata
 }
 
 /// Treats an absent setting as false. This is needed where a request's default differs from what absence in

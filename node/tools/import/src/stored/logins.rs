@@ -1,12 +1,13 @@
 //! The stored keys of login mounts: settings, roles and users.
 
+use conclave_schema::Response;
 use serde_json::{Map, Value, json};
 
 use super::fields::{Field, translate};
 use super::login_fields::{self as of, OLD_NAMES, OWN_CREDENTIALS, TOKEN};
 use super::{Area, Class, Folder};
 use crate::error::ImportError;
-use crate::json::{is_empty, text};
+use crate::json::{is_empty, lenient, text};
 
 pub const CEL: &str = "this server has no CEL roles: write ordinary roles for these logins";
 pub const OTHER_ACCOUNTS: &str =
@@ -62,6 +63,24 @@ const ROWS: &[Row] = &[
     ("github", "map/users/", "struct/map/users/", &[of::GITHUB_MAPPING]),
 ];
 
+#[derive(Response)]
+struct AwsRole {
+    auth_type: String,
+}
+
+#[derive(Response)]
+struct LdapConfig {
+    #[api(rename = "CaseSensitiveNames")]
+    is_case_sensitive: Option<bool>,
+}
+
+/// The settings of the MFA that old releases have below a login mount.
+#[derive(Response)]
+struct MfaConfig {
+    #[api(rename = "type")]
+    kind: Value,
+}
+
 fn rows(folder: &Folder) -> impl Iterator<Item = &'static Row> {
     let kind = if folder.kind == "oidc" { "jwt" } else { folder.kind.as_str() };
     ROWS.iter().filter(move |row| row.0 == kind)
@@ -77,7 +96,7 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let found = rows(folder).find_map(|(_, api, key, tables)| Some((rebase(path, api, key)?, *tables)));
     let Some((key, tables)) = found else { return Ok(None) };
     let Some(stored) = folder.json(&key)? else { return Ok(None) };
-    if folder.kind == "aws" && key.starts_with("role/") && stored["auth_type"] != "iam" {
+    if folder.kind == "aws" && key.starts_with("role/") && lenient::<AwsRole>(&stored).auth_type != "iam" {
         return Err(ImportError::Item(EC2.to_owned()));
     }
 
@@ -127,13 +146,13 @@ fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
 fn is_unreachable(folder: &Folder, name: &str) -> bool {
     folder.kind == "ldap"
         && name.contains(char::is_uppercase)
-        && folder.json("config").ok().flatten().is_some_and(|config| config["CaseSensitiveNames"] == false)
+        && matches!(folder.record("config"), Ok(Some(LdapConfig { is_case_sensitive: Some(false) })))
 }
 
 /// Whether Duo is set up below the mount itself, and still applies. Vault 1.11 dropped that feature, but left
 /// its storage keys.
 pub fn has_own_mfa(folder: &Folder) -> Result<bool, ImportError> {
-    if folder.json("mfa_config")?.is_none_or(|config| is_empty(&config["type"])) {
+    if folder.record::<MfaConfig>("mfa_config")?.is_none_or(|config| is_empty(&config.kind)) {
         return Ok(false);
     }
 
@@ -174,6 +193,7 @@ mod tests {
     use conclave_vault_storage::Store;
 
     use super::*;
+    use crate::stored::StoredMount;
 
     fn folder(kind: &str, entries: &[(&str, &[u8])]) -> Folder {
         let [prefix, path, accessor, uuid] = Default::default();
@@ -184,7 +204,7 @@ mod tests {
             path,
             accessor,
             uuid,
-            entry: Value::Null,
+            entry: StoredMount::default(),
         }
     }
 

@@ -17,12 +17,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use conclave_client::Request;
 use conclave_proto::policy_name::{self, HELD_BACK};
+use conclave_schema::Response;
 use conclave_vault_storage::{Scan, Store};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use crate::error::ImportError;
-use crate::json::texts;
+use crate::json::{lenient, texts};
 use crate::policy_names;
 
 const AREAS: &[Area] = &[
@@ -80,6 +81,20 @@ pub enum Fate {
     Left(&'static str),
 }
 
+/// A mount's entry in the stored mount table.
+#[derive(Clone, Default, Response)]
+pub struct StoredMount {
+    description: Value,
+    options: Value,
+    config: Value,
+    local: bool,
+    seal_wrap: bool,
+    /// The name of the folder in which a KV v2 mount stores its data.
+    backend_aware_uuid: String,
+    /// Whether the mount was being disabled.
+    tainted: bool,
+}
+
 /// The keys of one mount.
 #[derive(Clone)]
 pub struct Folder {
@@ -91,8 +106,7 @@ pub struct Folder {
     pub kind: String,
     pub accessor: String,
     pub uuid: String,
-    /// The mount's entry in the mount table.
-    pub entry: Value,
+    pub entry: StoredMount,
 }
 
 impl Folder {
@@ -110,6 +124,11 @@ impl Folder {
             self.get(below)?;
             Err(ImportError::Item(format!("{error}: write it there again, or here by hand")))
         })
+    }
+
+    /// Like [`Self::json`], but parses the record.
+    pub fn record<T: Response>(&self, below: &str) -> Result<Option<T>, ImportError> {
+        Ok(self.json(below)?.as_ref().map(lenient))
     }
 
     pub fn names(&self, below: &str) -> Result<Vec<String>, ImportError> {
@@ -138,15 +157,16 @@ pub fn nothing(_: &Folder, _: &str) -> Result<Option<Value>, ImportError> {
 
 /// Returns the mounts, except those that were being disabled.
 fn folders(store: &Store) -> impl Iterator<Item = Folder> {
-    store.mounts().iter().filter(|mount| mount.entry["tainted"] != true).map(|mount| Folder {
+    let all = store.mounts().iter().map(|mount| Folder {
         store: store.clone(),
         prefix: mount.prefix.clone(),
         path: format!("{}{}", if mount.is_auth { "auth/" } else { "" }, mount.path),
         kind: mount.kind.clone(),
         accessor: mount.accessor.clone(),
         uuid: mount.uuid.clone(),
-        entry: mount.entry.clone(),
-    })
+        entry: lenient(&mount.entry),
+    });
+    all.filter(|folder| !folder.entry.tainted)
 }
 
 pub struct Source {

@@ -1,5 +1,6 @@
 //! Mounts, policies, quotas and the other keys below `sys/` and `core/`.
 
+use conclave_schema::Response;
 use conclave_vault_storage::Store;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -9,7 +10,7 @@ use super::fields::{
 };
 use super::{Area, Class, Folder};
 use crate::error::ImportError;
-use crate::json::{is_empty, text};
+use crate::json::{is_empty, lenient, pick};
 
 pub const AREA: Area = Area { types: &["system"], is_auth: false, read, list, classify };
 
@@ -58,6 +59,39 @@ const QUOTA: &[Field] = &[
     ignored("id type name namespace_path mount_path path_suffix inheritable group_by counter"),
 ];
 
+/// A mount's lockout of users. Durations are in nanoseconds.
+#[derive(Response)]
+struct Lockout {
+    lockout_threshold: u64,
+    lockout_duration: Value,
+    lockout_counter_reset: Value,
+    disable_lockout: bool,
+}
+
+#[derive(Response)]
+struct Autopilot {
+    /// 1 if dead servers are removed.
+    cleanup_dead_servers_value: u64,
+}
+
+/// The two parts of the path that a quota applies to.
+#[derive(Response)]
+struct QuotaPath {
+    mount_path: String,
+    path_suffix: String,
+}
+
+#[derive(Response)]
+struct PolicyExpiry {
+    #[api(rename = "Expiration")]
+    time: String,
+}
+
+#[derive(Response)]
+struct AuditTable {
+    entries: Value,
+}
+
 fn seconds_or_zero(nanoseconds: &Value) -> Value {
     if nanoseconds.is_null() { 0.into() } else { to_seconds(nanoseconds) }
 }
@@ -66,11 +100,13 @@ fn lockout(stored: &Value) -> Value {
     if !stored.is_object() {
         return Value::Null;
     }
+
+    let stored: Lockout = lenient(stored);
     json!({
-        "user_lockout_threshold": stored["lockout_threshold"].as_u64().unwrap_or_default(),
-        "user_lockout_duration": seconds_or_zero(&stored["lockout_duration"]),
-        "user_lockout_counter_reset_duration": seconds_or_zero(&stored["lockout_counter_reset"]),
-        "user_lockout_disable": stored["disable_lockout"] == true,
+        "user_lockout_threshold": stored.lockout_threshold,
+        "user_lockout_duration": seconds_or_zero(&stored.lockout_duration),
+        "user_lockout_counter_reset_duration": seconds_or_zero(&stored.lockout_counter_reset),
+        "user_lockout_disable": stored.disable_lockout,
     })
 }
 
@@ -90,7 +126,7 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let Some(stored) = folder.json(&key)? else { return Ok(None) };
     Ok(Some(match key.split('/').collect::<Vec<_>>()[..] {
         ["policy", ..] => translate(&stored, &[POLICY]).strict()?,
-        ["password_policy", ..] => json!({ "policy": stored["policy"] }),
+        ["password_policy", ..] => pick(&stored, &["policy"]),
         ["quotas", _, _, ..] => quota(&stored)?,
         _ => stored,
     }))
@@ -98,10 +134,16 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
 
 fn mounts(store: &Store, is_auth: bool) -> Value {
     let shown = |folder: Folder| {
-        let (config, entry) = (translate(&folder.entry["config"], &[MOUNT_CONFIG]), &folder.entry);
+        let entry = &folder.entry;
+        let config = translate(&entry.config, &[MOUNT_CONFIG]);
         let mount = json!({
-            "type": folder.kind, "accessor": folder.accessor, "description": entry["description"], "options": entry["options"],
-            "local": entry["local"] == true, "seal_wrap": entry["seal_wrap"] == true, "config": config.data,
+            "type": folder.kind,
+            "accessor": folder.accessor,
+            "description": entry.description,
+            "options": entry.options,
+            "local": entry.local,
+            "seal_wrap": entry.seal_wrap,
+            "config": config.data,
             "unknown_config": config.unknown,
         });
         (folder.path.strip_prefix("auth/").unwrap_or(&folder.path).to_owned(), mount)
@@ -119,7 +161,7 @@ fn autopilot(stored: &Value) -> Value {
         "server_stabilization_time",
     ];
     let set = names.into_iter().filter(|name| !is_empty(&stored[name]) && stored[name] != "0s");
-    let cleans_up = stored["cleanup_dead_servers_value"] == 1;
+    let cleans_up = lenient::<Autopilot>(stored).cleanup_dead_servers_value == 1;
     set.map(|name| (name, stored[name].clone())).chain([("cleanup_dead_servers", cleans_up.into())]).collect()
 }
 
@@ -130,7 +172,9 @@ fn quota(stored: &Value) -> Result<Value, ImportError> {
             quota.unknown.push(name.to_owned());
         }
     }
-    quota.data["path"] = format!("{}{}", text(&stored["mount_path"]), text(&stored["path_suffix"])).into();
+
+    let QuotaPath { mount_path, path_suffix } = lenient(stored);
+    quota.data["path"] = format!("{mount_path}{path_suffix}").into();
     quota.strict()
 }
 
@@ -153,7 +197,7 @@ pub fn has_policy(store: &Store, name: &str) -> Result<bool, ImportError> {
 }
 
 fn has_expired(policy: &Value) -> bool {
-    let end = text(&policy["Expiration"]);
+    let end = lenient::<PolicyExpiry>(policy).time;
     end != ZERO_TIME && end.parse::<Timestamp>().is_ok_and(|end| end <= Timestamp::now())
 }
 
@@ -207,6 +251,11 @@ const OWN_NAMES: &str = "autoloaded-license canary-keyring cluster hsm index-hea
                          recovery-keys-backup recovery-seal-config root-key seal-config seal-gen-info \
                          seal-initialization-flag shamir-kek status unseal-keys-backup upgrade versions wrapping";
 
+fn has_no_audit_devices(store: &Store, table_key: &str) -> bool {
+    let Ok(table) = store.json(table_key) else { return false };
+    is_empty(&lenient::<AuditTable>(&table.unwrap_or_default()).entries)
+}
+
 /// Classifies a key that belongs to no mount.
 pub fn classify_unmounted(store: &Store, key: &str) -> Class {
     match key.split('/').collect::<Vec<_>>()[..] {
@@ -219,9 +268,7 @@ pub fn classify_unmounted(store: &Store, key: &str) -> Class {
         _ if key == AUTOPILOT => Class::Item("/sys/storage/raft/autopilot/configuration".to_owned()),
         ["core", "mounts" | "local-mounts"] => Class::Item("/sys/mounts".to_owned()),
         ["core", "auth" | "local-auth"] => Class::Item("/sys/auth".to_owned()),
-        ["core", "audit" | "local-audit"]
-            if store.json(key).is_ok_and(|table| is_empty(&table.unwrap_or_default()["entries"])) =>
-        {
+        ["core", "audit" | "local-audit"] if has_no_audit_devices(store, key) => {
             Class::Needless("empty tables of audit devices")
         }
         ["core", "audit" | "local-audit", ..] => Class::Left(AUDIT_DEVICES),

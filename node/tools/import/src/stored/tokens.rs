@@ -1,6 +1,7 @@
 //! Tokens, their roles and cubbyholes, and leases, as Vault and OpenBao store them.
 
 use aws_lc_rs::{digest, hmac};
+use conclave_schema::Response;
 use conclave_vault_storage::Store;
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -8,7 +9,7 @@ use zeroize::Zeroizing;
 use super::fields::{Field, converted, ignored, lists, renamed, same, seconds, to_seconds, translate};
 use super::{Area, Class, Folder, nothing};
 use crate::error::ImportError;
-use crate::json::{text, texts};
+use crate::json::{Texts, lenient, unix_ms};
 use crate::selection::NOT_SELECTED;
 
 pub const TOKENS: &str = "sys/token/id/";
@@ -86,13 +87,84 @@ pub fn is_lease_of_token(id: &str) -> bool {
 }
 
 /// Parses a stored time into Unix milliseconds. Go's zero time becomes 0.
-pub fn time_ms(stored: &Value) -> u64 {
-    let time = text(stored).parse::<jiff::Timestamp>();
-    time.ok().and_then(|time| u64::try_from(time.as_millisecond()).ok()).unwrap_or_default()
+pub fn time_ms(stored: &str) -> u64 {
+    unix_ms(stored).and_then(|ms| u64::try_from(ms).ok()).unwrap_or_default()
 }
 
-pub fn duration_ms(stored: &Value) -> u64 {
-    stored.as_u64().unwrap_or_default() / NS_PER_MS
+/// Converts a stored duration to milliseconds. A negative one becomes 0.
+pub fn duration_ms(nanoseconds: i64) -> u64 {
+    u64::try_from(nanoseconds).unwrap_or_default() / NS_PER_MS
+}
+
+/// A stored token. Durations are in nanoseconds. The fields that begin with `old_` are those of early releases.
+#[derive(Response)]
+pub struct TokenEntry {
+    pub id: String,
+    pub accessor: String,
+    pub parent: String,
+    /// The path of the request that has created the token.
+    pub path: String,
+    pub role: String,
+    pub entity_id: String,
+    pub policies: Texts,
+    pub meta: LoginNames,
+    pub display_name: String,
+    /// Unix seconds.
+    pub creation_time: i64,
+    pub ttl: i64,
+    pub explicit_max_ttl: i64,
+    pub period: i64,
+    num_uses: i64,
+    cubbyhole_id: String,
+
+    #[api(rename = "DisplayName")]
+    pub old_display_name: String,
+    #[api(rename = "CreationTime")]
+    pub old_creation_time: i64,
+    #[api(rename = "ExplicitMaxTTL")]
+    pub old_explicit_max_ttl: i64,
+    #[api(rename = "NumUses")]
+    old_num_uses: i64,
+}
+
+/// The members in which login methods record the user or role, in a token's metadata or its internal data.
+#[derive(Response)]
+pub struct LoginNames {
+    pub username: String,
+    pub cert_name: String,
+    pub role: String,
+    pub role_name: String,
+}
+
+/// A stored lease. The lease of a secret has `secret`, and the lease of a token has `auth`.
+#[derive(Response)]
+pub struct Lease {
+    pub client_token: String,
+    pub issue_time: String,
+    pub expire_time: String,
+    pub last_renewal_time: String,
+    pub secret: LeaseTerms,
+    pub auth: LeaseTerms,
+}
+
+/// The `secret` or `auth` of a stored lease. Durations are in nanoseconds.
+#[derive(Response)]
+pub struct LeaseTerms {
+    /// The TTL of the last renewal, or else the first TTL.
+    pub lease: i64,
+    pub max_ttl: i64,
+    pub renewable: Value,
+    pub internal_data: Value,
+
+    // Only `auth` has these members.
+    pub explicit_max_ttl: i64,
+    pub period: i64,
+    pub alias: LoginAlias,
+}
+
+#[derive(Response)]
+pub struct LoginAlias {
+    pub name: Option<String>,
 }
 
 /// A token together with its lease. Only the lease records renewals.
@@ -100,29 +172,35 @@ pub struct Token {
     /// The last segment of the token's storage key.
     pub name: String,
     /// The token's stored record, or null if it cannot be read.
-    pub entry: Value,
+    pub record: Value,
+    /// The parsed members of `record`.
+    pub entry: TokenEntry,
     pub lease_id: String,
-    /// The token's lease, or null if it has none.
-    pub lease: Value,
+    pub has_lease: bool,
+    /// The token's lease. It is empty if the token has none.
+    pub lease: Lease,
 }
 
 impl Token {
     pub fn is_root(&self) -> bool {
-        texts(&self.entry["policies"]).any(|policy| policy == "root")
+        self.entry.policies.has("root")
     }
 
     /// Returns the number of uses left. 0 means unlimited, and a negative number that the token is being
     /// revoked.
     pub fn uses(&self) -> i64 {
-        let counts = ["num_uses", "NumUses"].into_iter().filter_map(|name| self.entry[name].as_i64());
-        counts.filter(|uses| *uses != 0).min().unwrap_or_default()
+        [self.entry.num_uses, self.entry.old_num_uses]
+            .into_iter()
+            .filter(|uses| *uses != 0)
+            .min()
+            .unwrap_or_default()
     }
 
     /// Returns the expiry time in Unix milliseconds, or 0 if the token has ended.
     pub fn expires_ms(&self) -> u64 {
-        match time_ms(&self.lease["expire_time"]) {
+        match time_ms(&self.lease.expire_time) {
             _ if self.uses() < 0 => 0,
-            0 if self.is_root() && duration_ms(&self.entry["ttl"]) == 0 => u64::MAX,
+            0 if self.is_root() && duration_ms(self.entry.ttl) == 0 => u64::MAX,
             expires_ms => expires_ms,
         }
     }
@@ -149,11 +227,20 @@ impl TokenStore {
     }
 
     pub fn named(&self, name: &str) -> Result<Option<Token>, ImportError> {
-        let Some(entry) = self.json(&format!("{TOKENS}{name}"))? else { return Ok(None) };
-        let path: Vec<_> = text(&entry["path"]).split('/').filter(|segment| !segment.is_empty()).collect();
+        let Some(record) = self.json(&format!("{TOKENS}{name}"))? else { return Ok(None) };
+        let entry: TokenEntry = lenient(&record);
+
+        let path: Vec<_> = entry.path.split('/').filter(|segment| !segment.is_empty()).collect();
         let lease_id = format!("{}/{name}{}", path.join("/"), self.suffix);
         let lease = self.json(&format!("{LEASES}{lease_id}"))?.unwrap_or_default();
-        Ok(Some(Token { name: name.to_owned(), entry, lease_id, lease }))
+        Ok(Some(Token {
+            name: name.to_owned(),
+            record,
+            entry,
+            lease_id,
+            has_lease: !lease.is_null(),
+            lease: lenient(&lease),
+        }))
     }
 
     pub fn find(&self, token: &str) -> Result<Option<Token>, ImportError> {
@@ -167,9 +254,9 @@ impl TokenStore {
     /// Returns the prefix of the keys in a token's cubbyhole.
     pub fn cubbyhole(&self, token: &Token) -> Option<String> {
         let mount = self.store.mounts().iter().find(|mount| mount.kind == "cubbyhole")?;
-        let folder = match text(&token.entry["cubbyhole_id"]) {
+        let folder = match token.entry.cubbyhole_id.as_str() {
             // Tokens with custom IDs, and tokens from before Vault 1.0, have no cubbyhole ID.
-            "" => salted(mount.uuid.as_bytes(), &salted(&self.salt, text(&token.entry["id"]))),
+            "" => salted(mount.uuid.as_bytes(), &salted(&self.salt, &token.entry.id)),
             id => id.to_owned(),
         };
         Some(format!("{}{folder}/", mount.prefix))

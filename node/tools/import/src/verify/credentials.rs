@@ -3,16 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_api::token::TokenLookup;
 use conclave_client::Request;
 use conclave_proto::policy_name;
+use conclave_schema::Response;
 use futures::lock::Mutex;
 use serde_json::{Value, json};
 
 use super::findings::{Finding, Verdict, expect};
-use super::members::{self, unix_ms};
+use super::members;
 use super::servers::{Servers, expect_both};
-use crate::json::{is_empty, text, texts};
+use crate::json::{lenient, text, texts, unix_ms};
 use crate::policy_text;
+use crate::responses::{Identity, Policy};
 
 const TOKEN: &str = "policies identity_policies entity_id meta num_uses bound_cidrs renewable path role";
 const SECRET_ID: &str = "cidr_list token_bound_cidrs metadata secret_id_num_uses";
@@ -22,6 +25,13 @@ const BUILT_IN: [&str; 4] = ["control-group", "default-ceiling", "response-wrapp
 const TOLERANCE_MS: u64 = 2_000;
 const PATHS_PER_REQUEST: usize = 64;
 const REMEMBERED_MAX: usize = 10_000;
+
+/// The members that explain why a token, a secret ID or a lease expires at different times on the two servers.
+#[derive(Response)]
+struct Renewal {
+    last_renewal: String,
+    orphan: bool,
+}
 
 /// Caches the comparisons of rights. Most tokens share their policies and entity with others, and need no
 /// further request.
@@ -38,16 +48,18 @@ async fn read_policy(servers: &Servers, name: &str) -> Result<Option<(Value, Val
         return Ok(None);
     }
     let (source, target) = servers.each(Request::get(format!("sys/policies/acl/{name}"))).await?;
-    let is_default =
-        |policy: &Value| name == "default" && policy_text::is_unchanged_default(text(&policy["policy"]));
-    let is_old = policy_text::is_old_default(text(&source["policy"]));
-    Ok((!(is_default(&source) || is_old) || !is_default(&target)).then_some((source, target)))
+    let [there, here] = [&source, &target].map(lenient::<Policy>);
+    let is_default = |policy: &Policy| name == "default" && policy_text::is_unchanged_default(policy.text());
+    if (is_default(&there) || policy_text::is_old_default(there.text())) && is_default(&here) {
+        return Ok(None);
+    }
+    Ok(Some((source, target)))
 }
 
 pub async fn policy(servers: &Servers, name: &str) -> Verdict {
     let (mut source, target) = read_policy(servers, name).await?.ok_or(Finding::Absent)?;
     expect_both(&source, &target)?;
-    if let Some(rewritten) = policy_text::rewrite(text(&source["policy"]), &servers.ids) {
+    if let Some(rewritten) = policy_text::rewrite(lenient::<Policy>(&source).text(), &servers.ids) {
         source["policy"] = rewritten.text.into();
     }
     members::compare(&source, &target, "policy expiration")
@@ -57,53 +69,49 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
     let lookup = Request::post("auth/token/lookup-accessor", json!({ "accessor": accessor }));
     let (mut source, target) = servers.each(lookup).await?;
 
+    let [there, here] = [&source, &target].map(lenient::<TokenLookup>);
+
     // Vault reports the token of a deleted role as renewable, but does not renew it.
-    let role = text(&source["role"]);
-    if target["renewable"] == false
-        && !role.is_empty()
-        && servers.source(Request::get(format!("auth/token/roles/{role}"))).await?.is_null()
+    if here.renewable == Some(false)
+        && !there.role.is_empty()
+        && servers.source(Request::get(format!("auth/token/roles/{}", there.role))).await?.is_null()
     {
         source["renewable"] = false.into();
     }
 
     // In a rehearsal, root tokens are skipped. The throwaway node's own is of no interest, and the import has
     // reported the others.
-    if servers.snapshot_ms.is_some()
-        && [&source, &target].iter().any(|token| token["policies"] == json!(["root"]))
-    {
+    if servers.snapshot_ms.is_some() && (there.policies == ["root"] || here.policies == ["root"]) {
         return Err(Finding::Absent);
     }
-    if target.is_null() && texts(&source["policies"]).any(|name| name == "root") {
+    if target.is_null() && there.policies.iter().any(|name| name == "root") {
         return Err(Finding::Note("it is a root token, and those are not imported".to_owned()));
     }
 
     // A use leaves no time in the token. So in a rehearsal, fewer uses at the source count as a later change.
-    let uses = |token: &Value| token["num_uses"].as_u64().unwrap_or_default();
-    let was_used = servers.snapshot_ms.is_some() && (1..uses(&target)).contains(&uses(&source));
+    let was_used = servers.snapshot_ms.is_some() && (1..here.num_uses).contains(&there.num_uses);
     if was_used {
-        source["num_uses"] = target["num_uses"].clone();
+        source["num_uses"] = here.num_uses.into();
     }
 
-    let is_imported = target["imported"] == true;
     let compared = async {
         expect_both(&source, &target)
-            .map_err(|finding| if is_imported { finding } else { finding.or_own() })?;
+            .map_err(|finding| if here.imported { finding } else { finding.or_own() })?;
         members::compare(&servers.translated(&source), &servers.translated(&target), TOKEN)?;
-        lifetime(&source, &target)?;
-        rights.compare(servers, &source).await.map_err(Finding::required)?;
+        lifetime(&there, &here)?;
+        rights.compare(servers, &there).await.map_err(Finding::required)?;
         end(&source, &target, "expire_time")?;
         if was_used { Err(Finding::changed_since()) } else { Ok(()) }
     };
     let verdict = servers.unless_changed(&source, compared.await);
-    if verdict.is_err() && is_shut_out(servers, text(&source["entity_id"])).await? {
+    if verdict.is_err() && is_shut_out(servers, &there.entity_id).await? {
         return Err(Finding::Note("its entity is deleted or disabled on both servers".to_owned()));
     }
 
     // An accessor alone says nothing about whose token it is.
     verdict.map_err(|finding| match finding {
         Finding::Different(reason) => {
-            let policies = texts(&source["policies"]).collect::<Vec<_>>().join(", ");
-            Finding::Different(format!("{reason} (from {}, with {policies})", text(&source["path"])))
+            Finding::Different(format!("{reason} (from {}, with {})", there.path, there.policies.join(", ")))
         }
         other => other,
     })
@@ -114,21 +122,27 @@ async fn is_shut_out(servers: &Servers, entity_id: &str) -> Result<bool, Finding
         return Ok(false);
     }
     let (source, target) = servers.each(Request::get(format!("identity/entity/id/{entity_id}"))).await?;
-    Ok([source, target].iter().all(|entity| entity.is_null() || entity["disabled"] == true))
+    Ok([source, target].iter().all(|entity| entity.is_null() || lenient::<Identity>(entity).disabled))
 }
 
 /// Compares the period and the explicit maximum TTL. The target's may be shorter, because this server copies
 /// into a token the limits of its role, and the expiry of a parent that is a root token.
-fn lifetime(source: &Value, target: &Value) -> Verdict {
-    let has_role = !text(&source["role"]).is_empty();
+fn lifetime(source: &TokenLookup, target: &TokenLookup) -> Verdict {
+    let has_role = !source.role.is_empty();
+    let periods = [source, target].map(|token| token.period.unwrap_or_default());
     // Old releases have the period of a login only in its lease, and do not show it.
-    let is_period_hidden = is_empty(&source["period"]) && !text(&source["path"]).starts_with("auth/token/");
-    for (member, is_copied) in [
-        ("period", has_role || is_period_hidden),
-        ("explicit_max_ttl", has_role || source["orphan"] != target["orphan"]),
+    let is_period_hidden = periods[0] == 0 && !source.path.starts_with("auth/token/");
+
+    for (member, limits, is_copied) in [
+        ("period", periods, has_role || is_period_hidden),
+        (
+            "explicit_max_ttl",
+            [source.explicit_max_ttl, target.explicit_max_ttl],
+            has_role || source.orphan != target.orphan,
+        ),
     ] {
-        let [there, here] = [source, target]
-            .map(|token| token[member].as_u64().filter(|seconds| *seconds > 0).unwrap_or(u64::MAX));
+        // 0 means that there is no limit.
+        let [there, here] = limits.map(|seconds| if seconds == 0 { u64::MAX } else { seconds });
         expect(here == there || (is_copied && here < there), &format!("it differs in {member}"))?;
     }
     Ok(())
@@ -152,39 +166,41 @@ pub async fn lease(servers: &Servers, id: &str) -> Verdict {
 /// Compares the expiry times in `member`. A renewal on one server only is no difference, because clients go
 /// on renewing during the comparison.
 fn end(source: &Value, target: &Value, member: &str) -> Verdict {
-    let times =
-        |member: &str| [source, target].map(|found| unix_ms(&found[member]).unwrap_or_default().max(0));
-    let differ = |[there, here]: [i64; 2]| there.abs_diff(here) > TOLERANCE_MS;
-    let ([there, here], renewals) = (times(member), times("last_renewal"));
+    let time_ms = |time: &str| unix_ms(time).unwrap_or_default().max(0);
+    let [there_ms, here_ms] = [source, target].map(|found| time_ms(text(&found[member])));
+    if there_ms.abs_diff(here_ms) <= TOLERANCE_MS {
+        return Ok(());
+    }
 
-    if differ([there, here]) && here > 0 && renewals[0] != renewals[1] {
+    let [there, here] = [source, target].map(lenient::<Renewal>);
+    if here_ms > 0 && time_ms(&there.last_renewal) != time_ms(&here.last_renewal) {
         let end = text(&target[member]);
         return Err(Finding::Note(format!("it was renewed on one server only, and expires here at {end}")));
     }
-    if differ([there, here]) && here > 0 && here < there && source["orphan"] != target["orphan"] {
+    if here_ms > 0 && here_ms < there_ms && there.orphan != here.orphan {
         return Err(Finding::Note(
             "its parent is a root token, so it has that token's expiry here".to_owned(),
         ));
     }
-    expect(!differ([there, here]), "it expires at another time here")
+    Err(Finding::Different("it expires at another time here".to_owned()))
 }
 
 impl Rights {
     /// Compares a token's capabilities on both servers, at one sample path for each rule that its policies
     /// have on either server.
-    async fn compare(&self, servers: &Servers, token: &Value) -> Verdict {
+    async fn compare(&self, servers: &Servers, token: &TokenLookup) -> Verdict {
         let policies: BTreeSet<&str> =
-            texts(&token["policies"]).chain(texts(&token["identity_policies"])).collect();
-        let holder = json!([policies, token["entity_id"]]).to_string();
+            token.policies.iter().chain(&token.identity_policies).map(String::as_str).collect();
+        let holder = json!([policies, token.entity_id]).to_string();
         if self.same.lock().await.contains(&holder) {
             return Ok(());
         }
 
-        let entity = match text(&token["entity_id"]) {
+        let entity = match token.entity_id.as_str() {
             "" => Value::Null,
             id => servers.same(Request::get(format!("identity/entity/id/{id}")), "disabled").await?.0,
         };
-        if entity["disabled"] == true {
+        if lenient::<Identity>(&entity).disabled {
             return Ok(());
         }
 
@@ -195,7 +211,7 @@ impl Rights {
         paths.remove("");
 
         for paths in Vec::from_iter(paths).chunks(PATHS_PER_REQUEST) {
-            let question = json!({ "accessor": token["accessor"], "paths": paths });
+            let question = json!({ "accessor": token.accessor, "paths": paths });
             let (source, target) = servers.both(Request::post("sys/capabilities-accessor", question)).await?;
             for path in paths {
                 let [there, here] =
@@ -218,7 +234,7 @@ impl Rights {
         let mut known = self.paths_by_policy.lock().await;
         if !known.contains_key(policy) {
             let (source, target) = read_policy(servers, policy).await?.unwrap_or_default();
-            let paths = [source, target].map(|policy| policy_text::paths(text(&policy["policy"])));
+            let paths = [source, target].map(|policy| policy_text::paths(lenient::<Policy>(&policy).text()));
             known.insert(policy.to_owned(), paths.concat());
         }
         Ok(known[policy].clone())
@@ -261,7 +277,9 @@ mod tests {
 
     #[test]
     fn a_role_explains_a_lower_limit_but_not_a_lost_one() {
-        let token = |role: &str, limit: u64| json!({ "role": role, "explicit_max_ttl": limit });
+        let token = |role: &str, limit: u64| {
+            lenient::<TokenLookup>(&json!({ "role": role, "explicit_max_ttl": limit }))
+        };
         assert!(lifetime(&token("ci", 0), &token("ci", 60)).is_ok());
         assert!(lifetime(&token("ci", 60), &token("ci", 0)).is_err());
         assert!(lifetime(&token("", 0), &token("", 60)).is_err());

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use super::findings::{Finding, Verdict};
 use super::members;
 use super::servers::Servers;
+use crate::json::lenient;
+use crate::responses::{Alias, Identity};
 
 pub async fn entity(servers: &Servers, path: &str) -> Verdict {
     let mut names = "name disabled policies metadata".to_owned();
@@ -22,7 +24,7 @@ pub async fn group(servers: &Servers, path: &str) -> Verdict {
     let verdict = members::compare(&servers.translated(&source), &target, "member_entity_ids");
 
     // Logins change the members of an external group, and leave no time in it.
-    if verdict.is_err() && servers.snapshot_ms.is_some() && source["type"] == "external" {
+    if verdict.is_err() && servers.snapshot_ms.is_some() && lenient::<Identity>(&source).is_external_group() {
         return Err(Finding::changed_since());
     }
     servers.unless_changed(&source, verdict)
@@ -34,9 +36,10 @@ pub async fn alias(servers: &Servers, path: &str) -> Verdict {
     if matches!(verdict, Err(Finding::Different(_)))
         && let (source, Value::Null) = servers.each(Request::get(servers.ids.replace(path))).await?
     {
-        let login = json!({ "alias_name": source["name"], "alias_mount_accessor": source["mount_accessor"] });
+        let alias: Alias = lenient(&source);
+        let login = json!({ "alias_name": alias.name, "alias_mount_accessor": alias.mount_accessor });
         let owner = servers.target(Request::post("identity/lookup/entity", login)).await?;
-        if owner.is_object() && owner["id"] == source["canonical_id"] {
+        if owner.is_object() && lenient::<Identity>(&owner).id == alias.canonical_id {
             return Err(Finding::Note(
                 "its entity has the same alias in another case, which serves for both".to_owned(),
             ));

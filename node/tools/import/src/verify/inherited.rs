@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 
 use conclave_client::Request;
 use conclave_proto::duration::format_short_s;
+use conclave_schema::Response;
 use serde_json::Value;
 
 use super::findings::{Finding, Verdict, expect};
 use super::servers::Servers;
-use crate::json::is_empty;
+use crate::json::{is_empty, lenient};
+use crate::responses::MountEntry;
 
 /// `sys/` cannot be tuned, so it shows the server's own lifetimes.
 const SERVER_LIFETIMES: &str = "sys/mounts/sys/tune";
@@ -29,6 +31,19 @@ const THRESHOLD_DEFAULT: i64 = 5;
 const LOCKOUT_DEFAULT_S: i64 = 15 * 60;
 const NS_PER_S: i64 = 1_000_000_000;
 
+/// A server's configuration file, as `sys/config/state/sanitized` shows it.
+#[derive(Response)]
+struct Configuration {
+    user_lockout_configs: Vec<Value>,
+}
+
+#[derive(Response)]
+struct LockoutBlock {
+    /// The login method, or `all`.
+    #[api(rename = "type")]
+    label: String,
+}
+
 /// The settings that at least one of the compared mounts leaves to its server.
 #[derive(Default)]
 pub struct Inherited {
@@ -39,8 +54,8 @@ pub struct Inherited {
 
 impl Inherited {
     /// Adds the settings that a mount of the source does not set. `kind` has `auth/` before a login method.
-    pub fn add(&mut self, kind: &str, mount: &Value) {
-        let config = &mount["config"];
+    pub fn add(&mut self, kind: &str, mount: &MountEntry) {
+        let config = &mount.config;
         if !WITHOUT_LIFETIMES.contains(&kind) {
             self.lifetimes.extend(LIFETIMES.into_iter().filter(|name| is_empty(&config[*name])));
         }
@@ -119,9 +134,10 @@ fn duration(seconds: i64) -> String {
 
 /// Returns the value that a server has for a setting of a login method's lockout, as in a configuration file.
 fn lockout(configuration: &Value, method: &str, name: &str) -> String {
-    let blocks = configuration["user_lockout_configs"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let block =
-        [method, "all"].into_iter().find_map(|label| blocks.iter().find(|block| block["type"] == label));
+    let blocks = lenient::<Configuration>(configuration).user_lockout_configs;
+    let block = [method, "all"]
+        .into_iter()
+        .find_map(|label| blocks.iter().find(|block| lenient::<LockoutBlock>(block).label == label));
     let value = block.map(|block| block[name].clone()).unwrap_or_default();
 
     let number = value.as_i64().filter(|number| *number > 0);

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_api::pki::{PkiIssuer, SshIssuer};
 use conclave_client::{ErrorCode, Request};
+use conclave_schema::Response;
 use serde_json::{Value, json};
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::parse_x509_crl;
@@ -14,7 +16,8 @@ use x509_parser::time::ASN1Time;
 use super::findings::{Finding, Verdict, expect};
 use super::members;
 use super::servers::{Servers, expect_both};
-use crate::json::{is_empty, text};
+use crate::json::{is_empty, lenient, text};
+use crate::responses::TransitKey;
 
 const TRANSIT: &str = "type derived convergent_encryption exportable allow_plaintext_backup deletion_allowed \
                        latest_version min_decryption_version min_encryption_version auto_rotate_period soft_deleted";
@@ -23,18 +26,49 @@ const BACKDATED_S: i64 = 30;
 /// The text that keys are tried on. Its signature means nothing to anybody.
 const SAMPLE: &str = "conclave import vault -verify";
 
+/// The response to an operation with a transit key. Each operation has one of these members.
+#[derive(Response)]
+struct TransitOutput {
+    hmac: Option<String>,
+    ciphertext: Option<String>,
+    plaintext: String,
+    signature: Option<String>,
+    valid: bool,
+}
+
+#[derive(Response)]
+struct Certificate {
+    certificate: String,
+}
+
+#[derive(Response)]
+struct Crl {
+    crl: Value,
+}
+
+#[derive(Response)]
+struct TotpCode {
+    code: Option<String>,
+}
+
+#[derive(Response)]
+struct KeySet {
+    keys: Vec<Value>,
+}
+
 pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
-    let (key, target) = servers.same(Request::get(format!("{mount}keys/{name}")), TRANSIT).await?;
-    if key["soft_deleted"] == true {
+    let (source, target) = servers.same(Request::get(format!("{mount}keys/{name}")), TRANSIT).await?;
+    let [key, key_here] = [&source, &target].map(lenient::<TransitKey>);
+    if key.soft_deleted {
         return Err(Finding::Note("it is deleted on both servers, so it was not tried".to_owned()));
     }
 
-    let number = |member: &str| key[member].as_u64().unwrap_or_default();
+    let oldest = key.min_decryption_version.unwrap_or_default().max(1);
     let mut untried = 0;
-    for version in number("min_decryption_version").max(1)..=number("latest_version") {
+    for version in oldest..=key.latest_version.unwrap_or_default() {
         let listed = version.to_string();
-        members::compare(&key["keys"][&listed], &target["keys"][&listed], "public_key")?;
-        if version < number("min_encryption_version") {
+        members::compare(&key.keys[&listed], &key_here.keys[&listed], "public_key")?;
+        if version < key.min_encryption_version {
             untried += 1;
         } else if !is_public_only(servers, (mount, name), &key, version).await {
             transit_version(servers, (mount, name), &key, version).await.map_err(Finding::required)?;
@@ -51,54 +85,55 @@ pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
 
 /// Whether a key version was imported into the source without its private key. Only a refusal to sign shows
 /// that.
-async fn is_public_only(servers: &Servers, (mount, name): (&str, &str), key: &Value, version: u64) -> bool {
+async fn is_public_only(
+    servers: &Servers,
+    (mount, name): (&str, &str),
+    key: &TransitKey,
+    version: u64,
+) -> bool {
     let sign = Request::post(
         format!("{mount}sign/{name}"),
         json!({ "input": BASE64.encode(SAMPLE), "key_version": version }),
     );
-    key["imported_key"] == true
-        && key["supports_signing"] == true
-        && servers.source_refuses(sign, ErrorCode::PublicKeyOnly).await
+    key.imported_key && key.supports_signing && servers.source_refuses(sign, ErrorCode::PublicKeyOnly).await
 }
 
 async fn transit_version(
     servers: &Servers,
     (mount, name): (&str, &str),
-    key: &Value,
+    key: &TransitKey,
     version: u64,
 ) -> Verdict {
     let sample = BASE64.encode(SAMPLE);
     let request = |operation: &str, mut body: Value| {
-        if key["derived"] == true && operation != "hmac" {
+        if key.derived && operation != "hmac" {
             body["context"] = sample.as_str().into();
         }
         Request::post(format!("{mount}{operation}/{name}"), body)
     };
 
     let input = json!({ "input": sample, "key_version": version });
-    let (there, here) = servers.both(request("hmac", input.clone())).await?;
-    expect(there["hmac"] == here["hmac"], &format!("version {version} is another key here"))?;
+    let [there, here] = servers.both_as::<TransitOutput>(request("hmac", input.clone())).await?;
+    expect(there.hmac == here.hmac, &format!("version {version} is another key here"))?;
 
-    if key["supports_encryption"] == true {
+    if key.supports_encryption {
         let plaintext = json!({ "plaintext": sample, "key_version": version });
-        let (there, here) = servers.both(request("encrypt", plaintext)).await?;
+        let [there, here] = servers.both_as::<TransitOutput>(request("encrypt", plaintext)).await?;
         let decrypt =
-            |encrypted: &Value| request("decrypt", json!({ "ciphertext": encrypted["ciphertext"] }));
+            |encrypted: &TransitOutput| request("decrypt", json!({ "ciphertext": encrypted.ciphertext }));
         let opened = [servers.target(decrypt(&there)).await?, servers.source(decrypt(&here)).await?];
-        let converges = key["convergent_encryption"] != true || there["ciphertext"] == here["ciphertext"];
+        let converges = !key.convergent_encryption || there.ciphertext == here.ciphertext;
         expect(
-            converges && opened.iter().all(|opened| opened["plaintext"] == sample),
+            converges && opened.iter().all(|opened| lenient::<TransitOutput>(opened).plaintext == sample),
             &format!("the ciphertexts of version {version} differ"),
         )?;
     }
 
-    if key["supports_signing"] == true {
-        let signed = servers.target(request("sign", input)).await?;
-        let verified = request("verify", json!({ "input": sample, "signature": signed["signature"] }));
-        expect(
-            servers.source(verified).await?["valid"] == true,
-            &format!("the other server refuses what version {version} signs here"),
-        )?;
+    if key.supports_signing {
+        let signed: TransitOutput = servers.target_as(request("sign", input)).await?;
+        let verify = request("verify", json!({ "input": sample, "signature": signed.signature }));
+        let verified: TransitOutput = servers.source_as(verify).await?;
+        expect(verified.valid, &format!("the other server refuses what version {version} signs here"))?;
     }
     Ok(())
 }
@@ -111,27 +146,30 @@ pub async fn issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
             Err(Finding::OnlyHere) => return issuer_only_here(servers, mount, path).await,
             compared => compared?,
         };
-    expect(is_empty(&source["key_id"]) || !is_empty(&target["key_id"]), "its key is missing here")?;
-    let usage = |issuer: &Value| json!({ "usage": text(&issuer["usage"]).split(',').collect::<Vec<_>>() });
-    members::compare(&usage(&source), &usage(&target), "")?;
-    if is_empty(&source["key_id"]) || !text(&source["usage"]).contains("crl-signing") {
+    let [there, here] = [&source, &target].map(lenient::<PkiIssuer>);
+    expect(there.key_id.is_empty() || !here.key_id.is_empty(), "its key is missing here")?;
+
+    let usage = |issuer: &PkiIssuer| json!({ "usage": issuer.usage.split(',').collect::<Vec<_>>() });
+    members::compare(&usage(&there), &usage(&here), "")?;
+
+    if there.key_id.is_empty() || !there.usage.contains("crl-signing") {
         return Ok(());
     }
-    revocations(servers, mount, path, text(&source["certificate"])).await
+    revocations(servers, mount, path, &there.public.certificate).await
 }
 
 /// Judges an issuer that only the target lists. If it has a key, that is a difference: an issuer that the
 /// source has deleted would go on signing at the target.
 async fn issuer_only_here(servers: &Servers, mount: &str, path: &str) -> Verdict {
-    let target = servers.target(Request::get(path)).await?;
+    let target: PkiIssuer = servers.target_as(Request::get(path)).await?;
     // Before version 1.11, Vault lists no issuers.
     for name in ["ca", "ca_chain"] {
-        let source = servers.source(Request::get(format!("{mount}cert/{name}"))).await?;
-        if text(&source["certificate"]).contains(text(&target["certificate"]).trim()) {
+        let source: Certificate = servers.source_as(Request::get(format!("{mount}cert/{name}"))).await?;
+        if source.certificate.contains(target.public.certificate.trim()) {
             return Err(Finding::Absent);
         }
     }
-    Err(if is_empty(&target["key_id"]) { Finding::OnlyHere.or_own() } else { Finding::OnlyHere })
+    Err(if target.key_id.is_empty() { Finding::OnlyHere.or_own() } else { Finding::OnlyHere })
 }
 
 /// Compares the key of an SSH mount's default issuer.
@@ -142,8 +180,8 @@ pub async fn ssh_key(servers: &Servers, path: &str) -> Verdict {
 
 /// Compares the public keys of two SSH issuers, without their comments. The base64 part has the type too.
 fn same_ssh_key(source: &Value, target: &Value) -> Verdict {
-    let [there, here] =
-        [source, target].map(|issuer| text(&issuer["public_key"]).split_whitespace().take(2).last());
+    let issuers = [source, target].map(lenient::<SshIssuer>);
+    let [there, here] = issuers.each_ref().map(|issuer| issuer.public_key.split_whitespace().take(2).last());
     expect(there == here, "it differs in public_key")
 }
 
@@ -167,9 +205,9 @@ async fn revocations(servers: &Servers, mount: &str, path: &str, issuer_pem: &st
     let ((number_there, there), (number_here, here)) = (crl(&source)?, crl(&target)?);
     for serial in there.difference(&here) {
         let revoked_path = format!("{mount}cert/{serial}");
-        let revoked = servers.source(Request::get(&revoked_path)).await?;
+        let revoked: Certificate = servers.source_as(Request::get(&revoked_path)).await?;
         // Vault lists the certificates of deleted issuers on the default issuer's CRL, where they mean nothing.
-        if has_other_issuer(text(&revoked["certificate"]), issuer_pem) == Some(true) {
+        if has_other_issuer(&revoked.certificate, issuer_pem) == Some(true) {
             continue;
         }
         match certificate(servers, &revoked_path).await {
@@ -206,11 +244,12 @@ fn has_other_issuer(certificate_pem: &str, issuer_pem: &str) -> Option<bool> {
 
 /// Returns the CRL number and the revoked serial numbers of the CRL in a response.
 fn crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
-    if is_empty(&response["crl"]) {
+    let response: Crl = lenient(response);
+    if is_empty(&response.crl) {
         return Ok((0, BTreeSet::new()));
     }
     let unreadable = || Finding::Unknown("its CRL cannot be parsed".to_owned());
-    let (_, pem) = parse_x509_pem(text(&response["crl"]).as_bytes()).map_err(|_| unreadable())?;
+    let (_, pem) = parse_x509_pem(text(&response.crl).as_bytes()).map_err(|_| unreadable())?;
     let (_, crl) = parse_x509_crl(&pem.contents).map_err(|_| unreadable())?;
     let number = crl.crl_number().map_or(Ok(0), u64::try_from).map_err(|_| unreadable())?;
     let serials = crl
@@ -224,7 +263,7 @@ fn crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
 pub async fn certificate(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
 
-    if let Ok((_, pem)) = parse_x509_pem(text(&source["certificate"]).as_bytes())
+    if let Ok((_, pem)) = parse_x509_pem(lenient::<Certificate>(&source).certificate.as_bytes())
         && let Ok(parsed) = pem.parse_x509()
     {
         if parsed.validity().not_after < ASN1Time::now() {
@@ -243,24 +282,26 @@ pub async fn certificate(servers: &Servers, path: &str) -> Verdict {
 /// Compares a TOTP code. A period may end between two requests, so the target is asked before and after the
 /// source.
 pub async fn code(servers: &Servers, path: &str) -> Verdict {
-    let (_, before) = servers.both(Request::get(path)).await?;
-    let (source, after) =
-        (servers.source(Request::get(path)).await?, servers.target(Request::get(path)).await?);
-    expect([before, after].iter().any(|target| target["code"] == source["code"]), "its codes differ")
+    let [_, before] = servers.both_as::<TotpCode>(Request::get(path)).await?;
+    let source: TotpCode = servers.source_as(Request::get(path)).await?;
+    let after: TotpCode = servers.target_as(Request::get(path)).await?;
+    expect(source.code == before.code || source.code == after.code, "its codes differ")
 }
 
 pub async fn key_set(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
-    let keys = source["keys"].as_array().filter(|keys| !keys.is_empty()).ok_or(Finding::Absent)?;
-    let here = target["keys"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let [there, here] = [&source, &target].map(|set| lenient::<KeySet>(set).keys);
+    if there.is_empty() {
+        return Err(Finding::Absent);
+    }
 
     let contains = |all: &[Value], some: &[Value]| {
         some.iter()
             .all(|key| all.iter().any(|other| members::compare(key, other, "kid kty crv n e x y").is_ok()))
     };
-    if keys.len() > here.len() && contains(keys, here) && !path.contains("/provider/") {
+    if there.len() > here.len() && contains(&there, &here) && !path.contains("/provider/") {
         let note = "the other server lists more keys: Vault also lists those of `default` if no role uses it";
         return Err(Finding::Note(note.to_owned()));
     }
-    expect(contains(here, keys), "a key that verifies its ID tokens is missing here")
+    expect(contains(&here, &there), "a key that verifies its ID tokens is missing here")
 }

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
 use serde_json::Value;
 
 use super::findings::{Verdict, expect};
-use crate::json::{is_empty, object, text, texts, trimmed_items};
+use crate::json::{is_empty, object, text, texts, trimmed_items, unix_ms};
 use crate::logins::capped_ttl;
 use crate::policy_names;
 use crate::stored::fields::to_list;
@@ -68,7 +67,7 @@ fn meaning(item: &Value, name: &str) -> Value {
 fn normalized(value: &Value) -> Value {
     match value {
         _ if is_empty(value) => Value::Null,
-        Value::String(text) => unix_ms(value).map_or_else(|| text.trim_end_matches('\n').into(), Value::from),
+        Value::String(text) => unix_ms(text).map_or_else(|| text.trim_end_matches('\n').into(), Value::from),
         // Old versions of Vault have one length for each type of SSH key, instead of a list.
         Value::Array(list) if list.len() == 1 && list[0].is_number() => normalized(&list[0]),
         Value::Array(list) => {
@@ -80,10 +79,6 @@ fn normalized(value: &Value) -> Value {
         }
         _ => value.clone(),
     }
-}
-
-pub fn unix_ms(time: &Value) -> Option<i64> {
-    Some(time.as_str()?.parse::<Timestamp>().ok()?.as_millisecond())
 }
 
 #[cfg(test)]

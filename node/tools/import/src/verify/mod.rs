@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use conclave_client::{Client, Request};
 use conclave_toolkit::failure::Failure;
 use futures::stream::{self, StreamExt as _};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::credentials::Rights;
 use self::findings::{Finding, Findings, Verdict};
@@ -27,8 +27,9 @@ use self::servers::Servers;
 use self::subjects::{Check, SUBJECTS, Subject};
 use crate::ids::Ids;
 use crate::importer::Importer;
-use crate::json::{object, text};
+use crate::json::{lenient, object, pick};
 use crate::report::Report;
+use crate::responses::{DatabaseConnection, MountEntry};
 use crate::selection::Selection;
 
 /// Number of items that are compared concurrently.
@@ -80,18 +81,19 @@ impl Verifier {
         };
 
         for name in object(&source).keys().chain(object(&target).keys()).collect::<BTreeSet<_>>() {
-            let (path, source, target) = (format!("{prefix}{name}"), &source[name], &target[name]);
-            let kind = format!("{prefix}{}", type_of(source));
+            let path = format!("{prefix}{name}");
+            let [there, here] = [&source[name], &target[name]].map(lenient::<MountEntry>);
+            let kind = format!("{prefix}{}", type_of(&there));
             if !self.selection.overlaps(&path) || matches!(kind.as_str(), "cubbyhole" | "agent_registry") {
                 continue;
             }
 
-            let is_comparable = type_of(source) == type_of(target);
+            let is_comparable = type_of(&there) == type_of(&here);
             if self.selection.selects(&path) || !is_comparable {
-                self.findings.add("mounts", &path, mount(source, target))?;
+                self.findings.add("mounts", &path, mount(&source[name], &target[name]))?;
             }
             if is_comparable {
-                self.inherited.add(&kind, source);
+                self.inherited.add(&kind, &there);
             }
             for subject in SUBJECTS.iter().filter(|subject| is_comparable && subject.is_of(&kind)) {
                 self.subject(subject, &path).await?;
@@ -202,16 +204,13 @@ async fn compare(servers: &Servers, rights: &Rights, subject: &Subject, mount: &
 /// was sent.
 async fn connection(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.same(Request::get(path), "plugin_name allowed_roles").await?;
-    members::compare(
-        &source["connection_details"],
-        &target["connection_details"],
-        "connection_url host username",
-    )
+    let [there, here] = [&source, &target].map(lenient::<DatabaseConnection>);
+    members::compare(&there.connection_details, &here.connection_details, "connection_url host username")
 }
 
-fn type_of(mount: &Value) -> &str {
-    match text(&mount["type"]).trim_start_matches("ns_") {
-        "kv" | "generic" if mount["options"]["version"] == "2" => "kv-v2",
+fn type_of(mount: &MountEntry) -> &str {
+    match mount.kind.trim_start_matches("ns_") {
+        "kv" | "generic" if mount.is_versioned() => "kv-v2",
         "generic" => "kv",
         "oidc" => "jwt",
         other => other,
@@ -221,11 +220,10 @@ fn type_of(mount: &Value) -> &str {
 fn mount(source: &Value, target: &Value) -> Verdict {
     servers::expect_both(source, target).map_err(Finding::or_own)?;
     let described = |mount: &Value| {
-        let config = &mount["config"];
-        json!({
-            "type": type_of(mount), "default_lease_ttl": config["default_lease_ttl"],
-            "max_lease_ttl": config["max_lease_ttl"], "token_type": config["token_type"],
-        })
+        let mount: MountEntry = lenient(mount);
+        let mut described = pick(&mount.config, &["default_lease_ttl", "max_lease_ttl", "token_type"]);
+        described["type"] = type_of(&mount).into();
+        described
     };
     members::compare(&described(source), &described(target), "")
 }

@@ -1,14 +1,22 @@
 //! Compares key-value secrets: every version that can be read, and their metadata.
 
 use conclave_client::Request;
+use conclave_schema::Response;
 use serde_json::Value;
 
 use super::findings::{Finding, Verdict, expect};
 use super::members;
 use super::servers::Servers;
-use crate::json::{is_empty, object};
+use crate::json::{lenient, object, unix_ms};
+use crate::responses::{SecretVersion, VersionState};
 
 const METADATA: &str = "current_version max_versions cas_required custom_metadata";
+
+#[derive(Response)]
+struct Metadata {
+    /// The state of each version, by its number.
+    versions: Value,
+}
 
 pub async fn plain(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.both(Request::get(path)).await?;
@@ -17,40 +25,39 @@ pub async fn plain(servers: &Servers, path: &str) -> Verdict {
 
 pub async fn versioned(servers: &Servers, mount: &str, name: &str) -> Verdict {
     let (source, target) = servers.same(Request::get(format!("{mount}metadata/{name}")), METADATA).await?;
+    let [versions_there, versions_here] =
+        [&source, &target].map(|metadata| lenient::<Metadata>(metadata).versions);
+
     let mut has_changed = false;
-    for (number, state) in object(&source["versions"]) {
-        if was_removed_or_restored(servers, state, &target["versions"][number]) {
+    for (number, state) in object(&versions_there) {
+        if was_removed_or_restored(servers, &lenient(state), &lenient(&versions_here[number])) {
             has_changed = true;
             continue;
         }
 
         let request = Request::get(format!("{mount}data/{name}")).query("version", number);
         let (there, here) = servers.each(request).await?;
-        expect(is_equal(&there["data"], &here["data"]), &format!("the value of version {number} differs"))?;
-        let states =
-            members::compare(state, &target["versions"][number], "created_time deletion_time destroyed");
+        let [there, here] = [&there, &here].map(lenient::<SecretVersion>);
+        expect(is_equal(&there.data, &here.data), &format!("the value of version {number} differs"))?;
+        let states = members::compare(state, &versions_here[number], "created_time deletion_time destroyed");
         expect(states.is_ok(), &format!("version {number} differs in its times, or in being destroyed"))?;
     }
 
-    expect(
-        object(&source["versions"]).len() == object(&target["versions"]).len(),
-        "it has more versions here",
-    )?;
+    expect(object(&versions_there).len() == object(&versions_here).len(), "it has more versions here")?;
     if has_changed { Err(Finding::changed_since()) } else { Ok(()) }
 }
 
 /// Whether a client of the source has deleted, undeleted or destroyed a version since the snapshot of a
 /// rehearsal. None of these changes the secret's `updated_time`. `source` and `target` are the version's states.
-fn was_removed_or_restored(servers: &Servers, source: &Value, target: &Value) -> bool {
-    if servers.snapshot_ms.is_none() || target["destroyed"] != false {
+fn was_removed_or_restored(servers: &Servers, source: &VersionState, target: &VersionState) -> bool {
+    if servers.snapshot_ms.is_none() || target.destroyed != Some(false) {
         return false;
     }
 
-    let [deleted_there, deleted_here] =
-        [source, target].map(|state| members::unix_ms(&state["deletion_time"]));
+    let [deleted_there, deleted_here] = [source, target].map(|state| unix_ms(&state.deletion_time));
     let was_deleted = deleted_there != deleted_here && servers.is_after_snapshot(deleted_there);
-    let was_undeleted = is_empty(&source["deletion_time"]) && deleted_here.is_some();
-    was_deleted || was_undeleted || source["destroyed"] == true
+    let was_undeleted = source.deletion_time.is_empty() && deleted_here.is_some();
+    was_deleted || was_undeleted || source.is_destroyed()
 }
 
 /// Whether two values of a secret are equal. Numbers are compared as doubles, because Vault stores them as

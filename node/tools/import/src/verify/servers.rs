@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 
 use conclave_client::{Client, ErrorCode, ErrorKind, Request};
+use conclave_schema::Response;
 use futures::future::join;
 use serde_json::Value;
 
 use super::findings::{Finding, Verdict, expect};
 use super::members;
 use crate::ids::Ids;
-use crate::json::texts;
+use crate::json::{lenient, text, unix_ms};
+use crate::responses::{Listing, TransitKey};
 use crate::server;
 
 const CHANGE_TIMES: [&str; 6] = [
@@ -21,6 +23,12 @@ const CHANGE_TIMES: [&str; 6] = [
     "revocation_time_rfc3339",
     "updated_time",
 ];
+
+/// A version of a transit key that has a public key.
+#[derive(Response)]
+struct KeyVersion {
+    creation_time: String,
+}
 
 pub struct Servers {
     pub from: Client,
@@ -34,14 +42,10 @@ impl Servers {
     /// In a rehearsal, turns a difference into a note if the source's response shows that the item has
     /// changed since the snapshot.
     pub fn unless_changed(&self, source: &Value, verdict: Verdict) -> Verdict {
-        // The newest version of a transit key is given as Unix seconds, or as an object if it has a public
-        // key.
-        let latest = &source["keys"][source["latest_version"].to_string()];
-        let rotated_ms = latest.as_i64().map(|seconds| seconds.saturating_mul(1_000));
-        let times = CHANGE_TIMES.iter().map(|name| &source[name]).chain([&latest["creation_time"]]);
-        let changed_ms = times.filter_map(members::unix_ms).max().max(rotated_ms);
         match verdict {
-            Err(Finding::Different(_)) if self.is_after_snapshot(changed_ms) => Err(Finding::changed_since()),
+            Err(Finding::Different(_)) if self.is_after_snapshot(last_change_ms(source)) => {
+                Err(Finding::changed_since())
+            }
             other => other,
         }
     }
@@ -55,6 +59,11 @@ impl Servers {
         send(&self.from, "the other server", request).await
     }
 
+    /// Like [`Self::source`], but parses the response. If it is not found, all members are empty.
+    pub async fn source_as<T: Response>(&self, request: Request) -> Result<T, Finding> {
+        Ok(lenient(&self.source(request).await?))
+    }
+
     /// Whether the source refuses the request for this reason.
     pub async fn source_refuses(&self, request: Request, code: ErrorCode) -> bool {
         server::send(&self.from, request.unwrapped()).await.is_err_and(|error| error.code() == Some(code))
@@ -62,6 +71,11 @@ impl Servers {
 
     pub async fn target(&self, request: Request) -> Result<Value, Finding> {
         send(&self.to, "this cluster", request).await
+    }
+
+    /// Like [`Self::source_as`], for the target.
+    pub async fn target_as<T: Response>(&self, request: Request) -> Result<T, Finding> {
+        Ok(lenient(&self.target(request).await?))
     }
 
     /// Returns the responses of source and target, each of which may be null.
@@ -75,6 +89,12 @@ impl Servers {
         let (source, target) = self.each(request).await?;
         self.unless_changed(&source, expect_both(&source, &target))?;
         Ok((source, target))
+    }
+
+    /// Like [`Self::both`], but parses the responses.
+    pub async fn both_as<T: Response>(&self, request: Request) -> Result<[T; 2], Finding> {
+        let (source, target) = self.both(request).await?;
+        Ok([lenient(&source), lenient(&target)])
     }
 
     /// Returns both responses if the members in `names` are the same in them, and otherwise a finding.
@@ -106,12 +126,27 @@ impl Servers {
     /// Returns the names that either server lists.
     pub async fn names(&self, path: &str) -> Result<BTreeSet<String>, Finding> {
         let (source, target) = self.each(Request::list(path).long_running()).await?;
-        Ok(texts(&source["keys"]).chain(texts(&target["keys"])).map(str::to_owned).collect())
+        Ok([source, target].iter().flat_map(|list| lenient::<Listing>(list).keys.0).collect())
     }
 
     /// Replaces the source's IDs in `value` with the target's, where an import could not keep them.
     pub fn translated(&self, value: &Value) -> Value {
         serde_json::from_str(&self.ids.replace(&value.to_string())).unwrap_or_else(|_| value.clone())
+    }
+}
+
+/// Returns the latest time at which a response shows that its item has changed, in Unix milliseconds.
+fn last_change_ms(item: &Value) -> Option<i64> {
+    let changed_ms = CHANGE_TIMES.iter().filter_map(|name| unix_ms(text(&item[name]))).max();
+    changed_ms.max(last_rotation_ms(&lenient(item)))
+}
+
+/// Returns when the newest version of a transit key was created, in Unix milliseconds.
+fn last_rotation_ms(key: &TransitKey) -> Option<i64> {
+    let latest = &key.keys[key.latest_version?.to_string()];
+    match latest.as_i64() {
+        Some(seconds) => Some(seconds.saturating_mul(1_000)),
+        None => unix_ms(&lenient::<KeyVersion>(latest).creation_time),
     }
 }
 

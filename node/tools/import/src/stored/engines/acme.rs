@@ -2,11 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_schema::Response;
 use serde_json::{Value, json};
 
 use super::certificates::{EXPIRED, has_ended};
 use super::item::{self, EngineItem, Items};
-use crate::json::text;
+use crate::json::{lenient, text};
 use crate::removal::Removal;
 use crate::stored::fields::{Field, converted, ignored, renamed, same};
 use crate::stored::{Class, Folder};
@@ -23,10 +24,7 @@ const ACCOUNT: &[Field] = &[
     converted("account-created-date", "created_time", item::to_time),
     converted("account-revoked-date", "revoked_time", item::to_time),
     converted("account-max-cert-expiry", "has_certificate", |end| json!(!item::to_time(end).is_null())),
-    converted("eab", "eab", |eab| match eab {
-        Value::Null => Value::Null,
-        eab => json!({ "eab_id": text(&eab["key-id"]), "created_time": item::to_time(&eab["created-on"]) }),
-    }),
+    converted("eab", "eab", used_binding),
     ignored("terms-of-service-agreed"),
 ];
 const BINDING: &[Field] = &[
@@ -37,6 +35,23 @@ const BINDING: &[Field] = &[
     converted("created-on", "created_time", item::to_time),
     ignored("key-id key-type"),
 ];
+
+/// The key for external account binding with which an account was created.
+#[derive(Response)]
+struct UsedBinding {
+    #[api(rename = "key-id")]
+    id: String,
+    #[api(rename = "created-on")]
+    created: Value,
+}
+
+fn used_binding(stored: &Value) -> Value {
+    if stored.is_null() {
+        return Value::Null;
+    }
+    let binding: UsedBinding = lenient(stored);
+    json!({ "eab_id": binding.id, "created_time": item::to_time(&binding.created) })
+}
 
 /// Classifies a storage key, given relative to `acme/`.
 pub fn classify(folder: &Folder, key: &str) -> Class {

@@ -1,5 +1,6 @@
 //! AWS: the root key, roles and lease settings.
 
+use conclave_schema::Response;
 use serde_json::json;
 
 use super::item::{self, Answer, Items};
@@ -33,9 +34,17 @@ const LEASE: &[Field] = &[
 /// `sts/` alone would grant more at the target.
 const OLD_ROLE: &str = "a role in the form of Vault 0.10: write it here with one credential_type";
 
+#[derive(Response)]
+struct RoleForm {
+    /// Whether Vault has converted the role from the old form.
+    prohibit_flexible_cred_path: bool,
+}
+
 fn read(folder: &Folder, path: &str) -> Answer {
     match path.strip_prefix("roles/").map(|name| format!("role/{name}")) {
-        Some(key) if folder.json(&key)?.is_some_and(|role| role["prohibit_flexible_cred_path"] == true) => {
+        Some(key)
+            if folder.record::<RoleForm>(&key)?.is_some_and(|role| role.prohibit_flexible_cred_path) =>
+        {
             Err(ImportError::Item(OLD_ROLE.to_owned()))
         }
         Some(key) => item::read(folder, &key, ROLE),

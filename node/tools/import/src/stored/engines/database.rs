@@ -5,12 +5,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_schema::Response;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::item::{self, Answer, EngineItem, Items};
 use crate::error::ImportError;
-use crate::json::{object, text};
+use crate::json::{lenient, object, text};
+use crate::responses::DatabaseConnection;
 use crate::stored::fields::{Field, converted, ignored, lists, same, seconds, translate};
 use crate::stored::{Area, Class, Folder};
 
@@ -62,6 +64,55 @@ const STATIC_ROLE: &[Field] = &[
     ignored("name statements static_account schedule"),
 ];
 
+/// An entry below `wal/`.
+#[derive(Response)]
+struct WalEntry {
+    #[api(rename = "type")]
+    kind: String,
+    /// Unix seconds.
+    created_at: Option<i64>,
+    /// A [`RootRotation`] or a [`StaticRotation`].
+    data: Value,
+}
+
+/// The rotation of a connection's own password.
+#[derive(Response)]
+struct RootRotation {
+    #[api(rename = "ConnectionName")]
+    connection: String,
+    #[api(rename = "UserName")]
+    username: Option<String>,
+    #[api(rename = "OldPassword")]
+    old_password: Option<String>,
+    #[api(rename = "NewPassword")]
+    new_password: Value,
+}
+
+#[derive(Response)]
+struct StaticRotation {
+    role_name: String,
+    username: Option<String>,
+    /// The time of the rotation before this one.
+    last_vault_rotation: Value,
+    new_password: String,
+    new_private_key: Value,
+}
+
+/// The user in a connection's details.
+#[derive(Response)]
+struct RootUser {
+    username: Option<String>,
+    password: Option<String>,
+}
+
+/// A static role, after its nested objects were flattened.
+#[derive(Response)]
+struct StaticRole {
+    db_name: String,
+    username: Option<String>,
+    last_vault_rotation: Value,
+}
+
 fn statements(stored: &Value) -> Value {
     match stored {
         Value::Array(_) => stored.clone(),
@@ -76,8 +127,8 @@ fn decoded(key: &Value) -> Value {
 
 /// Returns a role with the members of its nested objects moved to the top level.
 fn flattened(role: &Value) -> Value {
-    let parts = [role, &role["statments"], &role["statements"], &role["static_account"]];
-    parts.into_iter().flat_map(|part| object(part).clone()).collect()
+    let nested = ["statments", "statements", "static_account"].map(|name| &role[name]);
+    [role].into_iter().chain(nested).flat_map(|part| object(part).clone()).collect()
 }
 
 fn read(folder: &Folder, path: &str) -> Answer {
@@ -90,8 +141,8 @@ fn read(folder: &Folder, path: &str) -> Answer {
 
 fn classify(folder: &Folder, key: &str) -> Class {
     if key.starts_with("wal/")
-        && let Ok(Some(entry)) = folder.json(key)
-        && [ROOT_ROTATION, STATIC_ROTATION].contains(&text(&entry["type"]))
+        && let Ok(Some(entry)) = folder.record::<WalEntry>(key)
+        && [ROOT_ROTATION, STATIC_ROTATION].contains(&entry.kind.as_str())
     {
         return Class::Needless("the note of a rotation that is over, or that a later one has replaced");
     }
@@ -108,9 +159,11 @@ fn with_unfinished(
 ) -> Result<Option<EngineItem>, ImportError> {
     let mut newest = None;
     for key in folder.names("wal/")?.iter().map(|id| format!("wal/{id}")) {
-        let Some(entry) = folder.json(&key)?.filter(|entry| entry["type"] == kind) else { continue };
-        let created_s = entry["created_at"].as_i64();
-        if let Some(password) = password_of(&entry["data"])
+        let Some(entry) = folder.record::<WalEntry>(&key)?.filter(|entry| entry.kind == kind) else {
+            continue;
+        };
+        let created_s = entry.created_at;
+        if let Some(password) = password_of(&entry.data)
             && newest.as_ref().is_none_or(|(newest_s, _)| created_s > *newest_s)
         {
             item.fields["next_password"] = password;
@@ -121,8 +174,8 @@ fn with_unfinished(
     Ok(Some(item))
 }
 
-fn check_plugin(connection: &Value) -> Result<(), ImportError> {
-    match text(&connection["plugin_name"]) {
+fn check_plugin(connection: &DatabaseConnection) -> Result<(), ImportError> {
+    match connection.plugin_name.as_str() {
         plugin if PLUGINS.iter().any(|start| plugin.starts_with(start)) => Ok(()),
         "" => Err(ImportError::Item("its database is not configured there: delete the role".to_owned())),
         plugin => {
@@ -134,32 +187,39 @@ fn check_plugin(connection: &Value) -> Result<(), ImportError> {
 pub fn connections(folder: &Folder) -> Items {
     item::each(folder, "config/", |folder, name, stored| {
         let stored = item::parse(stored)?;
-        check_plugin(&stored)?;
-        let details = &stored["connection_details"];
+        let connection: DatabaseConnection = lenient(&stored);
+        check_plugin(&connection)?;
+
+        let user: RootUser = lenient(&connection.connection_details);
         let item = EngineItem::translated(folder, format!("config/{name}"), &stored, CONNECTION);
-        with_unfinished(folder, item, ROOT_ROTATION, &|begun| {
-            let is_open = begun["ConnectionName"] == name
-                && (&begun["UserName"], &begun["OldPassword"])
-                    == (&details["username"], &details["password"]);
-            is_open.then(|| begun["NewPassword"].clone())
+        with_unfinished(folder, item, ROOT_ROTATION, &|data| {
+            let rotation: RootRotation = lenient(data);
+            let is_open = rotation.connection == name
+                && rotation.username == user.username
+                && rotation.old_password == user.password;
+            is_open.then_some(rotation.new_password)
         })
     })
 }
 
 pub fn static_roles(folder: &Folder) -> Items {
     item::each(folder, "static-role/", |folder, name, stored| {
-        let role = flattened(&item::parse(stored)?);
-        check_plugin(&folder.json(&format!("config/{}", text(&role["db_name"])))?.unwrap_or_default())?;
-        let last = |of: &Value| text(&item::to_time(&of["last_vault_rotation"])).parse::<Timestamp>().ok();
-        let item = EngineItem::translated(folder, format!("static-roles/{name}"), &role, STATIC_ROLE);
-        with_unfinished(folder, item, STATIC_ROTATION, &|begun| {
+        let stored = flattened(&item::parse(stored)?);
+        let role: StaticRole = lenient(&stored);
+        let connection = folder.json(&format!("config/{}", role.db_name))?.unwrap_or_default();
+        check_plugin(&lenient(&connection))?;
+
+        let parse_time = |time: &Value| text(&item::to_time(time)).parse::<Timestamp>().ok();
+        let item = EngineItem::translated(folder, format!("static-roles/{name}"), &stored, STATIC_ROLE);
+        with_unfinished(folder, item, STATIC_ROTATION, &|data| {
+            let rotation: StaticRotation = lenient(data);
             // An entry records the time of the previous rotation, so it is out of date if the role was
             // rotated since.
-            let is_open = begun["role_name"] == name
-                && begun["username"] == role["username"]
-                && last(begun) >= last(&role);
-            is_open.then(|| match text(&begun["new_password"]) {
-                "" => decoded(&begun["new_private_key"]),
+            let is_open = rotation.role_name == name
+                && rotation.username == role.username
+                && parse_time(&rotation.last_vault_rotation) >= parse_time(&role.last_vault_rotation);
+            is_open.then(|| match rotation.new_password.as_str() {
+                "" => decoded(&rotation.new_private_key),
                 password => json!(password),
             })
         })

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_schema::{Object, Response};
 use serde_json::{Value, json};
 use x509_parser::pem::parse_x509_pem;
 
 use super::item::{self, EngineItem};
 use crate::error::ImportError;
-use crate::json::{is_empty, object, text, texts};
+use crate::json::{Texts, lenient, object, text};
 use crate::stored::Folder;
 use crate::stored::fields::{Field, converted, ignored, lists, same};
 
@@ -50,6 +51,59 @@ const ISSUER: &[Field] = &[
     ignored("revoked revocation_time revocation_time_utc"),
 ];
 
+#[derive(Response)]
+struct StoredKey {
+    name: String,
+}
+
+#[derive(Response)]
+struct StoredIssuer {
+    name: String,
+    /// Empty if the mount does not have the issuer's key.
+    key_id: String,
+    certificate: Option<String>,
+    /// The certificates of the chain.
+    ca_chain: Texts,
+    /// The IDs of the chain's issuers, if an operator has chosen them.
+    manual_chain: Texts,
+    aia_uris: Object,
+    /// The sum of the usage bits, such as [`ISSUES`].
+    usage: u64,
+    /// The version of the record's format.
+    version: u64,
+    revoked: bool,
+}
+
+/// The record at [`CRL_NUMBERS`]. Issuers with the same key and subject share a CRL.
+#[derive(Default, Response)]
+struct CrlNumbers {
+    issuer_id_crl_map: BTreeMap<String, String>,
+    crl_number_map: BTreeMap<String, Option<u64>>,
+}
+
+impl CrlNumbers {
+    fn number(&self, issuer_id: &str) -> Option<u64> {
+        *self.crl_number_map.get(self.issuer_id_crl_map.get(issuer_id)?)?
+    }
+}
+
+/// The record at [`BUNDLE`].
+#[derive(Response)]
+struct Bundle {
+    private_key: Value,
+    certificate: String,
+    issuing_ca: String,
+    ca_chain: Texts,
+}
+
+/// The members that say when an issuer or a certificate was revoked.
+#[derive(Response)]
+struct Revocation {
+    revocation_time_utc: Value,
+    /// Unix seconds. Old releases have only this member.
+    revocation_time: Option<u64>,
+}
+
 /// All keys and issuers of a mount. The fields are in the order in which they are sent.
 pub struct Catalog {
     pub keys: Vec<EngineItem>,
@@ -89,21 +143,24 @@ impl Catalog {
         let mut issuers = BTreeMap::new();
         for id in folder.names("config/issuer/")? {
             let stored = folder.json(&format!("config/issuer/{id}"))?.unwrap_or_default();
-            issuers.insert(id, stored);
+            let issuer: StoredIssuer = lenient(&stored);
+            issuers.insert(id, (stored, issuer));
         }
-        for (id, stored) in &issuers {
+        for (id, (stored, issuer)) in &issuers {
             catalog.add_issuer(folder, &format!("config/issuer/{id}"), id, stored)?;
             // The target would find only one path of a branching chain, so the chain is set explicitly.
-            if is_empty(&stored["manual_chain"]) && branches(&stored["ca_chain"]) {
-                let id_of = |pem| {
-                    issuers.iter().find(|(_, other)| other["certificate"] == pem).map(|(id, _)| id.as_str())
+            if issuer.manual_chain.is_empty() && branches(&issuer.ca_chain) {
+                let find_id = |pem: &String| {
+                    let (id, _) =
+                        issuers.iter().find(|(_, (_, other))| other.certificate.as_ref() == Some(pem))?;
+                    Some(id.as_str())
                 };
                 catalog.names.fields[id]["manual_chain"] =
-                    texts(&stored["ca_chain"]).filter_map(id_of).collect();
+                    issuer.ca_chain.iter().filter_map(find_id).collect();
             }
         }
 
-        if let (Some(bundle), None) = (folder.json(BUNDLE)?, folder.get(MIGRATED)?) {
+        if let (Some(bundle), None) = (folder.record(BUNDLE)?, folder.get(MIGRATED)?) {
             catalog.add_bundle(folder, &bundle)?;
         }
         Ok(catalog)
@@ -111,7 +168,7 @@ impl Catalog {
 
     fn add_key(&mut self, folder: &Folder, key: &str, id: &str, stored: &Value) {
         self.keys.push(EngineItem::translated(folder, format!("key/{id}"), stored, KEY).stored_at(key));
-        self.names.fields[id] = json!({ "name": text(&stored["name"]) });
+        self.names.fields[id] = json!({ "name": lenient::<StoredKey>(stored).name });
     }
 
     fn add_issuer(
@@ -121,36 +178,39 @@ impl Catalog {
         id: &str,
         stored: &Value,
     ) -> Result<(), ImportError> {
-        let flat: Value =
-            object(stored).clone().into_iter().chain(object(&stored["aia_uris"]).clone()).collect();
-        let mut issuer = EngineItem::translated(folder, format!("issuer/{id}"), &flat, ISSUER).stored_at(key);
-        issuer.fields["usage"] = usage(stored);
-        self.issuers.push(issuer);
-        self.names.fields[id] = json!({ "name": text(&stored["name"]), "manual_chain": Vec::from_iter(texts(&stored["manual_chain"])) });
+        let issuer: StoredIssuer = lenient(stored);
+        let flat: Value = object(stored).clone().into_iter().chain(issuer.aia_uris.clone()).collect();
+        let mut item = EngineItem::translated(folder, format!("issuer/{id}"), &flat, ISSUER).stored_at(key);
+        item.fields["usage"] = usage(&issuer);
+        self.issuers.push(item);
+        self.names.fields[id] = json!({ "name": issuer.name, "manual_chain": issuer.manual_chain.0 });
 
-        if stored["revoked"] == true {
+        if issuer.revoked {
             let fields = json!({ "revocation_time": revocation_time(stored) });
             self.revocations.push(EngineItem::new(format!("issuer/{id}/revoke"), fields).stored_at(key));
         }
 
-        if !text(&stored["key_id"]).is_empty() {
-            let crls = folder.json(CRL_NUMBERS)?.unwrap_or_default();
-            let number = crls["crl_number_map"][text(&crls["issuer_id_crl_map"][id])].as_u64();
+        if !issuer.key_id.is_empty() {
+            let number = folder.record::<CrlNumbers>(CRL_NUMBERS)?.unwrap_or_default().number(id);
             let mut item =
                 EngineItem::new(format!("issuer/{id}/crl"), json!({ "number": number.unwrap_or_default() }));
-            item.keys.extend(number.map(|_| CRL_NUMBERS.to_owned()));
+            if number.is_some() {
+                item.keys.push(CRL_NUMBERS.to_owned());
+            }
             self.crl_numbers.push(item);
         }
         Ok(())
     }
 
     /// Adds the key and certificates of an old bundle. While its CSR is not signed, a bundle has only a key.
-    fn add_bundle(&mut self, folder: &Folder, bundle: &Value) -> Result<(), ImportError> {
-        let (own, key_id) = (text(&bundle["certificate"]), item::id_of(text(&bundle["private_key"])));
-        self.add_key(folder, BUNDLE, &key_id, &json!({ "private_key": bundle["private_key"] }));
+    fn add_bundle(&mut self, folder: &Folder, bundle: &Bundle) -> Result<(), ImportError> {
+        let own = &bundle.certificate;
+        let key_id = item::id_of(text(&bundle.private_key));
+        self.add_key(folder, BUNDLE, &key_id, &json!({ "private_key": bundle.private_key }));
         self.names.fields["default_key"] = key_id.as_str().into();
         self.names.fields["default"] = item::id_of(own).into();
-        for certificate in [own, text(&bundle["issuing_ca"])].into_iter().chain(texts(&bundle["ca_chain"])) {
+
+        for certificate in [own, &bundle.issuing_ca].into_iter().chain(bundle.ca_chain.iter()) {
             let id = item::id_of(certificate);
             if !certificate.is_empty() && self.names.fields.get(&id).is_none() {
                 let key_id = (certificate == own).then_some(&key_id);
@@ -164,26 +224,27 @@ impl Catalog {
 }
 
 /// Whether a chain has several certificates of one authority, as after cross-signing.
-fn branches(chain: &Value) -> bool {
+fn branches(chain: &[String]) -> bool {
     let subject =
         |pem: &str| Some(parse_x509_pem(pem.as_bytes()).ok()?.1.parse_x509().ok()?.subject().to_string());
     let mut seen = BTreeSet::new();
-    texts(chain).filter_map(subject).any(|subject| !seen.insert(subject))
+    chain.iter().filter_map(|pem| subject(pem)).any(|subject| !seen.insert(subject))
 }
 
-fn usage(issuer: &Value) -> Value {
-    let bits = issuer["usage"].as_u64().unwrap_or_default();
+/// Converts the usage bits of an issuer to a list of their names.
+fn usage(issuer: &StoredIssuer) -> Value {
     // The first issuers had no usage bit for OCSP. They answer OCSP requests if they may sign CRLs.
-    let ocsp = if issuer["version"].as_u64() > Some(0) { SIGNS_OCSP } else { SIGNS_OCSP | SIGNS_CRLS };
+    let ocsp = if issuer.version > 0 { SIGNS_OCSP } else { SIGNS_OCSP | SIGNS_CRLS };
     let names = [(ISSUES, "issuing-certificates"), (SIGNS_CRLS, "crl-signing"), (ocsp, "ocsp-signing")];
-    names.into_iter().filter(|(bit, _)| bits & bit != 0).map(|(_, name)| name).collect()
+    names.into_iter().filter(|(bit, _)| issuer.usage & bit != 0).map(|(_, name)| name).collect()
 }
 
 /// Returns the revocation time of an issuer or a certificate. It is never null, which would mean "not
 /// revoked".
 pub fn revocation_time(stored: &Value) -> Value {
-    match item::to_time(&stored["revocation_time_utc"]) {
-        Value::Null => json!(stored["revocation_time"].as_u64().unwrap_or(1)),
+    let revocation: Revocation = lenient(stored);
+    match item::to_time(&revocation.revocation_time_utc) {
+        Value::Null => json!(revocation.revocation_time.unwrap_or(1)),
         time => time,
     }
 }

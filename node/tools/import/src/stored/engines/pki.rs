@@ -2,12 +2,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_schema::Response;
 use serde_json::{Value, json};
 
 use super::issuers::{BUNDLE, MIGRATED};
 use super::item::{self, Answer};
 use super::{acme, certificates};
-use crate::json::{has_members, is_empty, object, text, texts};
+use crate::json::{Texts, has_members, is_empty, lenient, object};
 use crate::stored::fields::{Field, converted, ignored, lists, renamed, same, seconds, to_list, to_seconds};
 use crate::stored::{Area, Class, Folder};
 
@@ -98,6 +99,27 @@ const SETTINGS: [(&str, &str, &[Field]); 5] = [
     ("config/acme", "config/acme", ACME),
 ];
 
+/// Go's `net.IPNet`.
+#[derive(Response)]
+struct Network {
+    #[api(rename = "IP")]
+    address: String,
+    /// The bytes of the mask, in Base64.
+    #[api(rename = "Mask")]
+    mask: String,
+}
+
+#[derive(Response)]
+struct CommonNameRules {
+    cn_validations: Texts,
+}
+
+#[derive(Response)]
+struct CrlLifetimes {
+    expiry: String,
+    ocsp_expiry: String,
+}
+
 /// Converts nanoseconds to seconds. 0 stands for the default, and becomes null.
 fn seconds_if_set(ns: &Value) -> Value {
     if ns.as_u64() > Some(0) { to_seconds(ns) } else { Value::Null }
@@ -106,17 +128,17 @@ fn seconds_if_set(ns: &Value) -> Value {
 /// Converts a list of Go's `net.IPNet` to CIDR notation. A network without a mask stays as it is, so that the
 /// target refuses it instead of reading it as `/0`.
 fn networks(stored: &Value) -> Value {
-    let network = |network: &Value| match BASE64.decode(text(&network["Mask"])) {
-        Ok(mask) if !mask.is_empty() => {
-            json!(format!(
-                "{}/{}",
-                text(&network["IP"]),
-                mask.iter().map(|byte| byte.count_ones()).sum::<u32>()
-            ))
+    let to_cidr = |stored: &Value| {
+        let network: Network = lenient(stored);
+        match BASE64.decode(&network.mask) {
+            Ok(mask) if !mask.is_empty() => {
+                let prefix_length: u32 = mask.iter().map(|byte| byte.count_ones()).sum();
+                json!(format!("{}/{prefix_length}", network.address))
+            }
+            _ => stored.clone(),
         }
-        _ => network.clone(),
     };
-    stored.as_array().into_iter().flatten().map(network).collect()
+    stored.as_array().into_iter().flatten().map(to_cidr).collect()
 }
 
 fn read(folder: &Folder, path: &str) -> Answer {
@@ -129,7 +151,7 @@ fn read(folder: &Folder, path: &str) -> Answer {
     for flag in ON_BY_DEFAULT.split(' ') {
         role[flag] = json!(role[flag] == true);
     }
-    if texts(&role["cn_validations"]).next().is_none() {
+    if lenient::<CommonNameRules>(&role).cn_validations.is_empty() {
         role["cn_validations"] = json!(["email", "hostname"]);
     }
     Ok(Some(role))
@@ -143,9 +165,8 @@ pub fn is_default(name: &str, here: &Value) -> bool {
             &json!({ "enabled": false, "allowed_roles": ["*"], "eab_policy": "not-required" }),
         ),
         "crl" => {
-            here["expiry"] == "72h"
-                && here["ocsp_expiry"] == "12h"
-                && object(here).values().all(|value| value != true)
+            let CrlLifetimes { expiry, ocsp_expiry } = lenient(here);
+            expiry == "72h" && ocsp_expiry == "12h" && object(here).values().all(|value| value != true)
         }
         "auto-tidy" => has_members(
             here,

@@ -1,10 +1,11 @@
 //! SSH: authorities and roles. Vault has one key in a mount, and OpenBao has issuers.
 
+use conclave_schema::Response;
 use serde_json::{Value, json};
 
 use super::item::{self, Answer, EngineItem};
 use crate::error::ImportError;
-use crate::json::{is_empty, object, text};
+use crate::json::{is_empty, lenient, object, text};
 use crate::stored::fields::{Field, converted, ignored, same, seconds, translate};
 use crate::stored::{Area, Class, Folder};
 
@@ -48,6 +49,33 @@ const CA_ROLE: &[Field] = &[
     }),
 ];
 
+#[derive(Response)]
+struct StoredRole {
+    key_type: String,
+    algorithm_signer: String,
+}
+
+#[derive(Response)]
+struct ZeroAddress {
+    roles: Value,
+}
+
+#[derive(Response)]
+struct IssuersConfig {
+    default: Value,
+}
+
+#[derive(Response)]
+struct StoredIssuer {
+    name: String,
+}
+
+/// One half of a mount's only key pair.
+#[derive(Response)]
+struct StoredKey {
+    key: Value,
+}
+
 fn read(folder: &Folder, path: &str) -> Answer {
     if path == ZERO_ADDRESS {
         return item::read(folder, path, &[same("roles")]);
@@ -57,8 +85,9 @@ fn read(folder: &Folder, path: &str) -> Answer {
     }
 
     let Some(role) = folder.json(path)? else { return Ok(None) };
-    let own = match text(&role["key_type"]) {
-        "ca" if role["algorithm_signer"] == "ssh-rsa" => {
+    let StoredRole { key_type, algorithm_signer } = lenient(&role);
+    let own = match key_type.as_str() {
+        "ca" if algorithm_signer == "ssh-rsa" => {
             return Err(ImportError::Item(
                 "it signs with SHA-1: set algorithm_signer=rsa-sha2-256 there".to_owned(),
             ));
@@ -77,7 +106,7 @@ fn classify(folder: &Folder, key: &str) -> Class {
         }
         PRIVATE_KEY | BARE_PRIVATE_KEY | MIGRATED => Class::Needless("an earlier layout of the issuers"),
         PUBLIC_KEY | BARE_PUBLIC_KEY => Class::Needless("it follows from the private key"),
-        ZERO_ADDRESS if matches!(folder.json(key), Ok(Some(stored)) if is_empty(&stored["roles"])) => {
+        ZERO_ADDRESS if matches!(folder.record(key), Ok(Some(ZeroAddress { roles })) if is_empty(&roles)) => {
             Class::Needless("it is empty")
         }
         "salt" => Class::Needless("it serves one-time passwords"),
@@ -100,8 +129,8 @@ fn classify(folder: &Folder, key: &str) -> Class {
 /// Returns the issuers, and the item with their names and the default.
 pub fn issuers(folder: &Folder) -> Result<(Vec<EngineItem>, EngineItem), ImportError> {
     let (mut issuers, mut names) = (Vec::new(), EngineItem::new("issuers".to_owned(), json!({})));
-    if let Some(config) = folder.json("config/issuers")? {
-        names.fields["default"] = config["default"].clone();
+    if let Some(config) = folder.record::<IssuersConfig>("config/issuers")? {
+        names.fields["default"] = config.default;
         names.keys.push("config/issuers".to_owned());
     }
 
@@ -109,7 +138,7 @@ pub fn issuers(folder: &Folder) -> Result<(Vec<EngineItem>, EngineItem), ImportE
         let key = format!("config/issuer/{id}");
         let stored = folder.json(&key)?.unwrap_or_default();
         issuers.push(EngineItem::translated(folder, format!("issuer/{id}"), &stored, ISSUER).stored_at(key));
-        names.fields[id] = text(&stored["name"]).into();
+        names.fields[id] = lenient::<StoredIssuer>(&stored).name.into();
     }
 
     // A single key that was never migrated becomes the default issuer.
@@ -132,8 +161,8 @@ fn single_key(
     key: &'static str,
     bare_key: &'static str,
 ) -> Result<(&'static str, Value), ImportError> {
-    if let Some(stored) = folder.json(key)? {
-        return Ok((key, stored["key"].clone()));
+    if let Some(stored) = folder.record::<StoredKey>(key)? {
+        return Ok((key, stored.key));
     }
     let bare = folder.get(bare_key)?;
     Ok((bare_key, bare.map_or(Value::Null, |bare| json!(String::from_utf8_lossy(&bare)))))

@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 use super::issuers::{BUNDLE, Catalog, MIGRATED};
 use super::item::Items;
 use super::{database, pki, ssh};
-use crate::stored::Folder;
+use crate::stored::{Folder, StoredMount};
 
 fn folder(entries: &[(&str, Value)]) -> Folder {
     let texts = Vec::from_iter(entries.iter().map(|(key, value)| (format!("m/{key}"), value.to_string())));
     let store =
         Store::from_entries(&Vec::from_iter(texts.iter().map(|(key, text)| (key.as_str(), text.as_bytes()))));
     let [prefix, path, kind, accessor, uuid] = ["m/"; 5].map(str::to_owned);
-    Folder { store: store.unwrap(), prefix, path, kind, accessor, uuid, entry: Value::Null }
+    Folder { store: store.unwrap(), prefix, path, kind, accessor, uuid, entry: StoredMount::default() }
 }
 
 #[test]

@@ -2,12 +2,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use conclave_schema::Response;
 use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::item::{self, Answer, EngineItem, Items};
 use crate::error::ImportError;
-use crate::json::is_empty;
+use crate::json::lenient;
 use crate::removal::Removal;
 use crate::stored::fields::{Field, ignored, same, translate};
 use crate::stored::{Area, Class, Folder};
@@ -24,6 +25,15 @@ const KNOWN: &[Field] = &[ignored(
      min_available_version deletion_allowed backup_info restore_info allow_plaintext_backup version_template \
      auto_rotate_period Imported AllowImportedKeyRotation soft_deleted ParameterSet HybridConfig",
 )];
+
+/// A stored key, which Vault calls a policy.
+#[derive(Response)]
+pub struct StoredKey {
+    #[api(rename = "type")]
+    kind: u64,
+    key_size: u64,
+    pub latest_version: Option<u64>,
+}
 
 fn read(folder: &Folder, path: &str) -> Answer {
     match path {
@@ -59,11 +69,12 @@ pub fn keys(folder: &Folder) -> Items {
         if name.contains('/') {
             return Ok(None);
         }
-        let (policy, archive) = (item::parse(stored)?, format!("archive/{name}"));
+        let policy = item::parse(stored)?;
+        let archive = format!("archive/{name}");
+
+        let key: StoredKey = lenient(&policy);
         // In Vault, type 10 is a key in a KMS. In OpenBao it is an HMAC key, which has a size.
-        if policy["type"].as_u64() > Some(LAST_TYPE)
-            || (policy["type"] == 10 && is_empty(&policy["key_size"]))
-        {
+        if key.kind > LAST_TYPE || (key.kind == 10 && key.key_size == 0) {
             let remedy =
                 "this server has no keys of its type: decrypt its data there, and use a new key here";
             return Err(ImportError::Item(remedy.to_owned()));
