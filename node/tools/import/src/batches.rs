@@ -303,7 +303,7 @@ fn is_clash(refusal: &str) -> bool {
 
 fn throwaway_result(importer: &mut Importer, item: &Sent) -> ItemResult {
     if let Some(cause) = importer.take_refusal(&Refused::BatchItem(item.path.clone(), item.id.clone())) {
-        return ItemResult::refused(cause);
+        return ItemResult::refused(cause.to_string());
     }
     let has_ended = importer.take_refusal(&ended(&item.path, &item.id)).is_some();
     ItemResult::new(if has_ended { Status::Ended } else { Status::Written })

@@ -7,7 +7,7 @@ use conclave_proto::policy_name;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
-use crate::error::ImportError;
+use crate::error::{Cause, ImportError};
 use crate::ids::Ids;
 use crate::importer::journal::Change;
 use crate::importer::{DIFFERS, Importer, names, read_as};
@@ -296,7 +296,7 @@ async fn placeholder(
     importer: &mut Importer,
     path: &str,
     refused: &str,
-    cause: &str,
+    cause: &Cause,
 ) -> Result<bool, Failure> {
     if !policy_name::is_valid(path.trim_start_matches(namespaces::POLICIES)) {
         importer

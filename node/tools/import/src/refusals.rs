@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::error::Cause;
+
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refused {
     /// A refused request, by its path and its item, since one route may take many items.
@@ -19,4 +21,4 @@ pub enum Refused {
 
 /// The refusals, each with its cause. A dry run uses each only once, since a stand-in may then be written to
 /// the same path.
-pub type Refusals = BTreeMap<Refused, String>;
+pub type Refusals = BTreeMap<Refused, Cause>;

@@ -122,7 +122,7 @@ async fn read_with(
         Err(Error::Refused(refusal))
             if reading == Reading::BlamingItem && refusal.code().kind() == ErrorKind::Internal =>
         {
-            Err(ImportError::Item(reason(&refusal)))
+            Err(ImportError::item(reason(&refusal)))
         }
         Err(error) => Err(error.into()),
     }

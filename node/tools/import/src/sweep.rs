@@ -146,7 +146,7 @@ impl Importer {
                     }
                     ended.push((id, note.is_final.then(Note::default)));
                 }
-                Err(ImportError::Item(cause)) => kept.push((id, note, cause)),
+                Err(ImportError::Item(cause)) => kept.push((id, note, cause.to_string())),
                 Err(ImportError::Fatal(failure)) => return Err(failure),
             }
         }
@@ -161,11 +161,11 @@ impl Importer {
         let (from, to) = self.clients();
         let request = match &note.removal {
             Removal::None | Removal::Mount(_) => return Ok(Swept::Forgotten),
-            Removal::Keep(advice) => return Err(ImportError::Item(advice.clone())),
+            Removal::Keep(advice) => return Err(ImportError::item(advice)),
             Removal::Setting if self.has_removed_parent(&note.path) => return Ok(Swept::Forgotten),
             Removal::Setting => {
                 return match read_item(&to, Request::get(&note.path)).await {
-                    Ok(Some(_)) => Err(ImportError::Item("change or delete it here".to_owned())),
+                    Ok(Some(_)) => Err(ImportError::item("change or delete it here")),
                     Ok(None) | Err(ImportError::Item(_)) => Ok(Swept::Forgotten),
                     Err(fatal) => Err(fatal),
                 };
@@ -188,7 +188,7 @@ impl Importer {
             Some(refusal) if refusal.code().is_absent() => Ok(Swept::Forgotten),
             // Such a failure, as of a database that does not respond, must not hold up the other revocations.
             Some(refusal) if matches!(refusal.code().kind(), ErrorKind::Internal | ErrorKind::Upstream) => {
-                Err(ImportError::Item(reason(refusal)))
+                Err(ImportError::item(reason(refusal)))
             }
             _ => Err(error.into()),
         }
@@ -206,10 +206,8 @@ impl Importer {
             .unwrap_or_default();
         match result.status.known() {
             Some(Status::Ended) => Ok(Swept::Removed),
-            Some(Status::Differs) => {
-                Err(ImportError::Item("it has changed here: -overwrite deletes it".to_owned()))
-            }
-            _ => Err(ImportError::Item(result.error.unwrap_or_default())),
+            Some(Status::Differs) => Err(ImportError::item("it has changed here: -overwrite deletes it")),
+            _ => Err(ImportError::item(result.error.unwrap_or_default())),
         }
     }
 }

@@ -121,7 +121,7 @@ impl SecretsManager {
             Ok(self.chain.credentials().await?.signed(SERVICE, &self.region, request))
         });
         asked.await.map_err(|error| match error {
-            ImportError::Item(message) => ImportError::Item(format!("{message} to {action}")),
+            ImportError::Item(message) => ImportError::item(format!("{message} to {action}")),
             fatal => fatal,
         })
     }

@@ -167,7 +167,7 @@ impl<E> Transfer<'_, E> {
     ) -> Result<Option<(OneOf<Outcome>, Vec<String>)>, ImportError> {
         // A name such as `a/../b` must not lead to another path.
         SecretPath::parse(&self.name)
-            .map_err(|error| ImportError::Item(format!("its name is no path here: {error}")))?;
+            .map_err(|error| ImportError::item(format!("its name is no path here: {error}")))?;
         if only_new && self.compare("").await? != Outcome::New {
             return Ok(None);
         }
@@ -211,7 +211,7 @@ impl<E> Transfer<'_, E> {
             let why = match store.read_value(&self.name, &self.entry, version).await {
                 Ok(()) if version.has_value() => continue,
                 Ok(()) => "the answer has no value".to_owned(),
-                Err(ImportError::Item(message)) => message,
+                Err(ImportError::Item(cause)) => cause.to_string(),
                 Err(fatal) => return Err(fatal),
             };
             secret.left.push(format!("its version {name}: {why}"));
@@ -223,7 +223,7 @@ impl<E> Transfer<'_, E> {
         let unread: Vec<usize> = unread.map(|(index, _)| index).collect();
         let has_value = secret.versions.iter().any(Version::has_value);
         match secret.left.last().filter(|_| !has_value && !unread.is_empty()) {
-            Some(last) => Err(ImportError::Item(format!("no value can be read, such as {last}"))),
+            Some(last) => Err(ImportError::item(format!("no value can be read, such as {last}"))),
             None => Ok(unread),
         }
     }

@@ -189,7 +189,7 @@ pub async fn ask(
         if answer.status != 401 && !CREDENTIAL_CODES.iter().any(|known| code.starts_with(known)) {
             return Err(match answer.status {
                 400..500 if answer.is_transient() => fatal(format!("{message}: its quota stays used up")),
-                400..500 => ImportError::Item(message),
+                400..500 => ImportError::item(message),
                 _ => fatal(message),
             });
         }
@@ -244,7 +244,7 @@ pub async fn pages<T: Response>(
             Some(next) => cursor = Some(next.to_owned()),
         }
     }
-    Err(ImportError::Item("the list has no last page".to_owned()))
+    Err(ImportError::item("the list has no last page"))
 }
 
 /// Returns an object of strings as a map, or an empty map for any other value.

@@ -2,7 +2,7 @@
 //! second writes nothing, and uses those results instead.
 
 use super::Importer;
-use crate::error::{ImportError, UNTRIED};
+use crate::error::{Cause, ImportError};
 use crate::refusals::Refused;
 
 impl Importer {
@@ -20,13 +20,13 @@ impl Importer {
     ) -> Result<T, ImportError> {
         let refused = Refused::Request(path.to_owned(), item.to_owned());
         if let Err(ImportError::Item(cause)) = &result {
-            self.keep_refusal(refused, cause);
+            self.keep_cause(refused, || cause.clone());
             return result;
         }
 
         let written = result?;
         match self.take_refusal(&refused) {
-            Some(cause) if cause.contains(UNTRIED) => {
+            Some(Cause::Untried) => {
                 self.note_untried(item, "the cluster checks it with another system");
                 Ok(written)
             }
@@ -51,13 +51,20 @@ impl Importer {
         self.note(format!("{item}: it was not tried, and may be refused, because {cause}"));
     }
 
-    pub fn keep_refusal(&mut self, refused: Refused, cause: &str) {
-        if let Some(refusals) = self.refusals.as_mut().filter(|_| !self.is_dry_run) {
-            refusals.entry(refused).or_insert_with(|| cause.to_owned());
+    /// Keeps a refusal of the throwaway node for the dry run.
+    pub fn keep_refusal(&mut self, refused: Refused, message: &str) {
+        self.keep_cause(refused, || Cause::Message(message.to_owned()));
+    }
+
+    fn keep_cause(&mut self, refused: Refused, cause: impl FnOnce() -> Cause) {
+        if !self.is_dry_run
+            && let Some(refusals) = &mut self.refusals
+        {
+            refusals.entry(refused).or_insert_with(cause);
         }
     }
 
-    pub fn take_refusal(&mut self, refused: &Refused) -> Option<String> {
+    pub fn take_refusal(&mut self, refused: &Refused) -> Option<Cause> {
         self.refusals.as_mut().filter(|_| self.is_dry_run)?.remove(refused)
     }
 }

@@ -267,7 +267,7 @@ impl Importer {
         match found {
             Ok(found) => Ok(found),
             Err(ImportError::Item(cause)) => {
-                self.skip(line(what, &cause));
+                self.skip(line(what, &cause.to_string()));
                 Ok(T::default())
             }
             Err(ImportError::Fatal(failure)) => Err(failure),
@@ -372,7 +372,7 @@ impl Importer {
 
     fn rehearsed_outcome(&mut self, path: &str) -> Outcome {
         let lost = self.take_refusal(&Refused::Members(path.to_owned()));
-        lost.map_or(Outcome::Same, |lost| self.report_lost(path, &lost))
+        lost.map_or(Outcome::Same, |lost| self.report_lost(path, &lost.to_string()))
     }
 
     fn report_lost(&mut self, path: &str, members: &str) -> Outcome {

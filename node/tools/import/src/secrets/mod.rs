@@ -193,7 +193,8 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
                         importer.count("secrets");
                         message
                     }
-                    Ok(SecretOutcome::Skipped(message)) | Err(ImportError::Item(message)) => message,
+                    Ok(SecretOutcome::Skipped(message)) => message,
+                    Err(ImportError::Item(cause)) => cause.to_string(),
                     Err(ImportError::Fatal(failure)) => return Err(failure),
                 };
                 importer.skip(format!("{path}: {left}"));

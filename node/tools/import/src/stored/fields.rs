@@ -74,7 +74,7 @@ impl Translated {
         if self.unknown.is_empty() {
             return Ok(self.data);
         }
-        Err(ImportError::Item(format!(
+        Err(ImportError::item(format!(
             "it has {}, which this server does not know, and which may restrict it: unset that there and import again, or \
              write it here by hand",
             self.unknown.join(", ")
@@ -122,6 +122,8 @@ mod tests {
         (stored["cidrs"], stored["new"]) = (json!(["c"]), json!(["x"]));
         let translated = translate(&stored, &[TABLE]);
         assert_eq!(translated.data["cidrs"], json!(["c"]));
-        assert!(matches!(translated.strict(), Err(ImportError::Item(cause)) if cause.contains("has new,")));
+        assert!(
+            matches!(translated.strict(), Err(ImportError::Item(cause)) if cause.to_string().contains("has new,"))
+        );
     }
 }

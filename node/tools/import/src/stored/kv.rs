@@ -95,8 +95,8 @@ pub fn base(folder: &Folder) -> Option<String> {
 pub fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let Some(base) = base(folder).filter(|_| path == "config") else { return Ok(None) };
     let stored = folder.get(&format!("{base}config"))?.unwrap_or_default();
-    let config = Config::decode(&stored[..])
-        .map_err(|_| ImportError::Item("it cannot be decoded: write it here".to_owned()))?;
+    let config =
+        Config::decode(&stored[..]).map_err(|_| ImportError::item("it cannot be decoded: write it here"))?;
     Ok(Some(json!({
         "max_versions": config.max_versions, "cas_required": config.cas_required,
         "metadata_cas_required": config.metadata_cas_required,

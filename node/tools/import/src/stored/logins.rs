@@ -97,7 +97,7 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let Some((key, tables)) = found else { return Ok(None) };
     let Some(stored) = folder.json(&key)? else { return Ok(None) };
     if folder.kind == "aws" && key.starts_with("role/") && lenient::<AwsRole>(&stored).auth_type != "iam" {
-        return Err(ImportError::Item(EC2.to_owned()));
+        return Err(ImportError::item(EC2));
     }
 
     let mut data = translate(&stored, tables).strict()?;
@@ -113,9 +113,8 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
         // Skip the validation, because the provider need not be reachable from this cluster yet.
         ("jwt" | "oidc", "config") => data["skip_jwks_validation"] = true.into(),
         ("gcp", "config") if !is_empty(&data["iam_alias"]) => {
-            return Err(ImportError::Item(
-                "this server names aliases by their role: set iam_alias=role_id there, and import again"
-                    .to_owned(),
+            return Err(ImportError::item(
+                "this server names aliases by their role: set iam_alias=role_id there, and import again",
             ));
         }
         ("gcp", "config") => {
@@ -252,7 +251,10 @@ mod tests {
             ("approle", json!({ "of_a_later_release": 1 }), "of_a_later_release"),
         ] {
             let refused = translated(kind, "role/a", &stored);
-            assert!(matches!(refused, Err(ImportError::Item(cause)) if cause.contains(word)), "{word}");
+            assert!(
+                matches!(refused, Err(ImportError::Item(cause)) if cause.to_string().contains(word)),
+                "{word}"
+            );
         }
     }
 

@@ -122,7 +122,7 @@ impl Folder {
     pub fn json(&self, below: &str) -> Result<Option<Value>, ImportError> {
         self.store.json(&self.key(below)).or_else(|error| {
             self.get(below)?;
-            Err(ImportError::Item(format!("{error}: write it there again, or here by hand")))
+            Err(ImportError::item(format!("{error}: write it there again, or here by hand")))
         })
     }
 

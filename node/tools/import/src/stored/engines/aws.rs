@@ -45,7 +45,7 @@ fn read(folder: &Folder, path: &str) -> Answer {
         Some(key)
             if folder.record::<RoleForm>(&key)?.is_some_and(|role| role.prohibit_flexible_cred_path) =>
         {
-            Err(ImportError::Item(OLD_ROLE.to_owned()))
+            Err(ImportError::item(OLD_ROLE))
         }
         Some(key) => item::read(folder, &key, ROLE),
         None if path == "config/lease" => item::read(folder, path, LEASE),

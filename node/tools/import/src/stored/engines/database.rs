@@ -177,9 +177,9 @@ fn with_unfinished(
 fn check_plugin(connection: &DatabaseConnection) -> Result<(), ImportError> {
     match connection.plugin_name.as_str() {
         plugin if PLUGINS.iter().any(|start| plugin.starts_with(start)) => Ok(()),
-        "" => Err(ImportError::Item("its database is not configured there: delete the role".to_owned())),
+        "" => Err(ImportError::item("its database is not configured there: delete the role")),
         plugin => {
-            Err(ImportError::Item(format!("this server has no {plugin}: keep using the other server for it")))
+            Err(ImportError::item(format!("this server has no {plugin}: keep using the other server for it")))
         }
     }
 }

@@ -59,7 +59,7 @@ pub fn each(folder: &Folder, prefix: &'static str, make: MakeFn) -> Items {
         let item = entry.map_err(ImportError::from).and_then(|entry| {
             let name = &entry.key[skipped..];
             match make(&folder, name, &entry.value) {
-                Err(ImportError::Item(why)) => Err(ImportError::Item(format!("{prefix}{name}: {why}"))),
+                Err(ImportError::Item(why)) => Err(ImportError::item(format!("{prefix}{name}: {why}"))),
                 made => Ok(made?.map(|item| item.stored_at(format!("{prefix}{name}")))),
             }
         });
@@ -72,9 +72,10 @@ pub fn all_of(items: Vec<EngineItem>) -> Items {
 }
 
 pub fn parse(stored: &[u8]) -> Result<Value, ImportError> {
-    serde_json::from_slice(stored).ok().filter(Value::is_object).ok_or_else(|| {
-        ImportError::Item("it is not in a form that this program knows: create it again here".to_owned())
-    })
+    serde_json::from_slice(stored)
+        .ok()
+        .filter(Value::is_object)
+        .ok_or_else(|| ImportError::item("it is not in a form that this program knows: create it again here"))
 }
 
 /// Reads a role or settings. Fails if a field is set that the table lacks, because it may be a restriction.

@@ -88,13 +88,11 @@ fn read(folder: &Folder, path: &str) -> Answer {
     let StoredRole { key_type, algorithm_signer } = lenient(&role);
     let own = match key_type.as_str() {
         "ca" if algorithm_signer == "ssh-rsa" => {
-            return Err(ImportError::Item(
-                "it signs with SHA-1: set algorithm_signer=rsa-sha2-256 there".to_owned(),
-            ));
+            return Err(ImportError::item("it signs with SHA-1: set algorithm_signer=rsa-sha2-256 there"));
         }
         "ca" => CA_ROLE,
         "otp" => OTP_ROLE,
-        _ => return Err(ImportError::Item(DYNAMIC.to_owned())),
+        _ => return Err(ImportError::item(DYNAMIC)),
     };
     translate(&role, &[ROLE, own]).strict().map(Some)
 }

@@ -77,7 +77,7 @@ pub fn keys(folder: &Folder) -> Items {
         if key.kind > LAST_TYPE || (key.kind == 10 && key.key_size == 0) {
             let remedy =
                 "this server has no keys of its type: decrypt its data there, and use a new key here";
-            return Err(ImportError::Item(remedy.to_owned()));
+            return Err(ImportError::item(remedy));
         }
 
         // The backup is sent as one string. Audit records hash only strings, and some numbers in the backup
