@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use conclave_api::token::TokenKindSetting;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use ipnet::IpNet;
 
 use crate::identity::{self, LoggedIn, LoginAlias, ResolvedEntity};
@@ -267,11 +269,12 @@ fn short(seconds: u64) -> String {
 /// The kind of token that a login issues, if its user or role is configured with `asked`. The mount may
 /// override that setting.
 fn token_kind(mount: &Mount, asked: ConfiguredTokenKind) -> TokenKind {
-    match (mount.token_type(), asked) {
-        ("batch", _) | ("default-batch", ConfiguredTokenKind::Default) => TokenKind::Batch,
-        ("service", _) | (_, ConfiguredTokenKind::Default | ConfiguredTokenKind::Service) => {
-            TokenKind::Service
-        }
+    match (TokenKindSetting::from_name(mount.token_type()).unwrap_or_default(), asked) {
+        (TokenKindSetting::Service, _) => TokenKind::Service,
+        (TokenKindSetting::Batch, _) => TokenKind::Batch,
+        (_, ConfiguredTokenKind::Service) => TokenKind::Service,
         (_, ConfiguredTokenKind::Batch) => TokenKind::Batch,
+        (TokenKindSetting::DefaultService, ConfiguredTokenKind::Default) => TokenKind::Service,
+        (TokenKindSetting::DefaultBatch, ConfiguredTokenKind::Default) => TokenKind::Batch,
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use conclave_api::token::TokenKindSetting;
 use conclave_kernel::{Error, Mount};
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -61,8 +62,7 @@ pub struct TokenRequest {
     /// How many requests a token is good for. Default: any number.
     token_num_uses: Option<i64>,
     /// Type of the tokens. Default: the mount decides.
-    #[api(choice = "default service batch")]
-    token_type: Option<String>,
+    token_type: Option<OneOf<ConfiguredTokenKind>>,
     /// Leave out the policy `default`.
     token_no_default_policy: Option<bool>,
     /// Networks from which clients may log in and use their tokens.
@@ -95,7 +95,7 @@ pub struct TokenSettings {
     pub token_strictly_bind_ip: bool,
     /// In seconds. 0: the mount's.
     pub token_ttl: u64,
-    pub token_type: String,
+    pub token_type: OneOf<ConfiguredTokenKind>,
     /// `token_policies`, if it was written under this name.
     #[api(omit_empty)]
     pub policies: Vec<String>,
@@ -117,7 +117,7 @@ pub struct TokenSettings {
 }
 
 /// The type of token that a user or role is configured for.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ConfiguredTokenKind {
     /// As the mount's settings say.
@@ -128,21 +128,12 @@ pub enum ConfiguredTokenKind {
 }
 
 impl ConfiguredTokenKind {
-    fn named(name: &str) -> Option<Self> {
-        match name {
-            "" | "default" | "default-service" => Some(Self::Default),
-            "service" => Some(Self::Service),
-            "batch" => Some(Self::Batch),
-            _ => None,
+    /// Parses `token_type`. The default may also be written as a mount's default is.
+    fn parse(given: &OneOf<Self>) -> Option<Self> {
+        if given.as_str() == TokenKindSetting::DefaultService.name() {
+            return Some(Self::Default);
         }
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Default => "default",
-            Self::Service => "service",
-            Self::Batch => "batch",
-        }
+        given.known_or(Self::Default)
     }
 }
 
@@ -177,7 +168,7 @@ impl TokenParams {
         }
         self.strictly_bind_ip = given.token_strictly_bind_ip.unwrap_or(self.strictly_bind_ip);
         if let Some(kind) = given.token_type {
-            self.kind = ConfiguredTokenKind::named(&kind).ok_or_else(|| {
+            self.kind = ConfiguredTokenKind::parse(&kind).ok_or_else(|| {
                 Error::invalid("invalid 'token_type' value: it must be \"service\", \"batch\" or \"default\"")
             })?;
         }
@@ -224,7 +215,7 @@ impl TokenParams {
             token_policies: self.spellings.apply(&self.policies),
             token_strictly_bind_ip: self.strictly_bind_ip,
             token_ttl: self.ttl_s,
-            token_type: self.kind.name().to_owned(),
+            token_type: self.kind.into(),
             ..TokenSettings::default()
         }
     }

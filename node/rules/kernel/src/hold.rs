@@ -35,15 +35,6 @@ pub enum Scope {
     Mounts(BTreeSet<String>),
 }
 
-impl Scope {
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::Cluster => "cluster",
-            Self::Mounts(_) => "mounts",
-        }
-    }
-}
-
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Hold {
     pub scope: Scope,

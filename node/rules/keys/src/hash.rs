@@ -93,10 +93,6 @@ impl HashAlgorithm {
         })
     }
 
-    pub(crate) fn named(name: &str) -> Option<Self> {
-        Self::from_name(name)
-    }
-
     pub(crate) fn aws_lc(self) -> Option<&'static digest::Algorithm> {
         match self {
             Self::None | Self::Sha3_224 => None,

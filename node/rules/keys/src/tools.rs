@@ -4,7 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::{Context, Error, Plan, Reply};
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use serde_json::{Map, Value};
 
 use crate::hash::HashAlgorithm;
@@ -14,8 +14,6 @@ const RANDOM_BYTES_END: i64 = 128 * 1024;
 const RANDOM_BYTES_DEFAULT: i64 = 32;
 const SOURCES: [&str; 3] = ["platform", "seal", "all"];
 const NO_SEAL_ENTROPY: &str = "no seal/entropy augmentation available, using platform entropy source";
-const ALGORITHMS: &str = "sha2-224 sha2-256 sha2-384 sha2-512 sha3-224 sha3-256 sha3-384 sha3-512";
-const ALGORITHM_DEFAULT: &str = "sha2-256";
 
 /// The requests to `sys/tools`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -30,8 +28,7 @@ pub struct RandomRequest {
     /// How many, unless the path says it; less than 131072. Default: 32.
     bytes: Deferred<Option<i64>>,
     /// Encoding of the result. Default: `base64`.
-    #[api(choice = "hex base64")]
-    format: String,
+    format: OneOf<Format>,
 }
 
 #[derive(Response)]
@@ -45,11 +42,45 @@ pub struct HashRequest {
     /// The data, in base64.
     input: String,
     /// The hash, unless the path names one. Default: `sha2-256`.
-    #[api(choice = ALGORITHMS)]
-    algorithm: String,
+    algorithm: OneOf<OfferedHash>,
     /// Encoding of the result. Default: `hex`.
-    #[api(choice = "hex base64")]
-    format: String,
+    format: OneOf<Format>,
+}
+
+/// The hashes that the tool offers. SHA-1 is not among them.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum OfferedHash {
+    #[api(rename = "sha2-224")]
+    Sha2_224,
+    #[api(rename = "sha2-256")]
+    Sha2_256,
+    #[api(rename = "sha2-384")]
+    Sha2_384,
+    #[api(rename = "sha2-512")]
+    Sha2_512,
+    #[api(rename = "sha3-224")]
+    Sha3_224,
+    #[api(rename = "sha3-256")]
+    Sha3_256,
+    #[api(rename = "sha3-384")]
+    Sha3_384,
+    #[api(rename = "sha3-512")]
+    Sha3_512,
+}
+
+impl From<OfferedHash> for HashAlgorithm {
+    fn from(offered: OfferedHash) -> Self {
+        match offered {
+            OfferedHash::Sha2_224 => Self::Sha2_224,
+            OfferedHash::Sha2_256 => Self::Sha2_256,
+            OfferedHash::Sha2_384 => Self::Sha2_384,
+            OfferedHash::Sha2_512 => Self::Sha2_512,
+            OfferedHash::Sha3_224 => Self::Sha3_224,
+            OfferedHash::Sha3_256 => Self::Sha3_256,
+            OfferedHash::Sha3_384 => Self::Sha3_384,
+            OfferedHash::Sha3_512 => Self::Sha3_512,
+        }
+    }
 }
 
 #[derive(Response)]
@@ -112,15 +143,17 @@ pub fn random(
 
 /// Handles `hash` and `hash/ALGORITHM`, which hash the body's base64 `input`.
 pub fn hash(captured: &str, given: &HashRequest) -> Result<Reply<HashResponse>, Error> {
-    let named = if given.algorithm.is_empty() { ALGORITHM_DEFAULT } else { &given.algorithm };
-    let algorithm = if captured.is_empty() { named } else { captured };
     let input = BASE64.decode(&given.input).map_err(|error| {
         Error::invalid(format!("unable to decode input as base64: {}", describe_base64_error(&error)))
     })?;
     let format = Format::of(&given.format, Format::Hex)?;
 
-    let hash = ALGORITHMS.split(' ').find(|name| *name == algorithm).and_then(HashAlgorithm::named);
-    let hash = hash.ok_or_else(|| {
+    let offered = if captured.is_empty() {
+        given.algorithm.known_or(OfferedHash::Sha2_256)
+    } else {
+        OfferedHash::from_name(captured)
+    };
+    let hash = offered.map(HashAlgorithm::from).ok_or_else(|| {
         Error::invalid(
             "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3",
         )
@@ -141,20 +174,17 @@ fn describe_base64_error(error: &base64::DecodeError) -> String {
 }
 
 /// The encoding of a result.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Choice)]
 enum Format {
     Hex,
     Base64,
 }
 
 impl Format {
-    fn of(name: &str, default: Self) -> Result<Self, Error> {
-        match name {
-            "" => Ok(default),
-            "hex" => Ok(Self::Hex),
-            "base64" => Ok(Self::Base64),
-            _ => Err(Error::invalid("unsupported encoding format; must be \"hex\" or \"base64\"")),
-        }
+    fn of(given: &OneOf<Self>, default: Self) -> Result<Self, Error> {
+        given
+            .known_or(default)
+            .ok_or_else(|| Error::invalid("unsupported encoding format; must be \"hex\" or \"base64\""))
     }
 
     fn encode(self, bytes: &[u8]) -> String {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::policy::Caller;
-use conclave_api::teams::{ChangeRequest, ChangeResult};
+use conclave_api::teams::{ChangeOutcome, ChangeRequest, ChangeResult};
 use conclave_kernel::backend::read_rights;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Plan, Reply};
@@ -48,17 +48,17 @@ pub fn handle(
         match proposal.check(ctx, rights) {
             // The diff is still needed, to choose the keys that can be written.
             Err(Error::Invalid(reason) | Error::Refused(reason)) => {
-                ("preview", vec![format!("This would be refused: {reason}")])
+                (ChangeOutcome::Preview, vec![format!("This would be refused: {reason}")])
             }
             checked => {
                 if let Some(mut trial) = checked? {
                     effects = Effects::plan(ctx, actor, rights, place, &mut proposal, &mut trial)?;
                 }
-                ("preview", Vec::new())
+                (ChangeOutcome::Preview, Vec::new())
             }
         }
     } else if proposal.is_empty() {
-        ("unchanged", Vec::new())
+        (ChangeOutcome::Unchanged, Vec::new())
     } else if asked.propose.get()? || asked.emergency {
         proposal.check(ctx, rights).map_err(|error| with_remedies(ctx, rights, place, &proposal, error))?;
         let grounds = Grounds { reason: asked.reason.get()?, is_emergency: asked.emergency };
@@ -66,13 +66,13 @@ pub fn handle(
             request::open(ctx, actor, &project, environment, Asked::Change(&mut proposal, caller), grounds)?;
         txn.append(made.txn);
         opened = Some(made.shown);
-        (if asked.emergency { "written" } else { "proposed" }, made.warnings)
+        (if asked.emergency { ChangeOutcome::Written } else { ChangeOutcome::Proposed }, made.warnings)
     } else {
         let written = proposal.write(ctx, rights, requester);
         txn.append(written.map_err(|error| with_remedies(ctx, rights, place, &proposal, error))?);
-        ("written", Vec::new())
+        (ChangeOutcome::Written, Vec::new())
     };
-    if outcome == "written" {
+    if outcome == ChangeOutcome::Written {
         effects = Effects::plan(ctx, actor, rights, place, &mut proposal, &mut txn)?.check(asked.force)?;
     }
 
@@ -85,7 +85,7 @@ pub fn handle(
         effects.warnings.extend(effects.verdict.cautions.iter().filter(|one| !is_in_rows(one)).cloned());
     }
     let result = ChangeResult {
-        outcome: outcome.to_owned(),
+        outcome: outcome.into(),
         needs_approval,
         changes,
         updated: effects.updated,
@@ -96,13 +96,13 @@ pub fn handle(
     let mut reply = Reply { warnings, ..Reply::legacy(&result) };
     reply.warnings.extend(proposal.warnings().chain(effects.warnings));
     // The rows of a pending request already contain these warnings, for its approvers.
-    if !asked.from.is_empty() && outcome != "proposed" {
+    if !asked.from.is_empty() && outcome != ChangeOutcome::Proposed {
         let audiences = Audiences::load(ctx)?;
         let wider = result.changes.iter().flat_map(|row| audiences.promotion_warnings(&row.edit));
         reply.warnings.extend(wider.collect::<BTreeSet<_>>());
     }
     if !txn.is_empty() {
-        let writes = if outcome == "written" { proposal.writes() } else { Vec::new() };
+        let writes = if outcome == ChangeOutcome::Written { proposal.writes() } else { Vec::new() };
         read_rights::report(&mut reply, &[proposal.sources(), writes].concat());
     }
     Ok(Plan { txn, reply })

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use conclave_access::policy::Right;
-use conclave_api::teams::{PreviewName, PreviewRequest};
+use conclave_api::teams::{PreviewName, PreviewRequest, Role};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
@@ -21,7 +21,7 @@ use crate::grant;
 use crate::project::expiry::{is_due, list_dependents};
 use crate::project::held::ServiceLogin;
 use crate::project::settings::{self, PREVIEW_REMOVAL};
-use crate::project::{self, Environment, Preview, Project, Role, api, checked_name, index, member, startup};
+use crate::project::{self, Environment, Preview, Project, api, checked_name, index, member, startup};
 
 /// Maximum number of previews in one project.
 const PREVIEWS_MAX: usize = 32;

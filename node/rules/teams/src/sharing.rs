@@ -1,7 +1,7 @@
 //! `sys/projects/NAME/shared/ENV` and `unshare`. A share changes what an environment's services read. So
 //! where changes need approval, adding or removing a share needs a request too.
 
-use conclave_api::teams::{ProposedShare, ShareGrounds, ShareRequest, UnshareRequest};
+use conclave_api::teams::{ChangeOutcome, ProposedShare, ShareGrounds, ShareRequest, UnshareRequest};
 use conclave_kernel::{Context, Error, Plan, Reply, format};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
@@ -105,7 +105,7 @@ fn plan(
     } else {
         reply = Reply {
             warnings: opened.warnings,
-            ..Reply::legacy(&ProposedShare { outcome: "proposed".to_owned(), id })
+            ..Reply::legacy(&ProposedShare { outcome: ChangeOutcome::Proposed.into(), id })
         };
     }
     Ok(Plan { txn, reply })

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use conclave_api::auth::{AwsLogin, AwsSignedRequest};
+use conclave_api::auth::{AwsLogin, AwsRequestMethod, AwsSignedRequest};
 use conclave_client::Request;
 use conclave_cloud::Variables;
 use conclave_cloud::aws::{self, Chain, Credentials};
@@ -85,7 +85,7 @@ fn signed_request(credentials: &Credentials, region: &str, server: Option<String
         headers.into_iter().map(|(name, value)| (name, value.as_str().into())).collect();
 
     AwsSignedRequest {
-        iam_http_request_method: "POST".to_owned(),
+        iam_http_request_method: AwsRequestMethod::Post.into(),
         iam_request_url: STANDARD.encode(format!("https://{host}/")),
         iam_request_body: STANDARD.encode(BODY),
         iam_request_headers: Either::Right(STANDARD.encode(Value::Object(headers).to_string())),

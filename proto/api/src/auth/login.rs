@@ -1,6 +1,6 @@
 //! The bodies of logins.
 
-use conclave_schema::{Deferred, Either, Invalid, Object, Request, lenient};
+use conclave_schema::{Choice, Deferred, Either, Invalid, Object, OneOf, Request, lenient};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -98,8 +98,8 @@ pub struct AwsLogin {
 #[api(client)]
 pub struct AwsSignedRequest {
     /// Method of the signed `GetCallerIdentity` request.
-    #[api(required, choice = "POST")]
-    pub iam_http_request_method: String,
+    #[api(required)]
+    pub iam_http_request_method: OneOf<AwsRequestMethod>,
     /// Its URL, in base64.
     #[api(required)]
     pub iam_request_url: String,
@@ -109,6 +109,12 @@ pub struct AwsSignedRequest {
     /// Its headers: a JSON object, in base64.
     #[api(required, secret, with = object_or_text)]
     pub iam_request_headers: Either<Object, String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum AwsRequestMethod {
+    #[api(rename = "POST")]
+    Post,
 }
 
 fn object_or_text(body: &Object, name: &str) -> Result<Either<Object, String>, Invalid> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 
 #[derive(Request)]
 #[api(client, ignored = "disable_upgrade_migration")]
@@ -63,7 +63,7 @@ pub struct AutopilotServer {
     pub name: String,
     pub address: String,
     /// `alive` or `failed`.
-    pub node_status: String,
+    pub node_status: OneOf<NodeStatus>,
     /// Null: the node does not answer.
     pub sealed: Option<bool>,
     /// How long ago, such as `12ms`.
@@ -72,12 +72,39 @@ pub struct AutopilotServer {
     pub last_index: u64,
     pub healthy: bool,
     /// `leader`, `voter` or `non-voter`.
-    pub status: String,
+    pub status: OneOf<ServerRole>,
     pub version: String,
     /// `voter`, `non-voter`, or `zone-standby` for a spare.
-    pub node_type: String,
+    pub node_type: OneOf<NodeType>,
     #[api(omit_empty)]
     pub redundancy_zone: Option<String>,
+}
+
+/// Whether a member answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum NodeStatus {
+    Alive,
+    Failed,
+}
+
+/// Vault's names for what a member does at present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum ServerRole {
+    Leader,
+    Voter,
+    #[api(rename = "non-voter")]
+    NonVoter,
+}
+
+/// Vault's names for the kinds of members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum NodeType {
+    Voter,
+    #[api(rename = "non-voter")]
+    NonVoter,
+    /// A spare that does not vote at present.
+    #[api(rename = "zone-standby")]
+    ZoneStandby,
 }
 
 #[derive(Response)]

@@ -1,6 +1,6 @@
 //! Initializing a cluster, and unsealing its nodes.
 
-use conclave_schema::{Deferred, Invalid, Object, Request, Response};
+use conclave_schema::{Choice, Deferred, Invalid, Object, OneOf, Request, Response};
 use zeroize::Zeroizing;
 
 use super::node::{ClusterIdentity, Readiness};
@@ -108,7 +108,7 @@ pub struct SealStatus {
     pub recovery_seal_type: Option<String>,
     /// Whether this node has the cluster's key file: `present`, `wrong` or `missing`.
     #[api(omit_empty)]
-    pub static_key: Option<String>,
+    pub static_key: Option<OneOf<StaticKeyStatus>>,
     pub version: String,
     pub migration: bool,
     pub storage_type: String,
@@ -120,6 +120,14 @@ pub struct SealStatus {
     pub readiness: Readiness,
     #[api(flatten)]
     pub cluster: Option<ClusterIdentity>,
+}
+
+/// Whether a node has the cluster's key file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum StaticKeyStatus {
+    Present,
+    Wrong,
+    Missing,
 }
 
 #[derive(Request)]

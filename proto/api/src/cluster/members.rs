@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Request, Response};
 
 use super::node::NodeProblem;
 use super::strict;
@@ -21,15 +21,15 @@ pub struct ClusterMember {
     pub api_addr: String,
     pub cluster_addr: String,
     /// What it does now: `leader`, `voter` or `learner`.
-    pub role: String,
+    pub role: OneOf<MemberRole>,
     pub zone: String,
     /// What it is meant to be: `voter`, `non-voter` or `spare`.
-    pub suffrage: String,
+    pub suffrage: OneOf<MemberSuffrage>,
     pub lag_entries: Option<u64>,
     pub lag_ms: Option<u64>,
     pub heavy_callers: Vec<String>,
     /// `alive` or `dead`.
-    pub status: String,
+    pub status: OneOf<MemberStatus>,
     pub dead_since: Option<String>,
     /// Null: not known.
     pub sealed: Option<bool>,
@@ -50,8 +50,33 @@ impl ClusterMember {
     /// Whether the member's suffrage is that of a voter. An empty one counts too, because earlier releases
     /// report no suffrage, and have only voters.
     pub fn is_meant_to_vote(&self) -> bool {
-        matches!(self.suffrage.as_str(), "" | "voter")
+        self.suffrage.known_or(MemberSuffrage::Voter) == Some(MemberSuffrage::Voter)
     }
+}
+
+/// What a member does at present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum MemberRole {
+    Leader,
+    Voter,
+    /// The member replicates the log, but does not vote.
+    Learner,
+}
+
+/// Whether a member is meant to vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum MemberSuffrage {
+    Voter,
+    #[api(rename = "non-voter")]
+    NonVoter,
+    /// The member takes the place of a voter that has died.
+    Spare,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum MemberStatus {
+    Alive,
+    Dead,
 }
 
 #[derive(Debug, Default, Response)]

@@ -1,6 +1,6 @@
 //! What a node says about itself and its cluster's condition.
 
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Request, Response};
 
 /// Whether a node can serve now.
 #[derive(Response)]
@@ -77,9 +77,23 @@ pub struct DoctorFinding {
 #[api(client)]
 pub struct MonitorQuery {
     /// The least severe level to send. Default: `info`.
-    #[api(choice = "trace debug info warn error")]
-    pub log_level: String,
+    pub log_level: OneOf<LogLevel>,
     /// The format of the lines. Default: `standard`.
-    #[api(choice = "standard json")]
-    pub log_format: String,
+    pub log_format: OneOf<MonitorFormat>,
+}
+
+/// The levels of the log, the least severe first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum LogLevel {
+    Trace,
+    Debug,
+    Info,
+    Warn,
+    Error,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum MonitorFormat {
+    Standard,
+    Json,
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
+use serde::{Deserialize, Serialize};
 
 use super::ceremony::KeyShareCredential;
 use super::strict;
@@ -11,10 +12,18 @@ use super::strict;
 #[api(client)]
 pub struct StaticSealRequest {
     /// What to do with the static key.
-    #[api(required, choice = "add remove")]
-    pub action: String,
+    #[api(required)]
+    pub action: OneOf<SealAction>,
     #[api(flatten)]
     pub credential: KeyShareCredential,
+}
+
+/// What a change does to a seal. The record of the change stores this too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SealAction {
+    Add,
+    Remove,
 }
 
 #[derive(Request)]
@@ -35,7 +44,7 @@ pub struct SealChangeStatus {
     pub complete: bool,
     /// `add` or `remove`. Empty: no change is in progress.
     #[api(omit_empty)]
-    pub action: Option<String>,
+    pub action: Option<OneOf<SealAction>>,
     /// The seal. A change that `sys/static-seal` has started has none.
     #[api(omit_empty)]
     pub name: Option<String>,
@@ -126,6 +135,14 @@ pub struct ClusterCaStatus {
     /// The CAs that clients should trust, as PEM.
     pub certificate: String,
     /// `announced`, `issuing` or `overlap`. Null: the CA is not being replaced.
-    pub stage: Option<String>,
+    pub stage: Option<OneOf<CaStage>>,
     pub overlap_until: Option<String>,
+}
+
+/// The stages of replacing the cluster's CA, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum CaStage {
+    Announced,
+    Issuing,
+    Overlap,
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
+use serde::{Deserialize, Serialize};
 
 use super::alias::AliasDetails;
 use super::lookup::WriteTarget;
@@ -32,8 +33,8 @@ pub struct GroupRequest {
 #[api(client)]
 pub struct GroupSettings {
     /// Logins set the members of an external group. Default: `internal`.
-    #[api(rename = "type", choice = "internal external")]
-    pub kind: String,
+    #[api(rename = "type")]
+    pub kind: OneOf<GroupKind>,
     /// Notes, which policy templates can use.
     pub metadata: Option<BTreeMap<String, String>>,
     /// Policies for all members, and for those of its subgroups.
@@ -46,12 +47,22 @@ pub struct GroupSettings {
     pub member_entity_ids: Deferred<Option<Vec<String>>>,
 }
 
+/// The type of a group. Its record stores this too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GroupKind {
+    /// The members are set through the API.
+    Internal,
+    /// The members are the entities for which a mount reports the group at their logins.
+    External,
+}
+
 #[derive(Response)]
 pub struct GroupResponse {
     pub id: String,
     pub name: String,
     #[api(rename = "type")]
-    pub kind: String,
+    pub kind: OneOf<GroupKind>,
     /// Empty if the group has none.
     pub alias: GroupAlias,
     pub policies: Option<Vec<String>>,

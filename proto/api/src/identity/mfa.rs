@@ -1,6 +1,6 @@
 //! Second factors: methods, secrets, enforcements, and the completion of a login.
 
-use conclave_schema::{Deferred, Request, Response, Value};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response, Value};
 use zeroize::Zeroizing;
 
 #[derive(Default, Request)]
@@ -34,8 +34,7 @@ pub struct MfaMethodName {
 #[api(client)]
 pub struct TotpScheme {
     /// The hash of the passcodes. Default: `SHA1`.
-    #[api(choice = "SHA1 SHA256 SHA512")]
-    pub algorithm: Option<String>,
+    pub algorithm: Option<OneOf<TotpAlgorithm>>,
     /// The length of a passcode, 6 or 8. Default: 6.
     pub digits: Option<i64>,
     /// How often the passcode changes. Default: 30s.
@@ -45,6 +44,17 @@ pub struct TotpScheme {
     pub skew: Option<i64>,
 }
 
+/// The hash that passcodes are computed with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum TotpAlgorithm {
+    #[api(rename = "SHA1")]
+    Sha1,
+    #[api(rename = "SHA256")]
+    Sha256,
+    #[api(rename = "SHA512")]
+    Sha512,
+}
+
 #[derive(Response)]
 pub struct TotpMethod {
     pub id: String,
@@ -52,7 +62,7 @@ pub struct TotpMethod {
     #[api(rename = "type")]
     pub kind: String,
     pub issuer: String,
-    pub algorithm: String,
+    pub algorithm: OneOf<TotpAlgorithm>,
     pub digits: u32,
     /// In seconds.
     pub period: u64,

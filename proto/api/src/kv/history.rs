@@ -1,6 +1,7 @@
 //! `sys/history`: the versions of policies, roles and other objects.
 
-use conclave_schema::{Request, Response, Value};
+use conclave_schema::{Choice, OneOf, Request, Response, Value};
+use serde::{Deserialize, Serialize};
 
 #[derive(Request)]
 #[api(client)]
@@ -39,10 +40,23 @@ pub struct ObjectVersion {
 #[derive(Response)]
 pub struct ObjectAuthorship {
     /// `write`, `delete`, `rollback` or `restore`; or `unknown`, without a time and an author.
-    pub operation: String,
+    pub operation: OneOf<VersionCause>,
     pub time: Option<String>,
     pub by: Option<String>,
     pub entity_id: Option<String>,
+}
+
+/// What has made a version of an object. The object's history stores this too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Choice, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum VersionCause {
+    #[default]
+    Unknown,
+    Write,
+    Delete,
+    Rollback,
+    /// The object was restored from the trash, or from a backup.
+    Restore,
 }
 
 #[derive(Request)]

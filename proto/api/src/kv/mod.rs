@@ -12,16 +12,16 @@ mod trash;
 pub use self::diff::{ChangedFields, ComparedSecret, SecretDiff, SecretDiffRequest, SecretDifference};
 pub use self::history::{
     FieldChange, HistoryDiff, HistoryDiffRequest, HistoryPurge, HistoryRequest, HistoryRollback,
-    HistoryRollbackRequest, ObjectAuthorship, ObjectHistory, ObjectVersion,
+    HistoryRollbackRequest, ObjectAuthorship, ObjectHistory, ObjectVersion, VersionCause,
 };
 pub use self::metadata::{
     KvSettings, KvSettingsRequest, SecretMetadata, SecretMetadataRequest, VersionAuthor, VersionMetadata,
 };
-pub use self::proposal::{PromotedReference, ProposedEdit, ProposedValues};
+pub use self::proposal::{EditAction, PromotedReference, ProposedEdit, ProposedValues};
 pub use self::search::{
     FindValueRequest, FolderRequest, ReferencesRequest, Referrer, SecretMatch, SecretMatches,
     SecretReferences, SecretReport, SecretReportRequest, SecretSearchRequest, SecretUsage, ValueMatch,
-    ValueMatches,
+    ValueMatches, ValueState,
 };
 pub use self::secret::{
     KeyOrigins, SecretTemplates, SecretVersion, VersionState, VersionedSecret, WriteOptions,

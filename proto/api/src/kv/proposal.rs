@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Object, Response};
+use conclave_schema::{Choice, Object, OneOf, Response};
+use serde::{Deserialize, Serialize};
 
 /// The change of one secret, without values.
 #[derive(Clone, Response)]
@@ -11,7 +12,7 @@ pub struct ProposedEdit {
     pub secret: String,
     pub path: String,
     pub data_path: String,
-    pub action: String,
+    pub action: OneOf<EditAction>,
     /// The version that the change was made for; 0: the secret is new.
     pub base_version: u64,
     /// The secret that is promoted.
@@ -35,6 +36,32 @@ pub struct ProposedEdit {
     #[api(omit_empty)]
     pub promoted_references: Vec<PromotedReference>,
     pub written_version: Option<u64>,
+}
+
+/// What a change does to one secret. The record of a proposal stores this too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Choice, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EditAction {
+    #[default]
+    Patch,
+    Put,
+    Promote,
+    Rollback,
+    Delete,
+    Destroy,
+    /// This action and the following ones exist since storage format 9.
+    Rotate,
+    #[api(rename = "confirm-rotation")]
+    ConfirmRotation,
+    /// Renames the single key in `removed` to the single key in `added`.
+    Rename,
+}
+
+impl EditAction {
+    /// Whether the action rotates the secret, or confirms its rotation.
+    pub fn is_of_rotation(self) -> bool {
+        matches!(self, Self::Rotate | Self::ConfirmRotation)
+    }
 }
 
 #[derive(Response)]

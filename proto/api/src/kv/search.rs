@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use zeroize::Zeroizing;
 
 /// Longest text that is searched for.
@@ -108,13 +108,26 @@ pub struct ValueMatch {
     /// The names of the fields that hold the value.
     pub fields: Vec<String>,
     /// `current`, `older`, `deleted`, `in the trash`, `in use` or `revoked`.
-    pub state: String,
+    pub state: OneOf<ValueState>,
     /// Of a stored password or a credential: what it belongs to, or is.
     #[api(rename = "type", omit_empty)]
     pub kind: Option<String>,
     /// Of a credential.
     #[api(omit_empty)]
     pub id: Option<String>,
+}
+
+/// The state of the version, password or credential in which a value was found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum ValueState {
+    Current,
+    Older,
+    Deleted,
+    #[api(rename = "in the trash")]
+    InTrash,
+    #[api(rename = "in use")]
+    InUse,
+    Revoked,
 }
 
 #[derive(Request)]

@@ -1,13 +1,13 @@
 //! Who may reach a path, what somebody may reach, and how a policy would change that.
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 
 use crate::policy::ExplainedRule;
 
 #[derive(Response)]
 pub struct PrincipalName {
     /// `user`, `role`, `token role`, `group`, `entity` or `token`.
-    pub kind: String,
+    pub kind: OneOf<PrincipalKind>,
     /// Of a token: its accessor.
     pub name: String,
     /// The auth mount of a user, a role, or another system's group.
@@ -16,6 +16,23 @@ pub struct PrincipalName {
     /// Who has a token, in words.
     #[api(omit_empty)]
     pub holder: Option<String>,
+}
+
+/// The kinds of principals, in the order in which responses list them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Choice)]
+pub enum PrincipalKind {
+    User,
+    Role,
+    #[api(rename = "token role")]
+    TokenRole,
+    Group,
+    Entity,
+    Token,
+}
+
+impl PrincipalKind {
+    /// The kinds whose principals have names: all but tokens.
+    pub const NAMED: &[Self] = &[Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity];
 }
 
 /// A rule or statement. It has only `policy` if the caller may not read that.

@@ -1,6 +1,6 @@
 //! `sys/access-keys`: the keys with which clients of the clouds' APIs sign.
 
-use conclave_schema::{Deferred, Encode as _, Invalid, Object, Request, Response, lenient};
+use conclave_schema::{Choice, Deferred, Encode as _, Invalid, Object, OneOf, Request, Response, lenient};
 use ipnet::IpNet;
 use zeroize::Zeroizing;
 
@@ -59,14 +59,30 @@ pub struct NewAccessKey {
 pub struct AccessKeyInfo {
     pub access_key_id: String,
     /// `aws` or `gcp`.
-    pub r#type: String,
+    pub r#type: OneOf<AccessKeyType>,
     pub description: String,
     pub created_by: Option<String>,
     /// `active`, `disabled` or `revoked`.
-    pub status: String,
+    pub status: OneOf<AccessKeyStatus>,
     /// `None`: it was revoked.
     #[api(flatten)]
     pub token: Option<AccessKeyToken>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum AccessKeyType {
+    /// The client signs with a secret that the cluster has made.
+    Aws,
+    /// The client signs with a private key, whose public key the cluster has.
+    Gcp,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum AccessKeyStatus {
+    Active,
+    /// The key's owner is disabled or deleted, or no longer admits its token.
+    Disabled,
+    Revoked,
 }
 
 #[derive(Response)]

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Object, Request, Response};
+use conclave_schema::{Choice, Object, OneOf, Request, Response};
+use serde::Deserialize;
 
 #[derive(Request)]
 #[api(client)]
 pub struct AuditDeviceRequest<'a> {
     /// Where the records go.
-    #[api(required, choice = "file syslog socket http")]
-    pub r#type: String,
+    #[api(required)]
+    pub r#type: OneOf<AuditDeviceType>,
     /// The settings of that type, such as `file_path`.
     #[api(kind = Pairs)]
     pub options: Option<&'a Object>,
@@ -18,6 +19,16 @@ pub struct AuditDeviceRequest<'a> {
     // This field has no effect. In Vault it keeps a device from other clusters, not from other nodes.
     #[api(hidden)]
     pub local: bool,
+}
+
+/// Where a device sends its records. The configuration file has the same names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AuditDeviceType {
+    File,
+    Syslog,
+    Socket,
+    Http,
 }
 
 /// A standard stream that a file device can write to instead of a file.
@@ -49,7 +60,7 @@ pub type AuditDevices = BTreeMap<String, AuditDevice>;
 
 #[derive(Response)]
 pub struct AuditDevice {
-    pub r#type: String,
+    pub r#type: OneOf<AuditDeviceType>,
     pub path: String,
     pub description: String,
     pub local: bool,

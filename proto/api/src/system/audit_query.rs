@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_schema::{Invalid, Object, Request, Response};
+use conclave_schema::{Choice, Invalid, Object, OneOf, Request, Response};
 use serde::Deserialize as _;
 
 /// The largest `limit`. This many rows fit into a message between nodes.
@@ -19,8 +19,7 @@ pub struct AuditQueryRequest {
     /// Only requests of this user, role, entity or credential.
     pub by: Option<String>,
     /// Only requests of this kind.
-    #[api(choice = "create read update write delete list patch scan")]
-    pub operation: Option<String>,
+    pub operation: Option<OneOf<AuditOperation>>,
     /// Only requests from this time on.
     ///
     /// It is text, since records have nanoseconds.
@@ -34,6 +33,20 @@ pub struct AuditQueryRequest {
     pub summary: bool,
     /// The most rows to return. Default: 1000.
     pub limit: Option<u64>,
+}
+
+/// The kinds of requests that a search can select.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum AuditOperation {
+    Create,
+    Read,
+    Update,
+    /// Both `Create` and `Update`.
+    Write,
+    Delete,
+    List,
+    Patch,
+    Scan,
 }
 
 fn versions(body: &Object, name: &str) -> Result<BTreeMap<String, BTreeSet<u64>>, Invalid> {
@@ -139,7 +152,17 @@ pub struct AuditAccess {
     pub advice: Option<String>,
     /// In the report of a leak: `read`, `created` or `wrote`.
     #[api(omit_empty)]
-    pub effect: Option<String>,
+    pub effect: Option<OneOf<AuditEffect>>,
+}
+
+/// What a successful request has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum AuditEffect {
+    /// It has read a secret.
+    Read,
+    /// It has created a credential.
+    Created,
+    Wrote,
 }
 
 #[derive(Response)]

@@ -1,16 +1,25 @@
 //! `sys/hold` and `sys/activate`: due work that waits, since another cluster may still do it.
 
-use conclave_schema::Response;
+use conclave_schema::{Choice, OneOf, Response};
 
 /// The part that needs no token: it has no path, and no text that an operator has written.
 #[derive(Response)]
 pub struct HoldStatus {
     /// `cluster` or `mounts`.
-    pub scope: String,
+    pub scope: OneOf<HoldScope>,
     pub since: String,
     /// The cluster is a promoted site, not a copy.
     #[api(omit_empty)]
     pub promoted: bool,
+}
+
+/// The due work that waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum HoldScope {
+    /// All work that came with another cluster's backup, and scheduled backups.
+    Cluster,
+    /// The rotations and the imported leases of some mounts.
+    Mounts,
 }
 
 #[derive(Response)]

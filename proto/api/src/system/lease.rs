@@ -1,6 +1,6 @@
 //! `sys/leases` and `sys/failing`.
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 
 #[derive(Request)]
 #[api(client)]
@@ -75,8 +75,18 @@ pub struct FailingResponse {
 #[derive(Response)]
 pub struct FailingWork {
     /// `revocation`, `rotation` or `password`.
-    pub work: String,
+    pub work: OneOf<WorkKind>,
     pub path: String,
     /// Null for a lease whose record cannot be read.
     pub since: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum WorkKind {
+    /// The revocation of a lease's secret.
+    Revocation,
+    /// The rotation of a static role's password.
+    Rotation,
+    /// A login with the password that a static role hands out.
+    Password,
 }

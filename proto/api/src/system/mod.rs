@@ -9,22 +9,25 @@ mod lease;
 mod mount;
 mod mount_change;
 
-pub use self::access_key::{AccessKeyInfo, AccessKeyRequest, AccessKeyToken, NewAccessKey};
-pub use self::alert::{AlertDetails, Alerts, ListedAlert, ReceiverStatus, WebhookKey};
-pub use self::audit_device::{AuditDevice, AuditDeviceRequest, AuditDevices, AuditStream};
-pub use self::audit_query::{
-    AUDIT_ROWS_MAX, AuditAccess, AuditFileSearch, AuditProvenance, AuditQueryRequest, AuditQueryResponse,
-    AuditRequestRow, AuditRows, AuditSighting, AuditSummaryRow, LackingNode, SearchedNode,
+pub use self::access_key::{
+    AccessKeyInfo, AccessKeyRequest, AccessKeyStatus, AccessKeyToken, AccessKeyType, NewAccessKey,
 };
-pub use self::hold::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldStatus};
+pub use self::alert::{AlertDetails, Alerts, ListedAlert, ReceiverStatus, WebhookKey};
+pub use self::audit_device::{AuditDevice, AuditDeviceRequest, AuditDeviceType, AuditDevices, AuditStream};
+pub use self::audit_query::{
+    AUDIT_ROWS_MAX, AuditAccess, AuditEffect, AuditFileSearch, AuditOperation, AuditProvenance,
+    AuditQueryRequest, AuditQueryResponse, AuditRequestRow, AuditRows, AuditSighting, AuditSummaryRow,
+    LackingNode, SearchedNode,
+};
+pub use self::hold::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldScope, HoldStatus};
 pub use self::lease::{
     FailingResponse, FailingWork, LeaseIdRequest, LeaseIncrementRequest, LeaseInfo, LeaseRenewRequest,
-    LeaseRevokeRequest,
+    LeaseRevokeRequest, WorkKind,
 };
 pub use self::mount::{
-    MigrationInfo, MountConfig, MountInfo, MountSettings, Mounts, RemountResponse, RemountStatus,
-    ServingMount, UserLockout, VisibleMounts,
+    MigrationInfo, MigrationStatus, MountConfig, MountInfo, MountSettings, Mounts, RemountResponse,
+    RemountStatus, ServingMount, UserLockout, VisibleMounts,
 };
 pub use self::mount_change::{
-    MountConfigRequest, MountRequest, RemountRequest, TuneRequest, UserLockoutRequest,
+    ListingVisibility, MountConfigRequest, MountRequest, RemountRequest, TuneRequest, UserLockoutRequest,
 };

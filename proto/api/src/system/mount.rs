@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::Response;
+use conclave_schema::{Choice, OneOf, Response};
+
+use super::ListingVisibility;
+use crate::token::TokenKindSetting;
 
 /// The mounts, by path.
 pub type Mounts = BTreeMap<String, MountInfo>;
@@ -49,10 +52,10 @@ pub struct MountSettings {
     pub max_lease_ttl: u64,
     pub force_no_cache: bool,
     #[api(omit_empty)]
-    pub listing_visibility: String,
+    pub listing_visibility: OneOf<ListingVisibility>,
     /// Only for auth mounts.
     #[api(omit_empty)]
-    pub token_type: Option<String>,
+    pub token_type: Option<OneOf<TokenKindSetting>>,
     #[api(omit_empty)]
     pub allowed_response_headers: Vec<String>,
     #[api(omit_empty)]
@@ -105,5 +108,15 @@ pub struct RemountStatus {
 pub struct MigrationInfo {
     pub source_mount: String,
     pub target_mount: String,
-    pub status: String,
+    pub status: OneOf<MigrationStatus>,
+}
+
+/// The state of a mount's move. Conclave moves a mount at once, so only Vault and OpenBao send other values than
+/// `Success`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum MigrationStatus {
+    #[api(rename = "in-progress")]
+    InProgress,
+    Success,
+    Failure,
 }

@@ -6,7 +6,9 @@ use conclave_proto::duration;
 use conclave_schema::encode::{Members, View};
 use conclave_schema::field::Type;
 use conclave_schema::input::Input;
-use conclave_schema::{Deferred, Encode, Invalid, Object, Request, Value, lenient};
+use conclave_schema::{Choice, Deferred, Encode, Invalid, Object, OneOf, Request, Value, lenient};
+
+use crate::token::TokenKindSetting;
 
 #[derive(Default, Request)]
 #[api(client, ignored = "path plugin_name plugin_version")]
@@ -51,11 +53,9 @@ pub struct MountConfigRequest {
     #[api(duration, with = max_lease_s)]
     pub max_lease_ttl: Deferred<Option<u64>>,
     /// `unauth` lists the mount for clients without a token.
-    #[api(choice = "hidden unauth")]
-    pub listing_visibility: Option<String>,
+    pub listing_visibility: Option<OneOf<ListingVisibility>>,
     /// The type of tokens that logins get.
-    #[api(choice = "default-service default-batch service batch")]
-    pub token_type: Option<String>,
+    pub token_type: Option<OneOf<TokenKindSetting>>,
     /// `lockout_threshold`, `lockout_duration`, `lockout_counter_reset_duration` and `lockout_disable`.
     ///
     /// Only `tune` reads it.
@@ -74,6 +74,13 @@ pub struct MountConfigRequest {
     pub passthrough_request_headers: Option<Vec<String>>,
     /// Only stored and shown.
     pub force_no_cache: Option<bool>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum ListingVisibility {
+    Hidden,
+    /// The mount is listed for clients without a token too.
+    Unauth,
 }
 
 #[derive(Clone, Request)]

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
+use serde::{Deserialize, Serialize};
 
 use super::ChangeRow;
 
@@ -36,8 +37,20 @@ pub struct DecisionRequest {
 #[api(client)]
 pub struct ApprovalFilter {
     /// Only the requests in this state.
-    #[api(choice = "pending active ended applied refused cancelled expired")]
-    pub state: String,
+    pub state: OneOf<ApprovalState>,
+}
+
+/// The state of a request. Its record stores this too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ApprovalState {
+    Pending,
+    Active,
+    Ended,
+    Applied,
+    Refused,
+    Cancelled,
+    Expired,
 }
 
 #[derive(Response)]
@@ -54,9 +67,9 @@ pub struct Approval {
     pub project: String,
     pub environment: String,
     /// `access` or `change`.
-    pub kind: String,
+    pub kind: OneOf<ApprovalKind>,
     /// `pending`, `active`, `ended`, `applied`, `refused`, `cancelled` or `expired`.
-    pub state: String,
+    pub state: OneOf<ApprovalState>,
     pub reason: String,
     pub emergency: bool,
     pub requester: String,
@@ -77,6 +90,14 @@ pub struct Approval {
     pub end_time: Option<String>,
     pub ended_by: Option<String>,
     pub end_comment: String,
+}
+
+/// What a request asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum ApprovalKind {
+    Access,
+    /// A change of secrets, or of a share.
+    Change,
 }
 
 #[derive(Response)]

@@ -1,9 +1,9 @@
 //! Changes of the secrets of one environment.
 
-use conclave_schema::{Deferred, Object, Request, Response, Value};
+use conclave_schema::{Choice, Deferred, Object, OneOf, Request, Response, Value};
 
 use super::ApprovalDetails;
-use crate::kv::ProposedEdit;
+use crate::kv::{EditAction, ProposedEdit};
 
 #[derive(Default, Request)]
 #[api(client)]
@@ -37,7 +37,7 @@ pub struct ChangeRequest<'a> {
 #[derive(Default, Request)]
 #[api(client)]
 pub struct EditRequest<'a> {
-    pub action: String,
+    pub action: OneOf<EditAction>,
     pub secret: Option<String>,
     pub base_version: Option<u64>,
     pub set: Option<&'a Object>,
@@ -54,7 +54,7 @@ pub struct EditRequest<'a> {
 #[derive(Response)]
 pub struct ChangeResult {
     /// `preview`, `unchanged`, `proposed` or `written`.
-    pub outcome: String,
+    pub outcome: OneOf<ChangeOutcome>,
     pub needs_approval: bool,
     pub changes: Vec<ChangeRow>,
     /// The other secrets and the shares that follow a renamed key.
@@ -65,6 +65,16 @@ pub struct ChangeResult {
     pub lockouts: Vec<String>,
     /// Null unless the change was proposed, or written in an emergency.
     pub request: Option<ApprovalDetails>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum ChangeOutcome {
+    /// The request was a dry run.
+    Preview,
+    Unchanged,
+    /// The change waits for approval.
+    Proposed,
+    Written,
 }
 
 #[derive(Clone, Response)]

@@ -1,8 +1,9 @@
 //! Invitations and reset links.
 
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use zeroize::Zeroizing;
 
+use super::Role;
 use crate::identity::TotpOffer;
 use crate::review::CredentialCounts;
 
@@ -15,8 +16,7 @@ pub struct InviteRequest {
     /// The projects that they join.
     pub projects: Deferred<Vec<String>>,
     /// Their role in each project. Default: `developer`.
-    #[api(choice = "viewer developer maintainer")]
-    pub role: Option<String>,
+    pub role: Option<OneOf<Role>>,
     /// Make them administrators of the cluster, in place of members of projects.
     pub administrator: bool,
     /// How long the links work, up to 30 days. Default: 7 days.
@@ -47,9 +47,19 @@ pub struct InvitationSummary {
     pub creation_time: String,
     pub expire_time: String,
     /// `open`, `accepted`, `expired` or `suspended`.
-    pub state: String,
+    pub state: OneOf<InvitationState>,
     /// It is a reset link, for an account that exists.
     pub reset: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum InvitationState {
+    Open,
+    Accepted,
+    Expired,
+    /// The maker has lost the right to invite, one of the projects is gone, or the account to reset has
+    /// changed.
+    Suspended,
 }
 
 #[derive(Response)]

@@ -8,24 +8,25 @@ mod service;
 mod team;
 
 pub use self::approval::{
-    AccessRequest, Approval, ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow, DecisionRequest,
-    RecordedRead, RequestedShare,
+    AccessRequest, Approval, ApprovalDetails, ApprovalFilter, ApprovalKind, ApprovalList, ApprovalRow,
+    ApprovalState, DecisionRequest, RecordedRead, RequestedShare,
 };
-pub use self::change::{ChangeRequest, ChangeResult, ChangeRow, EditRequest};
+pub use self::change::{ChangeOutcome, ChangeRequest, ChangeResult, ChangeRow, EditRequest};
 pub use self::invitation::{
-    AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationSummary, Invitations,
-    InviteRequest, OpenInvitation, ResetLink, ResetRequest,
+    AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationState, InvitationSummary,
+    Invitations, InviteRequest, OpenInvitation, ResetLink, ResetRequest,
 };
 pub use self::project::{
-    ListedMember, OutgoingShare, PreviewName, PreviewRequest, ProjectDetails, ProjectEnvironment,
-    ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectPreview, ProjectQuery,
-    ProjectRequest, ProjectSummary, ProposedShare, ReleaseNameRequest, RenameRequest, ShareGrounds,
-    ShareRequest, SharedPaths, UnshareRequest,
+    EmergencyRule, GroupRole, ListedMember, OutgoingShare, PreviewName, PreviewRequest, ProjectDetails,
+    ProjectEnvironment, ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectMode,
+    ProjectPreview, ProjectQuery, ProjectRequest, ProjectSummary, ProposedShare, ReleaseNameRequest,
+    RenameRequest, Role, ShareGrounds, ShareRequest, SharedPaths, UnshareRequest,
 };
 pub use self::service::{
-    AddServiceRequest, ClusterAddress, ProjectService, RetireRequest, ServiceCredential, ServiceCredentials,
-    ServiceEnvironment, ServiceInstruction, ServiceSecretRequest, ServiceSetup,
+    AddServiceRequest, ClusterAddress, CredentialState, ProjectService, RetireRequest, ServiceCredential,
+    ServiceCredentials, ServiceEnvironment, ServiceInstruction, ServiceMethod, ServiceSecretRequest,
+    ServiceSetup,
 };
 pub use self::team::{
-    Membership, Memberships, ProjectTeam, TeamDetails, TeamList, TeamMember, TeamRequest, TeamRole,
+    Membership, Memberships, ProjectTeam, TeamDetails, TeamList, TeamMember, TeamMode, TeamRequest, TeamRole,
 };

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
+use serde::{Deserialize, Serialize};
 
-use super::{ProjectService, ProjectTeam};
+use super::{ChangeOutcome, ProjectService, ProjectTeam};
 
 const DESCRIPTION_BYTES_MAX: usize = 500;
 const GROUP_NAME_BYTES_MAX: usize = 400;
@@ -14,8 +15,7 @@ const GROUP_NAME_BYTES_MAX: usize = 400;
 #[api(client)]
 pub struct ProjectRequest {
     /// `adopt` takes a folder with secrets. Default: create or update.
-    #[api(choice = "create adopt update")]
-    pub mode: String,
+    pub mode: OneOf<ProjectMode>,
     /// What the project is for.
     #[api(bytes_max = DESCRIPTION_BYTES_MAX)]
     pub description: Option<String>,
@@ -30,14 +30,32 @@ pub struct ProjectRequest {
     /// The environments in which changes need approval. Default: none.
     pub approve_changes: Deferred<Option<Vec<String>>>,
     /// Who may skip an approval. With `developers-read`, developers may only to read. Default: `maintainers`.
-    #[api(choice = "maintainers developers-read developers nobody")]
-    pub emergency: Option<String>,
+    pub emergency: Option<OneOf<EmergencyRule>>,
     /// Generate its policies and groups again, also those that were edited.
     #[api(default = false.into())]
     pub repair: Deferred<bool>,
     /// Show the result, and change nothing.
     #[api(default = false)]
     pub dry_run: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum ProjectMode {
+    Create,
+    /// Creates the project from a folder that already has secrets.
+    Adopt,
+    Update,
+}
+
+/// Who may skip an approval in an emergency, apart from administrators.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum EmergencyRule {
+    Maintainers,
+    /// Maintainers may, and so may developers who only want to read.
+    #[api(rename = "developers-read")]
+    DevelopersRead,
+    Developers,
+    Nobody,
 }
 
 #[derive(Request)]
@@ -120,7 +138,7 @@ pub struct ProjectSummary {
     /// In the order of promotion, and then the previews.
     pub environments: Vec<ProjectEnvironment>,
     /// Who may skip an approval.
-    pub emergency: Option<String>,
+    pub emergency: Option<OneOf<EmergencyRule>>,
     /// The caller's role, or `administrator`.
     pub role: Option<String>,
     pub member_count: usize,
@@ -166,15 +184,24 @@ pub struct ProjectDetails {
 #[api(client)]
 pub struct ProjectMemberRequest {
     /// The member's role.
-    #[api(required, choice = "viewer developer maintainer")]
-    pub role: String,
+    #[api(required)]
+    pub role: OneOf<Role>,
+}
+
+/// A member's role. Each role can do everything that the role before it can. Records store this too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Choice, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Viewer,
+    Developer,
+    Maintainer,
 }
 
 #[derive(Response)]
 pub struct ProjectMember {
     pub name: String,
     pub entity_id: String,
-    pub role: String,
+    pub role: OneOf<Role>,
     pub disabled: bool,
     /// Those who let them in, and so might be the same person.
     pub sponsors: BTreeSet<String>,
@@ -200,8 +227,28 @@ pub struct ProjectGroup {
     #[api(required, bytes_max = GROUP_NAME_BYTES_MAX)]
     pub name: String,
     /// The role of its members.
-    #[api(required, choice = "viewer developer maintainer none")]
-    pub role: String,
+    #[api(required)]
+    pub role: OneOf<GroupRole>,
+}
+
+/// The [`Role`] of a group of another system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum GroupRole {
+    Viewer,
+    Developer,
+    Maintainer,
+    /// In a request, this removes the group's role.
+    None,
+}
+
+impl From<Role> for GroupRole {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Viewer => Self::Viewer,
+            Role::Developer => Self::Developer,
+            Role::Maintainer => Self::Maintainer,
+        }
+    }
 }
 
 #[derive(Request)]
@@ -258,7 +305,7 @@ pub struct SharedPaths {
 #[derive(Response)]
 pub struct ProposedShare {
     /// Always `proposed`.
-    pub outcome: String,
+    pub outcome: OneOf<ChangeOutcome>,
     /// Of the request.
     pub id: String,
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Request, Response};
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 const BOUND_BYTES_MAX: usize = 253;
@@ -12,8 +13,7 @@ const ADDRESS_BYTES_MAX: usize = 1_024;
 #[api(client)]
 pub struct AddServiceRequest {
     /// How it logs in. Default: `approle`.
-    #[api(choice = "approle kubernetes github gitlab")]
-    pub method: String,
+    pub method: OneOf<ServiceMethod>,
     /// The path of the login method. Default: `approle`, `kubernetes`, `github-actions` or `gitlab-ci`.
     pub mount: String,
     /// The service may also create and change the secrets of its environment.
@@ -58,6 +58,19 @@ pub struct AddServiceRequest {
     pub cluster: ClusterAddress,
 }
 
+/// How a service logs in. The record of its project stores this too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Choice, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceMethod {
+    #[api(rename = "approle")]
+    AppRole,
+    Kubernetes,
+    #[api(rename = "github")]
+    GitHub,
+    #[api(rename = "gitlab")]
+    GitLab,
+}
+
 #[derive(Request)]
 #[api(client)]
 pub struct ServiceSecretRequest {
@@ -81,7 +94,7 @@ pub struct ProjectService {
     pub name: String,
     pub environment: String,
     /// `approle`, `kubernetes`, `github` or `gitlab`.
-    pub method: String,
+    pub method: OneOf<ServiceMethod>,
     /// It may also create and change secrets.
     pub write: bool,
     /// Null: its auth mount is gone.
@@ -146,13 +159,28 @@ pub struct ServiceCredential {
     /// Null: not recorded.
     pub created_by: Option<String>,
     /// `in-use`, `idle`, `unused`, `unknown` or `retiring`.
-    pub state: String,
+    pub state: OneOf<CredentialState>,
     /// Its last login, or the last renewal of a valid token. Null: never if it is `unused`, and else not known.
     pub last_used_time: Option<String>,
     /// Valid tokens from its logins.
     pub token_count: usize,
     /// When the last of them expires, unless it is renewed.
     pub tokens_expire_time: Option<String>,
+}
+
+/// Whether a service still uses a credential.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum CredentialState {
+    /// Tokens from its logins are still valid.
+    #[api(rename = "in-use")]
+    InUse,
+    /// It has logged in, but none of its tokens is valid any more.
+    Idle,
+    /// It has never logged in.
+    Unused,
+    /// It has no valid token, and whether it has ever logged in was not recorded.
+    Unknown,
+    Retiring,
 }
 
 #[derive(Request)]

@@ -1,18 +1,25 @@
 //! Teams, and the projects that a person is in.
 
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Request, Response};
+
+use super::Role;
 
 #[derive(Request)]
 #[api(client)]
 pub struct TeamRequest {
     /// Default: create or update.
-    #[api(choice = "create update")]
-    pub mode: String,
+    pub mode: OneOf<TeamMode>,
     /// People to add, each by login name, `MOUNT/NAME` or entity ID.
     pub add: Vec<String>,
     /// People to remove.
     pub remove: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
+pub enum TeamMode {
+    Create,
+    Update,
 }
 
 #[derive(Response)]
@@ -41,13 +48,13 @@ pub struct TeamMember {
 #[derive(Response)]
 pub struct TeamRole {
     pub project: String,
-    pub role: String,
+    pub role: OneOf<Role>,
 }
 
 #[derive(Response)]
 pub struct ProjectTeam {
     pub name: String,
-    pub role: String,
+    pub role: OneOf<Role>,
 }
 
 #[derive(Response)]
@@ -63,7 +70,7 @@ pub struct Memberships {
 #[derive(Response)]
 pub struct Membership {
     pub project: String,
-    pub role: String,
+    pub role: OneOf<Role>,
     /// The team that gives the role. If this and `group` are null, they were added by name.
     pub team: Option<String>,
     /// Another group that gives the role, such as `oidc/support`.

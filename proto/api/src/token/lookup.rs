@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::Response;
+use conclave_schema::{OneOf, Response};
 use zeroize::Zeroizing;
+
+use super::TokenKind;
 
 #[derive(Response)]
 pub struct TokenLookup {
@@ -11,7 +13,7 @@ pub struct TokenLookup {
     pub id: Zeroizing<String>,
     pub accessor: String,
     #[api(rename = "type")]
-    pub kind: String,
+    pub kind: OneOf<TokenKind>,
     pub display_name: String,
     pub entity_id: String,
     pub meta: Option<BTreeMap<String, String>>,

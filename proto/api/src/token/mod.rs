@@ -1,10 +1,12 @@
 //! Tokens.
 
 mod envelope;
+mod kind;
 mod lookup;
 mod request;
 
 pub use self::envelope::{Auth, Envelope, MfaChoice, MfaConstraint, MfaRequirement, WrapInfo};
+pub use self::kind::{TokenKind, TokenKindSetting};
 pub use self::lookup::{TokenLookup, WrappingLookup};
 pub use self::request::{
     ByAccessorRequest, ByTokenRequest, TokenCreateRequest, TokenOrOwnRequest, TokenRenewRequest,

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use conclave_schema::{Deferred, Invalid, Object, Request, lenient};
+use conclave_schema::{Deferred, Invalid, Object, OneOf, Request, lenient};
 use zeroize::Zeroizing;
+
+use super::TokenKind;
 
 #[derive(Default, Request)]
 #[api(client, ignored = "format")]
@@ -32,8 +34,8 @@ pub struct TokenCreateRequest {
     /// The token outlives the caller's. Needs `sudo`.
     pub no_parent: bool,
     /// A batch token is not stored, renewed or revoked. Default: `service`.
-    #[api(rename = "type", choice = "service batch")]
-    pub kind: Option<String>,
+    #[api(rename = "type")]
+    pub kind: Option<OneOf<TokenKind>>,
     /// A name for lookups and audit records.
     pub display_name: Option<String>,
     /// Notes for lookups and audit records.

@@ -6,7 +6,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use conclave_api::system::{AuditAccess, AuditRequestRow, AuditRows, AuditSummaryRow};
+use conclave_api::system::{
+    AuditAccess, AuditEffect, AuditOperation, AuditRequestRow, AuditRows, AuditSummaryRow,
+};
+use conclave_schema::OneOf;
 use serde::{Deserialize, Serialize};
 
 use super::hashes::LogSalts;
@@ -146,7 +149,7 @@ impl<'q> Findings<'q> {
             who: record.auth.who(),
             entity_id: record.auth.entity_id.clone(),
             advice: advice.filter(|_| query.summary).map(str::to_owned),
-            effect: effect.map(str::to_owned),
+            effect: effect.map(|effect| effect.to_string()),
         };
         if query.summary {
             paths.drain(..).for_each(|path| self.count(log, access(path), &record));
@@ -186,7 +189,9 @@ impl<'q> Findings<'q> {
                 who: record.auth.who(),
                 entity_id: record.auth.entity_id.clone(),
                 advice: None,
-                effect: query.by_effect.then(|| if reads { "read" } else { "wrote" }.to_owned()),
+                effect: query
+                    .by_effect
+                    .then(|| if reads { AuditEffect::Read } else { AuditEffect::Wrote }.to_string()),
             };
             if query.summary {
                 self.count(log, access, record);
@@ -210,14 +215,14 @@ impl<'q> Findings<'q> {
 
     /// Classifies a successful request as `created`, `read` or `wrote`. Returns `None` for a failed request,
     /// and for a read or listing that returns no secret values.
-    fn effect(&self, record: &Record<'_>, reads: bool) -> Option<&'static str> {
+    fn effect(&self, record: &Record<'_>, reads: bool) -> Option<AuditEffect> {
         let creates = |issuing: &Issuing| issuing.advice.is_none() && record.issues(issuing);
         match &*record.request.operation {
             _ if !record.has_succeeded() => None,
-            _ if record.is_login() || self.query.issuing.iter().any(creates) => Some("created"),
-            _ if reads => Some("read"),
+            _ if record.is_login() || self.query.issuing.iter().any(creates) => Some(AuditEffect::Created),
+            _ if reads => Some(AuditEffect::Read),
             "read" | "list" | "scan" => None,
-            _ => Some("wrote"),
+            _ => Some(AuditEffect::Wrote),
         }
     }
 
@@ -254,12 +259,12 @@ impl<'q> Findings<'q> {
     /// Whether the operation `done` matches the query's operation. `reads` says whether the request returned
     /// secret values, which counts as `read` for any operation.
     fn has_operation(&self, done: &str, reads: bool) -> bool {
-        let is_it = |wanted: &str| match wanted {
-            "write" => done == "create" || done == "update",
-            "read" => done == "read" || reads,
-            _ => done == wanted,
+        let is_it = |wanted: &OneOf<AuditOperation>| match wanted.known() {
+            Some(AuditOperation::Write) => done == "create" || done == "update",
+            Some(AuditOperation::Read) => done == "read" || reads,
+            _ => done == wanted.as_str(),
         };
-        self.query.operation.as_deref().is_none_or(is_it)
+        self.query.operation.as_ref().is_none_or(is_it)
     }
 
     /// Adds a row to the list of requests, and drops the oldest row if there are too many.
@@ -390,7 +395,7 @@ impl Found {
             accessor_hash,
             accessor: None,
             advice: access.advice,
-            effect: access.effect,
+            effect: access.effect.map(OneOf::from_text),
         };
 
         let mut rows = AuditRows {

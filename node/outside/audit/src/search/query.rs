@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_api::system::AuditQueryRequest;
+use conclave_api::system::{AuditOperation, AuditQueryRequest};
 use conclave_kernel::Error;
+use conclave_schema::{Choice as _, OneOf};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 const LIMIT: u64 = 1_000;
 const PATHS_MAX: usize = 10_000;
-const OPERATIONS: [&str; 8] = ["create", "read", "update", "write", "delete", "list", "patch", "scan"];
 
 /// The fields of a request to `sys/audit-query`, and what the node that was asked adds to them.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub struct Query {
     pub paths: Vec<String>,
     pub versions: BTreeMap<String, BTreeSet<u64>>,
     pub by: Option<String>,
-    pub operation: Option<String>,
+    pub operation: Option<OneOf<AuditOperation>>,
     pub since_ns: Option<i64>,
     pub refused: bool,
     pub reads: bool,
@@ -71,8 +71,9 @@ impl Query {
         if by.as_ref().is_some_and(String::is_empty) {
             return Err(Error::invalid("by is empty: name a user, a role, an entity or a credential"));
         }
-        if operation.as_deref().is_some_and(|operation| !OPERATIONS.contains(&operation)) {
-            return Err(Error::invalid(format!("operation must be one of {}", OPERATIONS.join(", "))));
+        if operation.as_ref().is_some_and(|operation| operation.known().is_none()) {
+            let operations = AuditOperation::NAMES.replace(' ', ", ");
+            return Err(Error::invalid(format!("operation must be one of {operations}")));
         }
         let since = since.map(|text| text.parse::<Timestamp>()).transpose();
         let since = since.map_err(|_| Error::invalid("since must be a time such as 2026-12-24T08:00:00Z"))?;

@@ -12,7 +12,7 @@ use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use conclave_api::system::AuditStream as Stream;
+pub use conclave_api::system::{AuditDeviceType as Type, AuditStream as Stream};
 use conclave_tls::Roots;
 use serde::Deserialize;
 
@@ -223,15 +223,6 @@ pub struct DeviceSection {
     pub headers: Option<DeviceHeaders>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Type {
-    File,
-    Syslog,
-    Socket,
-    Http,
-}
-
 impl Settings {
     /// Builds the settings from the configuration file: fills in defaults, and validates the devices. `file`
     /// is the setting `audit_file`, a shorthand for one required file device. `written` has the `[[audit]]`
@@ -266,17 +257,6 @@ impl Settings {
     }
 }
 
-impl Type {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::File => FILE_DEVICE,
-            Self::Syslog => "syslog",
-            Self::Socket => "socket",
-            Self::Http => "http",
-        }
-    }
-}
-
 impl DeviceSection {
     /// A device with defaults for all other settings.
     pub fn new(r#type: Type, name: &str) -> Self {
@@ -305,7 +285,7 @@ impl DeviceSection {
 
     /// Validates the section, and fills in the defaults.
     pub fn complete(self) -> Result<DeviceSettings, SettingsError> {
-        let name = self.name.clone().unwrap_or_else(|| self.r#type.name().to_owned());
+        let name = self.name.clone().unwrap_or_else(|| self.r#type.to_string());
         let limit_ms =
             self.limit_ms.unwrap_or(if matches!(self.r#type, Type::File) { FILE_LIMIT_MS } else { LIMIT_MS });
         if !(1..=LIMIT_MS_MAX).contains(&limit_ms) {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use conclave_proto::duration;
+use conclave_schema::Choice as _;
 use conclave_system::audit::Enabled;
 use reqwest::Url;
 
@@ -97,13 +98,8 @@ pub fn section(
     extra_folders: &[PathBuf],
 ) -> Result<DeviceSection, SettingsError> {
     let name = enabled.name.as_str();
-    let r#type = match enabled.r#type.as_str() {
-        "file" => Type::File,
-        "syslog" => Type::Syslog,
-        "socket" => Type::Socket,
-        "http" => Type::Http,
-        _ => return Err(fault(name, "its type must be file, syslog, socket or http")),
-    };
+    let r#type = Type::from_name(&enabled.r#type)
+        .ok_or_else(|| fault(name, "its type must be file, syslog, socket or http"))?;
 
     let mut written = DeviceSection::new(r#type, name);
     let mut socket_type = None;

@@ -6,6 +6,7 @@ use conclave_api::identity::{GroupRequest, GroupResponse};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::OneOf;
 use serde_json::{Map, Value};
 
 use super::entity::{Selector, bounded, listed};
@@ -114,13 +115,13 @@ pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>, kind: GroupKind) -
     Group::new(name::new_id(ctx), name, kind, ctx.now_ms)
 }
 
-pub(super) fn requested_kind(given: &str, present: Option<GroupKind>) -> Result<GroupKind, Error> {
-    let asked = match given {
-        "" => return Ok(present.unwrap_or(GroupKind::Internal)),
-        "internal" => GroupKind::Internal,
-        "external" => GroupKind::External,
-        _ => return Err(Error::invalid("invalid group type: it must be \"internal\" or \"external\"")),
-    };
+pub(super) fn requested_kind(
+    given: &OneOf<GroupKind>,
+    present: Option<GroupKind>,
+) -> Result<GroupKind, Error> {
+    let asked = given
+        .known_or(present.unwrap_or(GroupKind::Internal))
+        .ok_or_else(|| Error::invalid("invalid group type: it must be \"internal\" or \"external\""))?;
     if present.is_some_and(|present| present != asked) {
         return Err(Error::invalid("group type cannot be changed"));
     }

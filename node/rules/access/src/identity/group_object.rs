@@ -41,7 +41,7 @@ fn read(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let group: Group = source.parse()?;
     let mut shown = json!({
         "name": group.name,
-        "type": group.kind.name(),
+        "type": group.kind,
         "metadata": group.metadata,
         "policies": group.policies,
         "member_group_ids": group.member_group_ids,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+pub use conclave_api::identity::GroupKind;
 use serde::{Deserialize, Serialize};
 
 use super::name::normal;
@@ -86,15 +87,6 @@ pub struct Alias {
     /// Unix milliseconds of the cluster's time.
     pub created_ms: u64,
     pub updated_ms: u64,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum GroupKind {
-    /// The members are set through the API.
-    Internal,
-    /// The members are the entities for which a mount reports the group at their logins.
-    External,
 }
 
 /// A group of entities and other groups.
@@ -227,14 +219,5 @@ impl Group {
 
     pub(super) fn is_known_version(&self) -> bool {
         self.version == VERSION
-    }
-}
-
-impl GroupKind {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Internal => "internal",
-            Self::External => "external",
-        }
     }
 }

@@ -152,7 +152,7 @@ pub fn group(group: &Group, member_entity_ids: &[String], mounts: &AuthMounts) -
     GroupResponse {
         id: group.id.clone(),
         name: group.name.clone(),
-        kind: group.kind.name().to_owned(),
+        kind: group.kind.into(),
         alias: GroupAlias { details },
         policies: list_or_null(&group.spellings.apply(&group.policies)),
         metadata: map_or_null(&group.metadata),

@@ -1,12 +1,13 @@
 //! `identity/mfa/method`: creates, reads, updates, lists and deletes MFA methods.
 
-use conclave_api::identity::{MfaMethodName, TotpMethod, TotpMethodId, TotpMethodRequest, TotpScheme};
+use conclave_api::identity::{
+    MfaMethodName, TotpAlgorithm, TotpMethod, TotpMethodId, TotpMethodRequest, TotpScheme,
+};
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_keys::totp::{Algorithm, Scheme};
 use conclave_proto::log::Txn;
-use conclave_schema::Choice as _;
-use conclave_schema::Response;
 use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Choice as _, OneOf, Response};
 use serde_json::{Map, Value};
 
 use super::clear;
@@ -75,7 +76,7 @@ impl Method {
             name: self.name.clone(),
             kind: TYPE.to_owned(),
             issuer: self.issuer.clone(),
-            algorithm: self.scheme.algorithm.name().to_owned(),
+            algorithm: OneOf::from_text(self.scheme.algorithm.name()),
             digits: self.scheme.digits,
             period: self.scheme.period_s,
             skew: self.scheme.skew,
@@ -89,9 +90,11 @@ impl Method {
 }
 
 pub fn checked_scheme(request: &TotpScheme) -> Result<Scheme, Error> {
-    let algorithm = match &request.algorithm {
-        None => Algorithm::Sha1,
-        Some(name) => Algorithm::from_name(name).ok_or_else(|| Error::invalid("unrecognized algorithm"))?,
+    let algorithm = match request.algorithm.as_ref().map_or(Some(TotpAlgorithm::Sha1), OneOf::known) {
+        Some(TotpAlgorithm::Sha1) => Algorithm::Sha1,
+        Some(TotpAlgorithm::Sha256) => Algorithm::Sha256,
+        Some(TotpAlgorithm::Sha512) => Algorithm::Sha512,
+        None => return Err(Error::invalid("unrecognized algorithm")),
     };
     let digits = match request.digits.unwrap_or(6) {
         6 => 6,

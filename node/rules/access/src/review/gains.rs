@@ -44,7 +44,7 @@ impl Baseline {
             principals.insert(principal.key(), principal);
             Ok(())
         };
-        review.each_principal(ctx, &PrincipalKind::NAMED, &mut add)?;
+        review.each_principal(ctx, PrincipalKind::NAMED, &mut add)?;
         texts.keys().try_for_each(|name| add(holder_of(name)))?;
         Ok(Self { principals, texts })
     }
@@ -114,7 +114,7 @@ impl Baseline {
             Ok(())
         };
 
-        let hidden = review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
+        let hidden = review.each_principal(ctx, PrincipalKind::NAMED, &mut compare)?;
         texts.keys().try_for_each(|name| compare(holder_of(name)))?;
         let more = (uncompared > 0)
             .then(|| format!("The rights of {uncompared} more users, roles, groups and entities change too"));
@@ -192,7 +192,7 @@ pub fn gains_at_secrets(
         Ok(())
     };
 
-    review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
+    review.each_principal(ctx, PrincipalKind::NAMED, &mut compare)?;
     policy_texts(ctx)?.keys().try_for_each(|name| compare(holder_of(name)))?;
     if let Some(last) = warnings.get_mut(PRINCIPALS_MAX) {
         "More users, roles, groups and entities gain access by resource policies".clone_into(last);
@@ -224,8 +224,8 @@ pub(super) fn describe(principal: &Principal) -> String {
     match (kind, identity) {
         (PrincipalKind::Token, _) => format!("all who have the policy {name:?}"),
         (PrincipalKind::Entity, Some(identity)) => format!("the entity {:?}", display_name(&identity.entity)),
-        _ if mount.is_empty() => format!("the {} {name:?}", kind.name()),
-        _ => format!("the {} {name:?} at {mount}", kind.name()),
+        _ if mount.is_empty() => format!("the {kind} {name:?}"),
+        _ => format!("the {kind} {name:?} at {mount}"),
     }
 }
 

@@ -157,7 +157,7 @@ pub fn differences(
     };
 
     store::names(ctx.view, ctx.barrier, ctx.now_ms)?.iter().try_for_each(|name| compare(holder_of(name)))?;
-    review.each_principal(ctx, &PrincipalKind::NAMED, &mut compare)?;
+    review.each_principal(ctx, PrincipalKind::NAMED, &mut compare)?;
     if let Some(last) = found.get_mut(NAMED_MAX) {
         "more policies, users, roles, groups or entities".clone_into(last);
     }

@@ -4,10 +4,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+pub use conclave_api::review::PrincipalKind;
 use conclave_api::review::PrincipalName;
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_schema::Choice as _;
 
 use super::{GROUPS, Review};
 use crate::identity::{self, Alias, Entity, Group, ResolvedEntity, Resolver, TOKEN_MOUNT_PATH};
@@ -23,35 +25,6 @@ use crate::token::{Method, accessor_in, profile};
 const NEW_ENTITY: &str = "(new)";
 /// Maximum number of entities that a walk over the tokens caches.
 const ENTITIES_REMEMBERED_MAX: usize = 20_000;
-
-/// The kinds of principals, in the order in which responses list them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PrincipalKind {
-    User,
-    Role,
-    TokenRole,
-    Group,
-    Entity,
-    Token,
-}
-
-impl PrincipalKind {
-    pub const ALL: [Self; 6] =
-        [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity, Self::Token];
-    /// The kinds whose principals have names: all but tokens.
-    pub const NAMED: [Self; 5] = [Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::User => "user",
-            Self::Role => "role",
-            Self::TokenRole => "token role",
-            Self::Group => "group",
-            Self::Entity => "entity",
-            Self::Token => "token",
-        }
-    }
-}
 
 pub struct Principal {
     pub kind: PrincipalKind,
@@ -165,7 +138,7 @@ impl Principal {
 
     pub fn shown(&self) -> PrincipalName {
         PrincipalName {
-            kind: self.kind.name().to_owned(),
+            kind: self.kind.into(),
             name: self.name.clone(),
             mount: (!self.mount.is_empty()).then(|| self.mount.clone()),
             holder: self.token.as_ref().map(|(_, holder)| holder.clone()),
@@ -257,7 +230,7 @@ impl Review<'_> {
                 Ok(())
             })?;
         }
-        self.each_principal(ctx, &PrincipalKind::ALL, visit)
+        self.each_principal(ctx, PrincipalKind::ALL, visit)
     }
 
     /// Returns the users and roles that an entity logs in with, each combined with the entity's own rights.

@@ -26,7 +26,7 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
     let lower_case = name.to_lowercase();
     let is_token = review.may_list_tokens()
         && token::find_by_accessor(ctx.view, ctx.barrier, name, ctx.now_ms)?.is_some();
-    let kinds: &[PrincipalKind] = if is_token { &[PrincipalKind::Token] } else { &PrincipalKind::NAMED };
+    let kinds: &[PrincipalKind] = if is_token { &[PrincipalKind::Token] } else { PrincipalKind::NAMED };
 
     let warning = review.each_principal(ctx, kinds, &mut |principal| {
         let has_id = principal.kind == PrincipalKind::Entity

@@ -178,7 +178,7 @@ fn unknown_names(ctx: &Context<'_>, review: Review<'_>, filter: &Filter) -> Resu
     };
 
     // The entity of a user outlives the user's deletion.
-    let hidden = review.each_principal(ctx, &PrincipalKind::NAMED, &mut |principal| {
+    let hidden = review.each_principal(ctx, PrincipalKind::NAMED, &mut |principal| {
         unknown.retain(|name| {
             principal.name.to_lowercase() != *name
                 && !principal.identity.iter().any(|identity| is_named(&identity.entity, name))

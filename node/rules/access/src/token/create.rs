@@ -80,12 +80,11 @@ pub struct Created {
 impl Creation {
     pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
         let request = TokenCreateRequest::parse(body)?;
-        let kind = match request.kind.as_deref() {
-            None | Some("") => None,
-            Some("service") => Some(TokenKind::Service),
-            Some("batch") => Some(TokenKind::Batch),
-            Some(_) => return Err(Error::invalid("invalid 'token_type' value")),
-        };
+        let given_kind = request.kind.clone().unwrap_or_default();
+        let kind = given_kind.known();
+        if kind.is_none() && !given_kind.is_empty() {
+            return Err(Error::invalid("invalid 'token_type' value"));
+        }
         let ttl_s = match request.ttl.get()? {
             0 => request.lease.get()?,
             given => given,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+pub use conclave_api::token::TokenKind;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::plan::Requester;
 use ipnet::IpNet;
@@ -14,18 +15,6 @@ use crate::policy::name;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
-
-/// The type of a token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum TokenKind {
-    /// A service token has a record, until it is revoked or expires.
-    #[default]
-    Service,
-    /// A batch token has no record: its text contains its properties. It is valid until it expires or its
-    /// parent ends.
-    Batch,
-}
 
 /// The record of a token. It does not contain the token itself.
 ///

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Reply, fields};
+use conclave_schema::Choice as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::entry::{TokenEntry, TokenKind};
+use super::entry::TokenEntry;
 use super::root::ROOT_PATH;
 
 const MS_PER_S: u64 = 1_000;
@@ -92,7 +93,7 @@ impl<'a> LookupData<'a> {
             path: &entry.path,
             policies: &entry.policies,
             ttl: expires_at_ms.saturating_sub(now_ms) / MS_PER_S,
-            kind: kind_name(entry.kind),
+            kind: entry.kind.name(),
             issue_time: (!is_first).then(|| time_text(entry.created_ms)),
             renewable: (!is_first).then_some(entry.renewable),
             last_renewal: unless_0(entry.renewed_ms).map(time_text),
@@ -179,7 +180,7 @@ impl<'a> AuthBlock<'a> {
             lease_duration: lasts_ms / MS_PER_S,
             renewable: entry.renewable,
             entity_id: &entry.entity_id,
-            token_type: kind_name(entry.kind),
+            token_type: entry.kind.name(),
             orphan: is_orphan,
             mfa_requirement: (),
             num_uses: entry.uses_left,
@@ -198,11 +199,4 @@ fn text(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
     let mut text = Zeroizing::new(Vec::with_capacity(AUTH_BYTES_EXPECTED));
     serde_json::to_writer(&mut *text, value).expect("text and numbers always become JSON");
     text
-}
-
-fn kind_name(kind: TokenKind) -> &'static str {
-    match kind {
-        TokenKind::Service => "service",
-        TokenKind::Batch => "batch",
-    }
 }

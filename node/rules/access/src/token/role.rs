@@ -1,6 +1,7 @@
 //! Token roles: they allow callers to create tokens beyond their own rights, within the role's
 //! limits.
 
+use conclave_api::token::TokenKindSetting;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Stored, View, fields, stored};
 use conclave_proto::glob::matches_glob;
@@ -14,19 +15,6 @@ use super::entry::TokenKind;
 pub const ROLE_NAME_BYTES_MAX: usize = 128;
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
-
-/// The type of the tokens that a role creates.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RoleKind {
-    Service,
-    Batch,
-    /// Service, unless the caller asks for batch.
-    #[default]
-    DefaultService,
-    /// Batch, unless the caller asks for service.
-    DefaultBatch,
-}
 
 /// The record of a role.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +34,7 @@ pub struct Role {
     pub period_ms: u64,
     pub no_default_policy: bool,
     pub num_uses: u64,
-    pub kind: RoleKind,
+    pub kind: TokenKindSetting,
     /// The limits that were set by their deprecated names; responses have these names too.
     pub old_names: OldNames,
 }
@@ -77,7 +65,7 @@ impl Role {
             period_ms: 0,
             no_default_policy: false,
             num_uses: 0,
-            kind: RoleKind::default(),
+            kind: TokenKindSetting::default(),
             old_names: OldNames::default(),
         }
     }
@@ -106,27 +94,11 @@ impl Role {
 
     pub fn kind_for(&self, asked: Option<TokenKind>) -> TokenKind {
         match self.kind {
-            RoleKind::Service => TokenKind::Service,
-            RoleKind::Batch => TokenKind::Batch,
-            RoleKind::DefaultService => asked.unwrap_or(TokenKind::Service),
-            RoleKind::DefaultBatch => asked.unwrap_or(TokenKind::Batch),
+            TokenKindSetting::Service => TokenKind::Service,
+            TokenKindSetting::Batch => TokenKind::Batch,
+            TokenKindSetting::DefaultService => asked.unwrap_or(TokenKind::Service),
+            TokenKindSetting::DefaultBatch => asked.unwrap_or(TokenKind::Batch),
         }
-    }
-}
-
-impl RoleKind {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Service => "service",
-            Self::Batch => "batch",
-            Self::DefaultService => "default-service",
-            Self::DefaultBatch => "default-batch",
-        }
-    }
-
-    /// Whether the role creates batch tokens by default.
-    pub fn is_batch(self) -> bool {
-        matches!(self, Self::Batch | Self::DefaultBatch)
     }
 }
 
@@ -190,10 +162,10 @@ mod tests {
     fn the_kind_is_the_roles_where_it_insists() {
         use TokenKind::{Batch, Service};
         for (kind, expected) in [
-            (RoleKind::Service, [Service, Service, Service]),
-            (RoleKind::Batch, [Batch, Batch, Batch]),
-            (RoleKind::DefaultService, [Service, Service, Batch]),
-            (RoleKind::DefaultBatch, [Batch, Service, Batch]),
+            (TokenKindSetting::Service, [Service, Service, Service]),
+            (TokenKindSetting::Batch, [Batch, Batch, Batch]),
+            (TokenKindSetting::DefaultService, [Service, Service, Batch]),
+            (TokenKindSetting::DefaultBatch, [Batch, Service, Batch]),
         ] {
             let role = Role { kind, ..Role::new("r") };
             assert_eq!([None, Some(Service), Some(Batch)].map(|asked| role.kind_for(asked)), expected);

@@ -1,14 +1,15 @@
 //! `auth/token/roles`: writes, reads, lists and deletes token roles as OpenBao does.
 
+use conclave_api::token::TokenKindSetting;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Deferred, OneOf, Request, Response};
 use ipnet::IpNet;
 use serde_json::{Map, Value};
 
 use super::create::milliseconds;
-use super::role::{self, Role, RoleKind};
+use super::role::{self, Role};
 use crate::policy::name;
 
 /// Maximum number of names in one list of a role, and longest pattern in bytes.
@@ -54,8 +55,7 @@ pub struct TokenRoleRequest {
     #[api(duration)]
     token_period: Option<i64>,
     /// With `default-`, creators may choose.
-    #[api(choice = "default-service default-batch service batch")]
-    token_type: Option<String>,
+    token_type: Option<OneOf<TokenKindSetting>>,
     /// An older name of `token_bound_cidrs`.
     bound_cidrs: Deferred<Option<Vec<IpNet>>>,
     /// An older name of `token_explicit_max_ttl`.
@@ -86,7 +86,7 @@ pub struct TokenRoleResponse {
     token_num_uses: u64,
     /// In seconds.
     token_period: u64,
-    token_type: String,
+    token_type: OneOf<TokenKindSetting>,
     /// Absent unless it was set by this older name.
     #[api(omit_empty)]
     bound_cidrs: Vec<String>,
@@ -131,7 +131,7 @@ pub(super) fn show(role: &Role) -> TokenRoleResponse {
         token_no_default_policy: role.no_default_policy,
         token_num_uses: role.num_uses,
         token_period: role.period_ms / MS_PER_S,
-        token_type: role.kind.name().to_owned(),
+        token_type: role.kind.into(),
         bound_cidrs: if role.old_names.bound_cidrs { networks } else { Vec::new() },
         explicit_max_ttl: shown_if(role.old_names.explicit_max_ttl, role.explicit_max_ttl_ms),
         period: shown_if(role.old_names.period, role.period_ms),
@@ -182,12 +182,10 @@ pub fn write(
         role.path_suffix = suffix;
     }
     if let Some(kind) = request.token_type {
-        role.kind = match kind.as_str() {
-            "" | "default" | "default-service" => RoleKind::DefaultService,
-            "default-batch" => RoleKind::DefaultBatch,
-            "service" => RoleKind::Service,
-            "batch" => RoleKind::Batch,
-            _ => {
+        role.kind = match kind.known_or(TokenKindSetting::DefaultService) {
+            Some(kind) => kind,
+            None if kind.as_str() == "default" => TokenKindSetting::DefaultService,
+            None => {
                 let message =
                     "invalid 'token_type' value: it must be service, batch, default-service or default-batch";
                 return Err(Error::invalid(message));
@@ -286,10 +284,10 @@ fn change_limits(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Erro
 /// Checks that a role for batch tokens has no settings that need a record of the token.
 fn check_kind(role: &Role) -> Result<(), Error> {
     let refuse = |message: &str| Err(Error::invalid(message));
-    if role.kind == RoleKind::Batch && !role.orphan {
+    if role.kind == TokenKindSetting::Batch && !role.orphan {
         return refuse("'token_type' cannot be 'batch' when role is set to generate non-orphan tokens");
     }
-    if role.kind == RoleKind::Batch && role.renewable {
+    if role.kind == TokenKindSetting::Batch && role.renewable {
         return refuse("'token_type' cannot be 'batch' when role is set to generate renewable tokens");
     }
     if role.kind.is_batch() && role.period_ms > 0 {

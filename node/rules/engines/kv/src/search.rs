@@ -10,7 +10,7 @@ use conclave_access::policy::Caller;
 use conclave_access::policy::iam::Action;
 use conclave_api::kv::{
     FolderRequest, SecretMatch, SecretMatches, SecretReport, SecretReportRequest, SecretSearchRequest,
-    SecretUsage, ValueMatch,
+    SecretUsage, ValueMatch, ValueState,
 };
 use conclave_kernel::backend::read_rights::ReadRights as _;
 use conclave_kernel::json_text::JsonText;
@@ -417,16 +417,18 @@ impl<'a> Scope<'a> {
 
             if !names.is_empty() {
                 let state = match (trash_id, is_readable) {
-                    (Some(_), _) => "in the trash",
-                    (None, false) => "deleted",
-                    (None, true) if secret.readable_version(ctx.now_ms) == Some(number) => "current",
-                    (None, true) => "older",
+                    (Some(_), _) => ValueState::InTrash,
+                    (None, false) => ValueState::Deleted,
+                    (None, true) if secret.readable_version(ctx.now_ms) == Some(number) => {
+                        ValueState::Current
+                    }
+                    (None, true) => ValueState::Older,
                 };
                 let path = secret.shown();
                 page.add(format!("{path} {number:020} {}", trash_id.unwrap_or_default()), || {
                     let version = secret.meta.as_ref().map(|_| number);
                     let fields = names.into_iter().cloned().collect();
-                    ValueMatch { path, version, fields, state: state.to_owned(), kind: None, id: None }
+                    ValueMatch { path, version, fields, state: state.into(), kind: None, id: None }
                 });
             }
             Ok::<_, Error>(())

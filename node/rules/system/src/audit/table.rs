@@ -62,6 +62,7 @@ impl Enabled {
         if r#type.is_empty() {
             return Err(Error::invalid("the type of the audit device is missing"));
         }
+        let r#type = r#type.to_string();
 
         let mut options = BTreeMap::new();
         for (option, value) in given.into_iter().flatten() {

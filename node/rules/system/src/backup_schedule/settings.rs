@@ -1,7 +1,7 @@
 //! A schedule's settings in requests and responses, under Vault Enterprise's names.
 
 use conclave_schema::field::Groups;
-use conclave_schema::{Deferred, Either, Invalid, Object, Request, Response, lenient};
+use conclave_schema::{Choice, Deferred, Either, Invalid, Object, OneOf, Request, Response, lenient};
 
 /// Longest text of a setting, in bytes; certificates may be longer.
 const TEXT_BYTES_MAX: usize = 1_024;
@@ -18,8 +18,8 @@ pub struct ScheduleRequest {
     /// The number of backups to keep. Default: 1.
     pub retain: Option<i64>,
     /// Where backups go. A new schedule needs it.
-    #[api(choice = "local aws-s3", with = line)]
-    pub storage_type: Option<String>,
+    #[api(with = storage_type)]
+    pub storage_type: Option<OneOf<StorageType>>,
     /// The folder on the nodes, or the prefix of the keys in the bucket.
     #[api(with = line)]
     pub path_prefix: Option<String>,
@@ -28,6 +28,13 @@ pub struct ScheduleRequest {
     pub file_prefix: Option<String>,
     #[api(hidden)]
     pub autoload_enabled: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+pub enum StorageType {
+    Local,
+    #[api(rename = "aws-s3")]
+    AwsS3,
 }
 
 #[derive(Request)]
@@ -80,7 +87,7 @@ pub struct BackupSchedule {
     pub retain: u32,
     pub path_prefix: String,
     pub file_prefix: String,
-    pub storage_type: String,
+    pub storage_type: OneOf<StorageType>,
     #[api(flatten)]
     pub storage: Either<LocalSettings, S3Settings>,
 }
@@ -112,6 +119,10 @@ fn line(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
         )));
     }
     Ok(given)
+}
+
+fn storage_type(body: &Object, name: &str) -> Result<Option<OneOf<StorageType>>, Invalid> {
+    Ok(line(body, name)?.map(OneOf::from_text))
 }
 
 fn deferred_line(body: &Object, name: &str) -> Result<Deferred<Option<String>>, Invalid> {

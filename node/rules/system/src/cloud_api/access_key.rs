@@ -9,7 +9,9 @@ use std::sync::Arc;
 use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::{self, name};
 use conclave_access::token::{self, Identified, StoredToken, TokenEntry, mount_root, role};
-use conclave_api::system::{AccessKeyInfo, AccessKeyRequest, AccessKeyToken, NewAccessKey};
+use conclave_api::system::{
+    AccessKeyInfo, AccessKeyRequest, AccessKeyStatus, AccessKeyToken, AccessKeyType, NewAccessKey,
+};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
@@ -71,13 +73,14 @@ impl AccessKey {
 
     /// Describes the key, without its secret.
     fn describe(&self, ctx: &Context<'_>) -> Result<AccessKeyInfo, Error> {
+        let has_secret = matches!(self.credential, Credential::Secret(_));
         let described = AccessKeyInfo {
             access_key_id: self.id.clone(),
-            r#type: if matches!(self.credential, Credential::Secret(_)) { "aws" } else { "gcp" }.to_owned(),
+            r#type: if has_secret { AccessKeyType::Aws } else { AccessKeyType::Gcp }.into(),
             description: self.description.clone(),
             created_by: (!self.maker.is_unknown()).then(|| self.maker.name.clone()),
             // The status if the key's token is gone: it was revoked by its accessor, or with its owner.
-            status: "revoked".to_owned(),
+            status: AccessKeyStatus::Revoked.into(),
             token: None,
         };
         let Some(StoredToken { entry, expires_at_ms, .. }) = self.stored_token(ctx)? else {
@@ -90,7 +93,7 @@ impl AccessKey {
         };
         let works = entry.entity_id.is_empty()
             || owner.as_ref().is_some_and(|entity| !entity.disabled && entity.admits(entry.created_ms));
-        let status = if works { "active" } else { "disabled" };
+        let status = if works { AccessKeyStatus::Active } else { AccessKeyStatus::Disabled };
         let token = AccessKeyToken {
             entity_id: entry.entity_id.clone(),
             entity_name: owner.map(|entity| entity.name).unwrap_or_default(),
@@ -100,7 +103,7 @@ impl AccessKey {
             creation_time: time_text(entry.created_ms),
             expire_time: (expires_at_ms > 0).then(|| time_text(expires_at_ms)),
         };
-        Ok(AccessKeyInfo { status: status.to_owned(), token: Some(token), ..described })
+        Ok(AccessKeyInfo { status: status.into(), token: Some(token), ..described })
     }
 }
 

@@ -18,6 +18,7 @@ use conclave_kernel::hold::{Hold, Scope};
 pub use conclave_kernel::shell::quoted;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Operation};
+use conclave_schema::Choice as _;
 
 use crate::backup_schedule::{CONFIGURED, Schedule, Schedules, status};
 
@@ -164,7 +165,7 @@ pub fn examine_contents(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Ve
     findings.extend(examiner.missing_targets(ctx)?);
 
     let mut access = AccessFindings::default();
-    let hidden = review.each_principal(ctx, &PrincipalKind::ALL, &mut |principal| {
+    let hidden = review.each_principal(ctx, PrincipalKind::ALL, &mut |principal| {
         access.examine(&principal, ctx.now_ms);
         Ok(())
     })?;

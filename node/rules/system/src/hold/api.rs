@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldStatus};
+use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldScope, HoldStatus};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::hold::{Hold, Scope};
@@ -77,11 +77,11 @@ fn named_mounts(table: &MountTable, paths: &[String]) -> Result<BTreeSet<String>
 }
 
 pub fn status(hold: &Hold) -> HoldStatus {
-    HoldStatus {
-        scope: hold.scope.name().to_owned(),
-        since: time_text(hold.since_ms),
-        promoted: hold.is_promotion,
-    }
+    let scope = match hold.scope {
+        Scope::Cluster => HoldScope::Cluster,
+        Scope::Mounts(_) => HoldScope::Mounts,
+    };
+    HoldStatus { scope: scope.into(), since: time_text(hold.since_ms), promoted: hold.is_promotion }
 }
 
 fn describe(

@@ -16,7 +16,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Quer
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Choice, OneOf, Request, Response};
 use serde_json::{Map, Value};
 
 use super::{expiry, failing, revoke};
@@ -50,8 +50,14 @@ pub struct LeaseInPathRequest {
 #[derive(Request)]
 pub struct CountQuery {
     /// The leases to count.
-    #[api(required, choice = "all irrevocable")]
-    r#type: String,
+    #[api(required)]
+    r#type: OneOf<CountedLeases>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum CountedLeases {
+    All,
+    Irrevocable,
 }
 
 #[derive(Response)]
@@ -64,13 +70,18 @@ pub struct LeaseCounts {
 #[derive(Request)]
 pub struct IrrevocableQuery {
     /// The leases to list.
-    #[api(required, choice = "irrevocable")]
-    r#type: String,
+    #[api(required)]
+    r#type: OneOf<ListedLeases>,
     /// List at most this many. Default: all.
     ///
     /// It is text, since OpenBao also takes `none`.
     #[api(kind = Integer)]
     limit: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum ListedLeases {
+    Irrevocable,
 }
 
 #[derive(Response)]
@@ -347,8 +358,8 @@ fn revoke_prefix(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool) 
 /// OpenBao, and all for `type=all`.
 fn count(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
     let query = CountQuery::parse(&query.first_fields())?;
-    let (counts, lease_count) = match query.r#type.to_ascii_lowercase().as_str() {
-        "irrevocable" => {
+    let (counts, lease_count) = match query.r#type.known_ignoring_case() {
+        Some(CountedLeases::Irrevocable) => {
             let leases = revoke::irrevocable(ctx.view, ctx.barrier)?;
             let mut counts = BTreeMap::new();
             for accessor in leases.iter().filter_map(|lease| accessor_of(table, &lease.id)) {
@@ -356,8 +367,10 @@ fn count(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, E
             }
             (counts, leases.len() as u64)
         }
-        "all" => (counts(ctx, table)?, record::count(ctx.view, ctx.barrier, "")?.unwrap_or_default()),
-        _ => return Err(Error::NotFound),
+        Some(CountedLeases::All) => {
+            (counts(ctx, table)?, record::count(ctx.view, ctx.barrier, "")?.unwrap_or_default())
+        }
+        None => return Err(Error::NotFound),
     };
     Ok(Reply::legacy(&LeaseCounts { counts, lease_count }).into())
 }
@@ -380,7 +393,7 @@ fn accessor_of<'t>(table: &'t MountTable, id: &str) -> Option<&'t str> {
 /// Lists the leases that could not be revoked at the last attempt.
 fn irrevocable(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
     let query = IrrevocableQuery::parse(&query.first_fields())?;
-    if !query.r#type.eq_ignore_ascii_case("irrevocable") {
+    if query.r#type.known_ignoring_case() != Some(ListedLeases::Irrevocable) {
         return Err(Error::NotFound);
     }
     let limit = query.limit.filter(|limit| !limit.is_empty() && !limit.eq_ignore_ascii_case("none"));

@@ -1,6 +1,6 @@
 //! `sys/failing`: names the revocations, rotations and passwords that keep failing, in one request.
 
-use conclave_api::system::{FailingResponse, FailingWork};
+use conclave_api::system::{FailingResponse, FailingWork, WorkKind};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::failing::{Work, oldest, overview};
 use conclave_kernel::time::time_text;
@@ -32,7 +32,7 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
 
     let mut failing = Vec::new();
     let mut tell = |work: Work, path: String, since_ms: Option<u64>| {
-        failing.push(FailingWork { work: work.name().to_owned(), path, since: since_ms.map(time_text) });
+        failing.push(FailingWork { work: shown_kind(work).into(), path, since: since_ms.map(time_text) });
     };
     for (since_ms, id) in oldest(ctx, Work::Revocation, limit)? {
         tell(Work::Revocation, id, Some(since_ms));
@@ -50,6 +50,14 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
     let rotations = count(Work::Rotation)?;
     let passwords = count(Work::Password)?;
     Ok(Reply::legacy(&FailingResponse { failing, revocations, rotations, passwords }).into())
+}
+
+fn shown_kind(work: Work) -> WorkKind {
+    match work {
+        Work::Revocation => WorkKind::Revocation,
+        Work::Rotation => WorkKind::Rotation,
+        Work::Password => WorkKind::Password,
+    }
 }
 
 /// Returns the oldest failing rotations and passwords, each with its path and the time since which it fails.

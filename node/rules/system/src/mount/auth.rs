@@ -3,13 +3,14 @@
 use conclave_access::policy::Permit;
 use conclave_access::token::{Method, mount_root};
 use conclave_api::system::{MountRequest, UserLockoutRequest};
+use conclave_api::token::TokenKindSetting;
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::LockoutConfig;
-use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, TOKEN_TYPE, TOKEN_TYPE_DEFAULT, is_below};
+use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, TOKEN_TYPE, is_below};
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_proto::log::Txn;
-use conclave_schema::lenient;
+use conclave_schema::{OneOf, lenient};
 use serde_json::{Map, Value};
 
 use super::change::{drop_mount, expect_operation, mount_path, new_record, plan_insert};
@@ -128,11 +129,11 @@ pub(super) fn end_tokens(context: &mut Context<'_>, txn: &mut Txn, mount: &mut M
 }
 
 /// Checks the setting `token_type`, and returns its stored form, which is empty for the default.
-pub(super) fn token_type(kind: &str) -> Result<String, Error> {
-    match kind {
-        "" | TOKEN_TYPE_DEFAULT => Ok(String::new()),
-        "service" | "batch" | "default-batch" => Ok(kind.to_owned()),
-        _ => Err(Error::invalid("invalid value for 'token_type'")),
+pub(super) fn token_type(given: &OneOf<TokenKindSetting>) -> Result<String, Error> {
+    match given.known_or(TokenKindSetting::DefaultService) {
+        Some(TokenKindSetting::DefaultService) => Ok(String::new()),
+        Some(setting) => Ok(setting.to_string()),
+        None => Err(Error::invalid("invalid value for 'token_type'")),
     }
 }
 

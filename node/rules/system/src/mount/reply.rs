@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use conclave_api::system::{
-    MigrationInfo, MountConfig, MountInfo, MountSettings, Mounts, RemountStatus, ServingMount, UserLockout,
+    MigrationInfo, MigrationStatus, MountConfig, MountInfo, MountSettings, Mounts, RemountStatus,
+    ServingMount, UserLockout,
 };
 use conclave_kernel::mount::auth::TOKEN_TYPE;
 use conclave_kernel::mount::{AUTH_PREFIX, GENERIC_TYPE, RUNNING_VERSION, system, with_slash};
 use conclave_kernel::{Error, Mount, MountTable, Reply};
-use conclave_schema::Response;
+use conclave_schema::{OneOf, Response};
 
 #[derive(Response)]
 pub struct TuneResponse {
@@ -102,7 +103,7 @@ pub fn remount_status(table: &MountTable, id: &str) -> Result<Reply, Error> {
     let migration_info = MigrationInfo {
         source_mount: moved.source.clone(),
         target_mount: moved.target.clone(),
-        status: "success".to_owned(),
+        status: MigrationStatus::Success.into(),
     };
     Ok(Reply::legacy(&RemountStatus { migration_id: moved.id.clone(), migration_info }))
 }
@@ -135,8 +136,8 @@ fn settings(mount: &Mount) -> MountSettings {
         default_lease_ttl: record.default_lease_s,
         max_lease_ttl: record.max_lease_s,
         force_no_cache: record.force_no_cache,
-        listing_visibility: record.listing_visibility.clone(),
-        token_type: mount.is_auth().then(|| mount.token_type().to_owned()),
+        listing_visibility: OneOf::from_text(&record.listing_visibility),
+        token_type: mount.is_auth().then(|| OneOf::from_text(mount.token_type())),
         allowed_response_headers: record.allowed_response_headers.clone(),
         audit_non_hmac_request_keys: record.audit_non_hmac_request_keys.clone(),
         audit_non_hmac_response_keys: record.audit_non_hmac_response_keys.clone(),

@@ -83,10 +83,10 @@ fn apply_plain(mount: &mut MountRecord, config: &MountConfigRequest) -> Result<(
         mount.token_type = auth::token_type(kind)?;
     }
     if let Some(visibility) = &config.listing_visibility {
-        if !matches!(visibility.as_str(), "" | "hidden" | "unauth") {
+        if visibility.known().is_none() && !visibility.is_empty() {
             return Err(Error::invalid("invalid listing_visibility: it must be \"hidden\" or \"unauth\""));
         }
-        mount.listing_visibility.clone_from(visibility);
+        mount.listing_visibility = visibility.to_string();
     }
     for (given, list) in [
         (&config.audit_non_hmac_request_keys, &mut mount.audit_non_hmac_request_keys),

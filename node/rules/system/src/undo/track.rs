@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::review::preview::Preview;
+pub use conclave_api::kv::VersionCause;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
@@ -12,37 +13,10 @@ use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::trash::{Deletion, undo_hint};
 use conclave_kernel::{Context, Error, MountTable, Query, format, stored};
 use conclave_proto::log::Txn;
-use serde::{Deserialize, Serialize};
 
 use super::entry::Entry;
 use super::history::{Authorship, History};
 use super::realm::{Found, Realm, on_view};
-
-/// What has made a version.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum VersionCause {
-    #[default]
-    Unknown,
-    Write,
-    Delete,
-    Rollback,
-    /// From the trash, or from a backup.
-    Restore,
-}
-
-impl VersionCause {
-    /// Returns the cause's name in responses.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Unknown => "unknown",
-            Self::Write => "write",
-            Self::Delete => "delete",
-            Self::Rollback => "rollback",
-            Self::Restore => "restore",
-        }
-    }
-}
 
 /// Tracks the objects that one request changes.
 pub struct Tracker<'a> {

@@ -257,7 +257,7 @@ fn describe(version: &Version) -> ObjectVersion {
 fn describe_authorship(authorship: &Authorship) -> ObjectAuthorship {
     let is_known = authorship.cause != VersionCause::Unknown;
     ObjectAuthorship {
-        operation: authorship.cause.name().to_owned(),
+        operation: authorship.cause.into(),
         time: is_known.then(|| time_text(authorship.at_ms)),
         by: is_known.then(|| authorship.by.clone()),
         entity_id: is_known.then(|| authorship.entity_id.clone()),

@@ -2,18 +2,20 @@
 
 use conclave_access::identity::{self, timed};
 use conclave_access::review::preview::{Preview, append_step};
+use conclave_api::teams::Role;
 use conclave_kernel::backend::{Engines, RecordTypes};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Operation, Reply};
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use conclave_system::undo::on_view;
 use serde_json::Value;
 
 use crate::draft::Draft;
 use crate::project::held::{Grant, ServiceLogin};
 use crate::project::team::Team;
-use crate::project::{self, Project, Role};
+use crate::project::{self, Project};
 
 /// The record types of the objects that grants consist of.
 const TYPES: RecordTypes = RecordTypes {
@@ -92,7 +94,7 @@ fn lower_member(
     left: Option<Role>,
 ) -> Result<(), Error> {
     let Some(entity) = draft.read(ctx, |ctx| identity::entity(ctx, entity_id))? else { return Ok(()) };
-    for role in Role::ALL {
+    for &role in Role::ALL {
         let Some(group) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
         let id = &group.value.id;
         let is_in = entity.value.group_ids.contains(id);
@@ -113,7 +115,7 @@ fn lower_group(
     group_id: &String,
     left: Option<Role>,
 ) -> Result<(), Error> {
-    for role in Role::ALL {
+    for &role in Role::ALL {
         let Some(own) = draft.read(ctx, |ctx| identity::group_by_name(ctx, &project.role_name(role)))? else {
             continue;
         };

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_access::identity;
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
+use conclave_api::teams::Role;
 use conclave_kernel::backend::{Kept, Replay};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_kv::approval;
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use conclave_system::gate::writes_any;
 use conclave_system::undo::on_view;
 
@@ -20,7 +22,7 @@ use crate::project::held::{self, Grant, Grants, ServiceLogin};
 use crate::project::ledger::{self, Entry};
 use crate::project::policies::{self, has_rule};
 use crate::project::team::Team;
-use crate::project::{self, Project, Role, ShareId, emergency_rank, lockout, moved};
+use crate::project::{self, Project, ShareId, emergency_rank, lockout, moved};
 
 pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     // The restore of a whole backup has no transaction of its own, and is no new decision about grants: its

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::teams::Role;
 use conclave_kernel::credential::{Credential, CredentialType, Each, Maker, Selection, Tracking, Visit};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
@@ -12,7 +13,7 @@ use super::{end, ledger};
 use crate::draft::Draft;
 use crate::project::held::{self, Grant, ServiceLogin};
 use crate::project::team::Team;
-use crate::project::{Project, Role, lockout};
+use crate::project::{Project, lockout};
 use crate::service;
 
 pub const MEMBER: CredentialType = of_kind("project-member", |ctx, _, _, visit| {

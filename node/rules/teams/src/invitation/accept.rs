@@ -1,7 +1,7 @@
 //! The requests of the invited person. They have no token yet, so the invitation's code is their credential.
 
 use conclave_access::mfa::enrolment::{Enrolment, fingerprint_in};
-use conclave_api::teams::{AcceptedInvitation, InvitationCode, OpenInvitation};
+use conclave_api::teams::{AcceptedInvitation, InvitationCode, InvitationState, OpenInvitation};
 use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::plan::Requester;
@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::account;
-use super::standing::{self, State};
+use super::standing;
 use crate::draft::Draft;
 
 #[derive(Request)]
@@ -35,7 +35,7 @@ struct Opened {
 pub fn look_up(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Plan, Error> {
     let Opened { invitation, enrolment, .. } = open(ctx, types, body)?;
     let shown = OpenInvitation {
-        invitation: standing::show(&invitation, State::Open),
+        invitation: standing::show(&invitation, InvitationState::Open),
         totp: enrolment.offer(ctx, &invitation.name)?,
     };
     Ok(Reply::legacy(&shown).into())
@@ -81,7 +81,7 @@ pub fn accept(
     })?;
 
     let shown = AcceptedInvitation {
-        invitation: standing::show(&invitation, State::Accepted),
+        invitation: standing::show(&invitation, InvitationState::Accepted),
         login_path: format!("{}login/{name}", mount.path()),
     };
     // The draft's warnings are meant for the projects' maintainers, not for the invited person.
@@ -113,21 +113,21 @@ fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) ->
     Ok(Opened { invitation, mount, draft, enrolment })
 }
 
-fn require_open(invitation: &Invitation, state: State) -> Result<(), Error> {
+fn require_open(invitation: &Invitation, state: InvitationState) -> Result<(), Error> {
     let ended_ms = invitation.accepted_ms.unwrap_or(invitation.expires_ms);
     let name = &invitation.name;
     let time = time_text(ended_ms - ended_ms % 1_000);
     let noun = if invitation.reset.is_some() { "reset link" } else { "invitation" };
     Err(Error::refused(match state {
-        State::Open => return Ok(()),
-        State::Accepted => format!(
+        InvitationState::Open => return Ok(()),
+        InvitationState::Accepted => format!(
             "this {noun} was already used at {time}. If that was you, log in as {name}. If not, tell the sender at once"
         ),
-        State::Expired => format!("this {noun} expired at {time}: ask for a new one"),
-        State::Suspended if invitation.reset.is_some() => {
+        InvitationState::Expired => format!("this {noun} expired at {time}: ask for a new one"),
+        InvitationState::Suspended if invitation.reset.is_some() => {
             "the account was disabled or changed after this reset link was made, or its sender has lost the right to it: ask for a new one".to_owned()
         }
-        State::Suspended => {
+        InvitationState::Suspended => {
             "the sender of this invitation can no longer invite you, or its project is gone: ask for a new one".to_owned()
         }
     }))

@@ -11,7 +11,7 @@ use conclave_system::invitation::Invitation;
 
 use super::standing::ADMINISTRATOR;
 use crate::Draft;
-use crate::project::{Project, Role, member, sponsor};
+use crate::project::{Project, member, parse_role, sponsor};
 
 /// The rule of the `default` policy that uses a person's name. It is harmless, because it leads only to the
 /// caller's own entity.
@@ -47,7 +47,7 @@ pub fn plan(
     }
     for project in invitation.projects.keys() {
         let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
-        member::set(ctx, draft, &project, &id, Some(Role::parse(&invitation.role)?), sponsors)?;
+        member::set(ctx, draft, &project, &id, Some(parse_role(&invitation.role)?), sponsors)?;
     }
 
     // Only the invitations of administrators have no sponsors.

@@ -7,17 +7,20 @@ use conclave_access::method;
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::{self, Acl, Subject};
 use conclave_access::review::lock_out;
-use conclave_api::teams::{InvitationFilter, InvitationLink, Invitations, InviteRequest};
+use conclave_api::teams::{
+    InvitationFilter, InvitationLink, InvitationState, Invitations, InviteRequest, Role,
+};
 use conclave_kernel::restore::end_rolled_back;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62};
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use conclave_system::invitation::{CODE_PREFIX, Invitation};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::account;
-use super::standing::{self, ADMINISTRATOR, State};
-use crate::project::{Project, Role, checked_name, sponsor};
+use super::standing::{self, ADMINISTRATOR};
+use crate::project::{Project, checked_name, parse_role, sponsor};
 use crate::{Actor, Draft};
 
 const CODE_CHARS: usize = 32;
@@ -83,7 +86,7 @@ pub(super) fn new_link(ctx: &mut Context<'_>, invitation: &mut Invitation) -> In
     let code = Zeroizing::new(format!("{CODE_PREFIX}{}", base62::random(CODE_CHARS, ctx.rng)));
     invitation.id = Invitation::id_of(ctx.barrier, &code);
     let link = Zeroizing::new(["/ui/invite#", code.as_str()].concat());
-    InvitationLink { invitation: standing::show(invitation, State::Open), code, link }
+    InvitationLink { invitation: standing::show(invitation, InvitationState::Open), code, link }
 }
 
 /// Checks that the maker's rights can be verified again when the link is used. Warns if they end with the
@@ -94,7 +97,7 @@ pub(super) fn check_maker(
     draft: &mut Draft<'_>,
     invitation: &Invitation,
 ) -> Result<(), Error> {
-    if standing::maker_state(ctx, &mut Txn::default(), actor.mounts, invitation)? != State::Open {
+    if standing::maker_state(ctx, &mut Txn::default(), actor.mounts, invitation)? != InvitationState::Open {
         return Err(Error::invalid(
             "the rights of this token cannot be checked again later: log in as yourself to make links",
         ));
@@ -142,7 +145,10 @@ fn requested(
             return Err(Error::invalid("an administrator manages all projects: name no project and no role"));
         }
         (false, true) => return Err(Error::invalid("name at least one project, or invite an administrator")),
-        (false, false) => request.role.as_deref().map_or(Ok(Role::Developer), Role::parse)?.name(),
+        (false, false) => match &request.role {
+            Some(role) => parse_role(role.as_str())?.name(),
+            None => Role::Developer.name(),
+        },
     };
 
     let mut projects = BTreeMap::new();
@@ -272,7 +278,7 @@ fn replace(
     let name = &old.name;
     let is_wider = old.projects.keys().all(|project| new.projects.contains_key(project));
     let is_covered = new.projects.is_empty() || (is_wider && !old.projects.is_empty());
-    if !is_covered && standing::state(ctx, &mut Txn::default(), actor.mounts, old)? == State::Open {
+    if !is_covered && standing::state(ctx, &mut Txn::default(), actor.mounts, old)? == InvitationState::Open {
         return Err(Error::invalid(format!(
             "{name} has an open invitation to other projects: add them as a member once they have accepted it, invite \
              them to all projects at once, or have it revoked ('conclave invitation revoke {name}')"

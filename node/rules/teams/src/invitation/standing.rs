@@ -5,7 +5,7 @@ use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::{self, Acl, Right};
 use conclave_access::review::lock_out;
 use conclave_access::token::{self, TokenEntry};
-use conclave_api::teams::InvitationSummary;
+use conclave_api::teams::{InvitationState, InvitationSummary};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Operation};
@@ -17,27 +17,6 @@ use crate::project::Project;
 
 /// The name of the administrators' role in invitations, and of their policy.
 pub const ADMINISTRATOR: &str = "administrator";
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum State {
-    Open,
-    Accepted,
-    Expired,
-    /// The maker has lost the right to invite, one of the projects is gone, or the account to reset has
-    /// changed.
-    Suspended,
-}
-
-impl State {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Open => "open",
-            Self::Accepted => "accepted",
-            Self::Expired => "expired",
-            Self::Suspended => "suspended",
-        }
-    }
-}
 
 /// Updates the names of an invitation's projects, which may have been renamed since it was stored.
 pub fn with_present_names(ctx: &Context<'_>, mut invitation: Invitation) -> Result<Invitation, Error> {
@@ -55,20 +34,24 @@ pub fn state(
     txn: &mut Txn,
     mounts: &MountTable,
     invitation: &Invitation,
-) -> Result<State, Error> {
+) -> Result<InvitationState, Error> {
     if !invitation.is_pending(ctx.view.clock_jump().time_for_issued(invitation.created_ms, ctx.now_ms)) {
-        return Ok(if invitation.accepted_ms.is_some() { State::Accepted } else { State::Expired });
+        return Ok(if invitation.accepted_ms.is_some() {
+            InvitationState::Accepted
+        } else {
+            InvitationState::Expired
+        });
     }
 
     for (name, id) in &invitation.projects {
         if Project::find(ctx, name)?.is_none_or(|found| found.value.id != *id) {
-            return Ok(State::Suspended);
+            return Ok(InvitationState::Suspended);
         }
     }
     if let Some(reset) = &invitation.reset
         && !awaits_reset(ctx, mounts, invitation, reset)?
     {
-        return Ok(State::Suspended);
+        return Ok(InvitationState::Suspended);
     }
     maker_state(ctx, txn, mounts, invitation)
 }
@@ -98,15 +81,15 @@ pub fn maker_state(
     txn: &mut Txn,
     mounts: &MountTable,
     invitation: &Invitation,
-) -> Result<State, Error> {
+) -> Result<InvitationState, Error> {
     if planted::is(Bug::InviterNotRechecked) || outlasts_token(ctx, txn, mounts, invitation)? {
-        return Ok(State::Open);
+        return Ok(InvitationState::Open);
     }
 
     require(ctx, txn, token::token_key(ctx.barrier, &invitation.token_hash))?;
     let has_token = token::find(ctx.view, ctx.barrier, &invitation.token_hash, ctx.now_ms)?.is_some();
     let is_open = has_token && could_make(ctx, txn, &invitation.token, invitation)?;
-    Ok(if is_open { State::Open } else { State::Suspended })
+    Ok(if is_open { InvitationState::Open } else { InvitationState::Suspended })
 }
 
 /// Whether the maker would still have the right to invite after a new login. A root token counts as lasting,
@@ -191,7 +174,7 @@ pub fn is_managed_by(acl: &Acl, invitation: &Invitation) -> bool {
     rights(invitation).iter().any(|right| acl.holds(right))
 }
 
-pub fn show(invitation: &Invitation, state: State) -> InvitationSummary {
+pub fn show(invitation: &Invitation, state: InvitationState) -> InvitationSummary {
     let login = invitation.token.login.as_ref().filter(|login| !login.method.has_roles());
     InvitationSummary {
         id: invitation.id.clone(),
@@ -201,7 +184,7 @@ pub fn show(invitation: &Invitation, state: State) -> InvitationSummary {
         invited_by: login.map_or(&invitation.maker.name, |login| &login.alias).clone(),
         creation_time: time_text(invitation.created_ms),
         expire_time: time_text(invitation.expires_ms),
-        state: state.name().to_owned(),
+        state: state.into(),
         reset: invitation.reset.is_some(),
     }
 }

@@ -2,11 +2,12 @@
 //! the caller could read in the project's settings, and never which secrets exist.
 
 use conclave_access::policy::Right;
+use conclave_api::teams::Role;
 use conclave_kernel::mount::propose_command;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Operation};
 
-use super::record::{Project, Role};
+use super::record::Project;
 use crate::actor::Actor;
 
 /// A KV v2 path in a project's folder.
@@ -98,5 +99,5 @@ pub fn refused(ctx: &Context<'_>, actor: &Actor<'_>, operation: Operation, api_p
         _ => return None,
     };
     let command = propose_command(&folder, secret, change);
-    Some(format!("a {} needs approval for it. To ask for that, run: {command}", role.name()))
+    Some(format!("a {role} needs approval for it. To ask for that, run: {command}"))
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use conclave_access::policy::Right;
 use conclave_api::teams::{
-    ListedMember, OutgoingShare, ProjectDetails, ProjectEnvironment, ProjectList, ProjectPreview,
-    ProjectRequest, ProjectSummary,
+    ListedMember, OutgoingShare, ProjectDetails, ProjectEnvironment, ProjectList, ProjectMode,
+    ProjectPreview, ProjectRequest, ProjectSummary, Role, ServiceMethod,
 };
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::{is_at_or_below, with_slash};
@@ -14,11 +14,12 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_kv::{approval, unguarded};
 use conclave_proto::log::Txn;
+use conclave_schema::{Choice as _, OneOf};
 use serde_json::{Map, Value};
 
 use super::member::{Roster, Rosters};
-use super::record::{Aliases, Environment, Project, Role, Shared, checked_name};
-use super::service_record::ServiceMethod;
+use super::record::{Aliases, Environment, Project, Shared, checked_name};
+use super::service_record::default_login_mount;
 use super::{drift, generated, group, index, member, moved, policies, settings, share};
 use crate::actor::Actor;
 use crate::draft::Draft;
@@ -87,7 +88,7 @@ fn summary_of(
         description: project.description.clone(),
         mount: project.mount.clone(),
         environments: project.environments.iter().map(environment).collect(),
-        emergency: settings::emergency_name(project).map(str::to_owned),
+        emergency: settings::emergency_rule(project).map(OneOf::from),
         role: is_administrator.then_some("administrator").or(role).map(str::to_owned),
         member_count: roster.by_id.len(),
         service_count: project.services.len(),
@@ -141,15 +142,18 @@ pub fn write(
     check_present_name(ctx, name)?;
     let before = Project::find(ctx, name)?.map(|found| found.value);
     let request = ProjectRequest::parse(body)?;
-    let mut project = match (request.mode.as_str(), &before) {
-        ("update", _) | ("", Some(_)) => Project::require(ctx, &mut Txn::default(), name)?,
-        ("" | "create" | "adopt", None) => fresh(ctx, name),
-        ("create" | "adopt", Some(_)) => {
+    let mode = request
+        .mode
+        .known_or(if before.is_some() { ProjectMode::Update } else { ProjectMode::Create })
+        .ok_or_else(|| Error::invalid("mode must be create, adopt or update"))?;
+    let mut project = match (mode, &before) {
+        (ProjectMode::Update, _) => Project::require(ctx, &mut Txn::default(), name)?,
+        (ProjectMode::Create | ProjectMode::Adopt, None) => fresh(ctx, name),
+        (ProjectMode::Create | ProjectMode::Adopt, Some(_)) => {
             return Err(Error::invalid(format!(
                 "the project {name} exists: update it, or choose another name"
             )));
         }
-        _ => return Err(Error::invalid("mode must be create, adopt or update")),
     };
     if !request.mount.is_empty() {
         policies::check_literal(&request.mount)?;
@@ -165,14 +169,14 @@ pub fn write(
 
     // Find or enable the mounts, and apply the request to the project's record.
     let mut draft = Draft::of(actor);
-    let adopts = request.mode == "adopt";
+    let adopts = mode == ProjectMode::Adopt;
     let mount = mount_of(ctx, actor, &mut draft, &project, before.is_none() && !adopts)?;
     let mut names = request.environments.get()?;
     if before.is_none() {
         names = Some(first_environments(ctx, actor, &mut draft, (&mount, name), names, adopts)?);
         // Enable AppRole now, because a maintainer could not. If this caller cannot either, the error is
         // reported when the first service is added.
-        let (path, kind) = ServiceMethod::AppRole.default_mount();
+        let (path, kind) = default_login_mount(ServiceMethod::AppRole);
         match draft.ensure_mount(ctx, actor, path, kind) {
             Ok(_) | Err(Error::Refused(_) | Error::Invalid(_)) => {}
             Err(error) => return Err(error),

@@ -3,15 +3,17 @@
 use conclave_access::identity;
 use conclave_access::policy::{Right, store};
 use conclave_access::review::Review;
+use conclave_api::teams::{Role, ServiceMethod};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::stored;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation};
+use conclave_schema::Choice as _;
 use conclave_system::doctor::Examiner;
 
-use super::record::{Project, Role};
-use super::{ServiceMethod, policies};
+use super::record::Project;
+use super::{has_login_role, policies};
 
 /// Maximum number of differences that one finding names.
 const NAMED_MAX: usize = 5;
@@ -63,7 +65,7 @@ pub(super) fn of(
         }
     }
 
-    for name in Role::ALL.map(|role| project.role_name(role)) {
+    for name in Role::ALL.iter().map(|&role| project.role_name(role)) {
         let group = identity::group_by_name(ctx, &name)?;
         let missing = group.is_none().then(|| format!("identity/group/name/{name}"));
         if group.is_none_or(|group| !group.value.policies.contains(&name)) {
@@ -76,7 +78,10 @@ pub(super) fn of(
 
     for service in &project.services {
         let role = project.service_role(service);
-        if !service.mount(mounts).map_or(Ok(false), |mount| service.method.has_role(ctx, mount, &role))? {
+        if !service
+            .mount(mounts)
+            .map_or(Ok(false), |mount| has_login_role(ctx, service.method, mount, &role))?
+        {
             let (folder, name) = (project.folder(&service.environment), &service.name);
             let problem = format!("the service {name} of {folder} cannot log in, since its role is gone");
             let trashed =

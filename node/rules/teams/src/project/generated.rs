@@ -6,12 +6,14 @@ use conclave_access::identity::{self, AuthMounts, IdentityRequest};
 use conclave_access::mfa;
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
+use conclave_api::teams::Role;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use serde_json::{Map, json};
 
 use super::policies::{self, has_rule};
-use super::record::{Project, Role};
+use super::record::Project;
 use super::{index, moved, precedence};
 use crate::actor::Actor;
 use crate::draft::{Draft, append_planned};
@@ -108,8 +110,8 @@ pub fn paths(project: &Project) -> Vec<String> {
     policies.chain(group_paths(project)).collect()
 }
 
-pub fn group_paths(project: &Project) -> [String; 3] {
-    Role::ALL.map(|role| format!("identity/group/name/{}", project.role_name(role)))
+pub fn group_paths(project: &Project) -> Vec<String> {
+    Role::ALL.iter().map(|&role| format!("identity/group/name/{}", project.role_name(role))).collect()
 }
 
 /// Writes a project's record, policies and groups. Unless `repairs` is set, nothing that somebody else has
@@ -154,8 +156,7 @@ pub fn plan_write(
     delete_policies(ctx, txn, earlier.keys())?;
 
     // The groups are written only for a new project, or to repair them.
-    for name in
-        Role::ALL.map(|role| project.role_name(role)).into_iter().filter(|_| repairs || before.is_none())
+    for name in Role::ALL.iter().map(|&role| project.role_name(role)).filter(|_| repairs || before.is_none())
     {
         let mut attached = match identity::group_by_name(ctx, &name)? {
             Some(_) if !repairs => return Err(taken("group", &name)),
@@ -179,7 +180,7 @@ pub fn plan_delete(
     txn.delete(Project::key(ctx.barrier, project.fixed_name()));
     index::plan(ctx, txn, Some(project), None)?;
     moved::plan_folders(ctx, txn, Some(project), None)?;
-    for role in Role::ALL {
+    for &role in Role::ALL {
         plan_group(ctx, mounts, txn, IdentityRequest::GroupDeleteByName, &project.role_name(role), &[])?;
     }
     delete_policies(ctx, txn, policies::of(project).keys())

@@ -4,14 +4,15 @@
 
 use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity};
 use conclave_access::token::Method;
-use conclave_api::identity::GroupSettings;
-use conclave_api::teams::{ProjectGroup, ProjectTeam};
+use conclave_api::identity::{GroupKind, GroupSettings};
+use conclave_api::teams::{GroupRole, ProjectGroup, ProjectTeam, Role};
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_logins::METHODS;
+use conclave_schema::Choice as _;
 use serde_json::{Map, Value, json};
 
-use super::record::{Project, Role};
+use super::record::{Project, parse_role};
 use super::{generated, member, precedence, sponsor, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
@@ -26,7 +27,7 @@ fn show(mounts: &MountTable, group: &Group, role: Role) -> ProjectGroup {
     ProjectGroup {
         mount: mount.trim_end_matches('/').to_owned(),
         name: name.to_owned(),
-        role: role.name().to_owned(),
+        role: GroupRole::from(role).into(),
     }
 }
 
@@ -41,7 +42,7 @@ pub(super) fn show_all(
 
 pub(super) fn show_teams(ctx: &Context<'_>, project: &Project) -> Result<Vec<ProjectTeam>, Error> {
     let show = |(group, role): &(Group, Role)| {
-        Some(ProjectTeam { name: team::name_of(group)?.to_owned(), role: role.name().to_owned() })
+        Some(ProjectTeam { name: team::name_of(group)?.to_owned(), role: (*role).into() })
     };
     Ok(all(ctx, project)?.iter().filter_map(show).collect())
 }
@@ -49,7 +50,7 @@ pub(super) fn show_teams(ctx: &Context<'_>, project: &Project) -> Result<Vec<Pro
 /// Returns the groups and teams that have a role, from the lowest role to the highest.
 pub(super) fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<(Group, Role)>, Error> {
     let mut all = Vec::new();
-    for role in Role::ALL {
+    for &role in Role::ALL {
         let own = identity::group_by_name(ctx, &project.role_name(role))?;
         for id in own.iter().flat_map(|own| &own.value.member_group_ids) {
             all.extend(identity::group_by_id(ctx.view, ctx.barrier, id)?.map(|found| (found.value, role)));
@@ -66,7 +67,7 @@ pub fn write(
 ) -> Result<Plan, Error> {
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let ProjectGroup { mount, name, role } = ProjectGroup::parse(body)?;
-    let wanted = (role != "none").then(|| Role::parse(&role)).transpose()?;
+    let wanted = if role == GroupRole::None { None } else { Some(parse_role(role.as_str())?) };
 
     let mount = mount_of(actor.mounts, &mount)?;
     let group = find_or_create(ctx, &mut draft, mount, name.trim())?;
@@ -144,7 +145,7 @@ fn find_or_create(
         )));
     }
 
-    let settings = GroupSettings { kind: "external".to_owned(), ..GroupSettings::default() };
+    let settings = GroupSettings { kind: GroupKind::External.into(), ..GroupSettings::default() };
     draft.identity(ctx, IdentityRequest::GroupWriteByName, &own, &settings.to_body())?;
     let load = |ctx: &mut Context<'_>| Ok(identity::group_by_name(ctx, &own)?.ok_or(Error::NotFound)?.value);
     let id = draft.read(ctx, load)?.id;
@@ -163,7 +164,7 @@ pub(super) fn set(
     wanted: Option<Role>,
 ) -> Result<Option<Role>, Error> {
     let mut before = None;
-    for role in Role::ALL {
+    for &role in Role::ALL {
         let mut own = member::role_group(ctx, project, role)?;
         let is_in = own.member_group_ids.contains(id);
         before = before.max(is_in.then_some(role));

@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 
 use conclave_access::identity;
+use conclave_api::teams::{Role, ServiceMethod};
 use conclave_kernel::{Context, Error, MountTable};
+use conclave_schema::Choice as _;
 use serde::{Deserialize, Serialize};
 
 use crate::project::team::Team;
-use crate::project::{Environment, Project, Role, Service, ServiceMethod, Share, ShareId, member};
+use crate::project::{Environment, Project, Service, Share, ShareId, has_login_role, member};
 
 /// Maximum number of members that are read from a role's group, which may have been filled outside the
 /// project.
@@ -54,7 +56,7 @@ pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
     let Some(project) = Project::find_fixed(ctx, project)?.map(|found| found.value) else {
         return Ok(grants);
     };
-    for role in Role::ALL {
+    for &role in Role::ALL {
         let Some(group) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
         let members = identity::member_ids(ctx, &group.value.id, MEMBERS_MAX)?.into_iter();
         grants.extend(members.map(|entity_id| (Grant::Member { entity_id }, role)));
@@ -103,9 +105,7 @@ impl ServiceLogin {
         let Some(mount) = mounts.iter().find(|mount| mount.accessor() == self.mount_accessor) else {
             return Ok(None);
         };
-        Ok(self
-            .method
-            .has_role(ctx, mount, &self.role)?
+        Ok(has_login_role(ctx, self.method, mount, &self.role)?
             .then(|| format!("{}role/{}", mount.path(), self.role)))
     }
 }
@@ -121,7 +121,6 @@ impl Grant {
             return team.describe(ctx, self);
         }
 
-        let role = role.name();
         let found = Project::find_fixed(ctx, project)?.map(|found| found.value);
         let project = found.as_ref().map_or(project, |found| &found.name);
         let find = |fixed_name: &str| found.as_ref()?.fixed_environment(fixed_name);

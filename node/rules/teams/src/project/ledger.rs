@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use conclave_access::identity::{self, Group};
 use conclave_access::review::preview::{Preview, append_step};
+use conclave_api::teams::Role;
 use conclave_kernel::credential::{Maker, revocation};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::Difference;
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::held::{self, Grant};
 use super::team::Team;
-use crate::project::{Role, Service, Share};
+use crate::project::{Service, Share};
 
 #[derive(Serialize, Deserialize)]
 pub struct Entry {

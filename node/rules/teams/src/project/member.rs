@@ -7,15 +7,16 @@ use conclave_access::identity::{self, Entity, Group, ResolvedEntity, Resolver, f
 pub use conclave_access::person::display_name;
 use conclave_access::person::{self, Match};
 use conclave_access::token::Method;
-use conclave_api::teams::{ProjectMember, ProjectMemberRequest};
+use conclave_api::teams::{ProjectMember, ProjectMemberRequest, Role};
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use serde_json::{Map, Value};
 
 use super::held::Grant;
 use super::precedence::RoleCheck;
-use super::record::{Project, Role};
+use super::record::{Project, parse_role};
 use super::sponsor::{self, Sponsors};
 use super::{generated, ledger, share, team};
 use crate::actor::Actor;
@@ -53,7 +54,7 @@ impl Rosters {
         let mut roster = Roster::default();
         let mut seen = BTreeSet::new();
         // The highest role comes first, because the first entry for a member stays.
-        for role in Role::ALL.into_iter().rev() {
+        for &role in Role::ALL.iter().rev() {
             let Some(own) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
             let own = Rc::new(own.value);
             let mut open = vec![Rc::clone(&own)];
@@ -175,7 +176,7 @@ impl Member {
         Ok(ProjectMember {
             name: display_name(entity).to_owned(),
             entity_id: entity.id.clone(),
-            role: self.role.name().to_owned(),
+            role: self.role.into(),
             disabled: entity.disabled,
             sponsors,
             via: self.via.as_ref().map(|group| origin(mounts, group).concat()),
@@ -200,7 +201,7 @@ pub fn set(
 ) -> Result<(), Error> {
     let entity = draft.read(ctx, |ctx| identity::entity(ctx, entity_id))?.ok_or(Error::NotFound)?.value;
     let mut before = None;
-    for role in Role::ALL {
+    for &role in Role::ALL {
         let group = draft.read(ctx, |ctx| role_group(ctx, project, role))?;
         let is_in = entity.group_ids.contains(&group.id);
         before = before.max(is_in.then_some(role));
@@ -288,7 +289,7 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let role = Role::parse(&ProjectMemberRequest::parse(body)?.role)?;
+    let role = parse_role(ProjectMemberRequest::parse(body)?.role.as_str())?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let entity = newcomer(ctx, &mut draft, name)?;
     check_program(actor, &entity)?;
@@ -340,7 +341,7 @@ fn by_group(mounts: &MountTable, member: &Member) -> Option<String> {
             origin(mounts, group).concat()
         ),
     };
-    Some(format!("{name:?} stays a {} through {way}", member.role.name()))
+    Some(format!("{name:?} stays a {} through {way}", member.role))
 }
 
 /// Confirms that a member is a different person from their sponsors. `check` decides whether the caller may

@@ -31,7 +31,7 @@ const PROJECT: ObjectType = ObjectType {
             object = object.also_at(project.path());
         }
         // Requiring the groups makes a project come back from a backup with its members.
-        Ok(vec![Object { requires: generated::group_paths(&project).into(), ..object }])
+        Ok(vec![Object { requires: generated::group_paths(&project), ..object }])
     },
     put_back,
 };

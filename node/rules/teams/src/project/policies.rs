@@ -8,16 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use conclave_access::policy::shared_key;
+use conclave_api::teams::Role;
 use conclave_kernel::Error;
+use conclave_schema::Choice as _;
 
-use super::record::{Environment, Project, Role};
+use super::record::{Environment, Project};
 
 /// Longest path of a mount or a shared secret, in bytes.
 const PATH_BYTES_MAX: usize = 200;
 
 /// Returns the texts of all of a project's policies, by name.
 pub fn of(project: &Project) -> BTreeMap<String, String> {
-    let roles = Role::ALL.map(|role| (project.role_name(role), of_role(project, role)));
+    let roles = Role::ALL.iter().map(|&role| (project.role_name(role), of_role(project, role)));
     let readers =
         project.environments.iter().map(|one| (project.reader_policy(&one.name), of_reader(project, one)));
     let has_writer = |one: &&Environment| {
@@ -25,7 +27,7 @@ pub fn of(project: &Project) -> BTreeMap<String, String> {
     };
     let written = project.environments.iter().filter(has_writer);
     let writers = written.map(|one| (project.writer_policy(&one.name), of_writer(project, one)));
-    roles.into_iter().chain(readers).chain(writers).collect()
+    roles.chain(readers).chain(writers).collect()
 }
 
 /// Whether a policy's text contains a generated rule. Each generated rule is one line.

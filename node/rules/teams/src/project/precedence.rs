@@ -12,6 +12,7 @@ use conclave_access::review::{PolicySet, Review, lock_out, overlap};
 use conclave_kernel::{Context, Error, MountTable};
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use conclave_system::undo::on_view;
 
 use super::policies;
@@ -114,7 +115,7 @@ pub(super) fn check_new_rules(
     }
 
     // A search of all tokens is too slow for previews, which jobs create at each push.
-    let kinds: &[_] = if shares_secret { &PrincipalKind::ALL } else { &PrincipalKind::NAMED };
+    let kinds: &[_] = if shares_secret { PrincipalKind::ALL } else { PrincipalKind::NAMED };
     let after = Preview::new(ctx.view, &txn.writes, None);
     let Some(paths) = find_lifted_denial(&on_view(ctx, &after), mounts, kinds, &widened, &denying)? else {
         return Ok(None);

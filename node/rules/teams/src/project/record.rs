@@ -3,9 +3,11 @@
 //! Generated names join their parts with dots, which no part can contain, so the names of two projects never
 //! collide. A rename does not change generated names, because tokens, workflows and manifests contain them.
 
+use conclave_api::teams::Role;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use serde::{Deserialize, Serialize};
 
 use super::index;
@@ -15,30 +17,10 @@ use super::share_record::Shares;
 /// Longest name of a project, environment or service, in bytes.
 const NAME_BYTES_MAX: usize = 48;
 
-/// A member's role. Each role can do everything that the role before it can.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    Viewer,
-    Developer,
-    Maintainer,
-}
-
-impl Role {
-    pub const ALL: [Self; 3] = [Self::Viewer, Self::Developer, Self::Maintainer];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Developer => "developer",
-            Self::Maintainer => "maintainer",
-        }
-    }
-
-    pub fn parse(text: &str) -> Result<Self, Error> {
-        let found = Self::ALL.into_iter().find(|role| role.name().eq_ignore_ascii_case(text.trim()));
-        found.ok_or_else(|| Error::invalid("the role must be viewer, developer or maintainer"))
-    }
+/// Parses a role, ignoring case and the white space around it.
+pub fn parse_role(text: &str) -> Result<Role, Error> {
+    Role::from_name_ignoring_case(text.trim())
+        .ok_or_else(|| Error::invalid("the role must be viewer, developer or maintainer"))
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -260,7 +242,7 @@ impl Project {
 
     /// Returns the name of a role's policy, which is also the name of its group.
     pub fn role_name(&self, role: Role) -> String {
-        format!("project.{}.{}", self.fixed_name(), role.name())
+        format!("project.{}.{role}", self.fixed_name())
     }
 
     /// Returns the name of the policy that reads and watches one environment.
@@ -287,7 +269,7 @@ impl Project {
     pub fn role_of<'p>(&self, policies: impl IntoIterator<Item = &'p str>) -> Option<Role> {
         let role_of = |policy: &str| {
             let role = policy.strip_prefix("project.")?.strip_prefix(self.fixed_name())?.strip_prefix('.')?;
-            Role::ALL.into_iter().find(|known| known.name() == role)
+            Role::from_name(role)
         };
         policies.into_iter().filter_map(role_of).max()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::teams::ProjectService;
+use conclave_api::teams::{ProjectService, ServiceMethod};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable};
@@ -26,15 +26,6 @@ pub struct Service {
     pub created_ms: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ServiceMethod {
-    AppRole,
-    Kubernetes,
-    GitHub,
-    GitLab,
-}
-
 impl Service {
     pub fn mount<'m>(&self, mounts: &'m MountTable) -> Option<&'m Mount> {
         mounts.iter().find(|mount| mount.accessor() == self.mount_accessor)
@@ -44,7 +35,7 @@ impl Service {
         ProjectService {
             name: self.name.clone(),
             environment: self.environment.clone(),
-            method: self.method.name().to_owned(),
+            method: self.method.into(),
             write: self.writes,
             login_path: mount.map(|mount| format!("{}login", mount.path())),
             role: project.service_role(self),
@@ -55,32 +46,27 @@ impl Service {
     }
 }
 
-impl ServiceMethod {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::AppRole => "approle",
-            Self::Kubernetes => "kubernetes",
-            Self::GitHub => "github",
-            Self::GitLab => "gitlab",
-        }
+/// Returns the path and the type of a method's usual login mount.
+pub fn default_login_mount(method: ServiceMethod) -> (&'static str, &'static str) {
+    match method {
+        ServiceMethod::AppRole => ("auth/approle/", "approle"),
+        ServiceMethod::Kubernetes => ("auth/kubernetes/", "kubernetes"),
+        ServiceMethod::GitHub => ("auth/github-actions/", "jwt"),
+        ServiceMethod::GitLab => ("auth/gitlab-ci/", "jwt"),
     }
+}
 
-    /// Returns the path and the type of the method's usual login mount.
-    pub fn default_mount(self) -> (&'static str, &'static str) {
-        match self {
-            Self::AppRole => ("auth/approle/", "approle"),
-            Self::Kubernetes => ("auth/kubernetes/", "kubernetes"),
-            Self::GitHub => ("auth/github-actions/", "jwt"),
-            Self::GitLab => ("auth/gitlab-ci/", "jwt"),
-        }
-    }
-
-    pub fn has_role(self, ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<bool, Error> {
-        let kind = match self {
-            Self::AppRole => Kind::AppRole,
-            Self::Kubernetes => Kind::KubernetesRole,
-            Self::GitHub | Self::GitLab => Kind::JwtRole,
-        };
-        Ok(ctx.view.stamp(&ctx.barrier.key(kind, [mount.uuid(), role]))?.is_some())
-    }
+/// Whether a method's login mount has a role of this name.
+pub fn has_login_role(
+    ctx: &Context<'_>,
+    method: ServiceMethod,
+    mount: &Mount,
+    role: &str,
+) -> Result<bool, Error> {
+    let kind = match method {
+        ServiceMethod::AppRole => Kind::AppRole,
+        ServiceMethod::Kubernetes => Kind::KubernetesRole,
+        ServiceMethod::GitHub | ServiceMethod::GitLab => Kind::JwtRole,
+    };
+    Ok(ctx.view.stamp(&ctx.barrier.key(kind, [mount.uuid(), role]))?.is_some())
 }

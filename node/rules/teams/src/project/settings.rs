@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use conclave_api::teams::ProjectRequest;
+use conclave_api::teams::{EmergencyRule, ProjectRequest, Role};
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, stored};
 use conclave_kv::folder::Folder;
+use conclave_schema::Choice as _;
 use conclave_schema::list::Keys;
 use serde_json::{Map, Value, json};
 
-use super::record::{Environment, Project, Role, Shared, checked_name};
+use super::record::{Environment, Project, Shared, checked_name};
 use crate::actor::Actor;
 use crate::draft::decode;
 
@@ -25,11 +26,11 @@ const FOR_TESTS: [&str; 11] =
 const FOR_PRODUCTION: [&str; 4] = ["prod", "production", "prd", "live"];
 /// The values of the `emergency` setting, strictest first, each with its `emergency_role` and
 /// `has_emergency_reads`.
-const EMERGENCY: [(&str, (Option<Role>, bool)); 4] = [
-    ("nobody", (None, false)),
-    ("maintainers", (Some(Role::Maintainer), false)),
-    ("developers-read", (Some(Role::Maintainer), true)),
-    ("developers", (Some(Role::Developer), false)),
+const EMERGENCY: [(EmergencyRule, (Option<Role>, bool)); 4] = [
+    (EmergencyRule::Nobody, (None, false)),
+    (EmergencyRule::Maintainers, (Some(Role::Maintainer), false)),
+    (EmergencyRule::DevelopersRead, (Some(Role::Maintainer), true)),
+    (EmergencyRule::Developers, (Some(Role::Developer), false)),
 ];
 
 /// Returns a project's settings as the history and the trash show them.
@@ -43,11 +44,11 @@ pub fn show(project: &Project) -> Value {
         "description": project.description,
         "mount": project.mount,
         "environments": Vec::from_iter(project.environments.iter().map(environment)),
-        "emergency": emergency_name(project),
+        "emergency": emergency_rule(project).map(EmergencyRule::name),
     })
 }
 
-pub fn emergency_name(project: &Project) -> Option<&'static str> {
+pub fn emergency_rule(project: &Project) -> Option<EmergencyRule> {
     emergency_rank(project).map(|rank| EMERGENCY[rank].0)
 }
 
@@ -158,7 +159,7 @@ pub fn apply(project: &mut Project, request: &ProjectRequest) -> Result<(), Erro
         project.environments.iter_mut().for_each(|one| one.production = names.contains(&one.name));
     }
     if let Some(who) = &request.emergency {
-        let found = EMERGENCY.iter().find(|(name, _)| name.eq_ignore_ascii_case(who));
+        let found = EMERGENCY.iter().find(|(rule, _)| who.known_ignoring_case() == Some(*rule));
         (project.emergency_role, project.has_emergency_reads) = found
             .ok_or_else(|| {
                 Error::invalid("emergency must be maintainers, developers-read, developers or nobody")

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::policy::{Right, shared_key};
-use conclave_api::teams::{OutgoingShare, SharedPaths};
+use conclave_api::teams::{OutgoingShare, Role, SharedPaths};
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
 use conclave_kv::Location;
@@ -14,7 +14,7 @@ use conclave_kv::unguarded::is_unguarded;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-use super::record::{Environment, Project, Role, Shared};
+use super::record::{Environment, Project, Shared};
 use super::{Share, Source, generated, lockout, policies, unshared};
 use crate::actor::Actor;
 use crate::draft::append_planned;

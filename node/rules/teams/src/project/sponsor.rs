@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use conclave_access::identity::ResolvedEntity;
+use conclave_api::teams::Role;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 use super::member;
-use super::record::{Project, Role};
+use super::record::Project;
 use super::team::{Team, roles_among};
 use crate::actor::Actor;
 

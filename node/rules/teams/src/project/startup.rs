@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::review::preview::Preview;
+use conclave_api::teams::ServiceMethod;
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::shown;
@@ -21,7 +22,6 @@ use conclave_system::undo::on_view;
 
 use super::lockout::{has_services, names};
 use super::record::{Environment, Project};
-use super::service_record::ServiceMethod;
 use super::unshared::{Home, NAMED_MAX, Readers};
 
 const SECRET_DEFAULT: &str = "app";

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use conclave_access::identity::{Entity, ResolvedEntity, former};
 use conclave_access::token::Method;
+use conclave_api::teams::Role;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, MountTable};
@@ -13,7 +14,7 @@ use conclave_proto::log::Txn;
 use super::record::Request;
 use crate::actor::Actor;
 use crate::project::member::{self, display_name};
-use crate::project::{Project, Role, sponsor};
+use crate::project::{Project, sponsor};
 
 /// Whether the caller may see, refuse and cancel the requests of all members.
 pub(super) fn manages(actor: &Actor<'_>, project: &Project) -> bool {

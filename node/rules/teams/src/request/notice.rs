@@ -1,6 +1,6 @@
 //! Messages about requests, for the outbox. No message contains a secret's value.
 
-use conclave_api::teams::Approval;
+use conclave_api::teams::{Approval, ApprovalState};
 use conclave_kernel::{Context, Error};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
@@ -9,7 +9,7 @@ use conclave_system::alert::Settings;
 use conclave_system::alert::outbox::{self, Message, Topic, quoted};
 
 use super::approver;
-use super::record::{Request, State, Subject};
+use super::record::{Request, Subject};
 use crate::project::Project;
 
 #[derive(Response)]
@@ -35,13 +35,13 @@ pub(super) fn plan(
         request: request.show(state, ctx.now_ms),
         approvers: approver::candidates(ctx, project, request)?,
     };
-    let id = format!("request-{}-{}", request.id, state.name());
+    let id = format!("request-{}-{state}", request.id);
     let message = Message::new(id, "conclave/request", ctx.now_ms, &text(request, state), &notice.to_json());
     outbox::plan(ctx, txn, &settings, Topic::Requests, &[message])
 }
 
 /// Returns the one line of text that the incoming webhooks of chat servers show.
-fn text(request: &Request, state: State) -> String {
+fn text(request: &Request, state: ApprovalState) -> String {
     let Request { id, project, environment, .. } = request;
     let what = match request.subject {
         Subject::Access { ttl_s } => {
@@ -58,12 +58,14 @@ fn text(request: &Request, state: State) -> String {
     let reason = quoted(&request.reason);
     let by = quoted(request.ended.as_ref().or(request.decided.as_ref()).map_or("", |step| &step.by));
     let line = match state {
-        State::Pending => format!("{requester} asks for {what}: {reason}"),
-        State::Active | State::Applied if request.is_emergency => {
+        ApprovalState::Pending => format!("{requester} asks for {what}: {reason}"),
+        ApprovalState::Active | ApprovalState::Applied if request.is_emergency => {
             format!("EMERGENCY: {requester} got {what} without an approval: {reason}")
         }
-        State::Active | State::Applied => format!("{by} approved the request of {requester} for {what}"),
-        _ => format!("{by} {} the request of {requester} for {what}", state.name()),
+        ApprovalState::Active | ApprovalState::Applied => {
+            format!("{by} approved the request of {requester} for {what}")
+        }
+        _ => format!("{by} {state} the request of {requester} for {what}"),
     };
     format!("{line}. Details: `conclave access show {id}`")
 }

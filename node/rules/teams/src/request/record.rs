@@ -2,7 +2,7 @@
 //! one.
 
 use conclave_access::identity::ResolvedEntity;
-use conclave_api::teams::{Approval, RequestedShare};
+use conclave_api::teams::{Approval, ApprovalKind, ApprovalState, RequestedShare};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::{DAY_MS, time_text};
@@ -39,7 +39,7 @@ pub struct Request {
     pub is_of_member: bool,
     pub created_ms: u64,
     /// The state that was last written. Time may have changed it since: see [`Request::state`].
-    pub written_state: State,
+    pub written_state: ApprovalState,
     pub decided: Option<Step>,
     /// Who ended the access early, and when.
     pub ended: Option<Step>,
@@ -65,42 +65,6 @@ pub struct Step {
     pub by: String,
     pub at_ms: u64,
     pub comment: String,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum State {
-    Pending,
-    Active,
-    Ended,
-    Applied,
-    Refused,
-    Cancelled,
-    Expired,
-}
-
-impl State {
-    pub const ALL: [Self; 7] = [
-        Self::Pending,
-        Self::Active,
-        Self::Ended,
-        Self::Applied,
-        Self::Refused,
-        Self::Cancelled,
-        Self::Expired,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Active => "active",
-            Self::Ended => "ended",
-            Self::Applied => "applied",
-            Self::Refused => "refused",
-            Self::Cancelled => "cancelled",
-            Self::Expired => "expired",
-        }
-    }
 }
 
 impl Request {
@@ -155,7 +119,7 @@ impl Request {
         proposal: &Proposal,
     ) -> Result<(), Error> {
         let key = ctx.barrier.key(Kind::Proposal, [self.id.as_str()]);
-        let kept_ms = if self.written_state == State::Pending { PENDING_MS } else { KEPT_MS };
+        let kept_ms = if self.written_state == ApprovalState::Pending { PENDING_MS } else { KEPT_MS };
         stored::put(ctx, txn, &key, &self.id, proposal, self.created_ms + kept_ms)
     }
 
@@ -183,13 +147,13 @@ impl Request {
     }
 
     pub fn is_pending(&self, now_ms: u64) -> bool {
-        self.written_state == State::Pending && now_ms < self.pending_until_ms()
+        self.written_state == ApprovalState::Pending && now_ms < self.pending_until_ms()
     }
 
     /// Returns when the granted access ends, or `None` if no access was granted or somebody has cancelled it.
     pub fn granted_until_ms(&self) -> Option<u64> {
         match (&self.subject, self.written_state, &self.decided) {
-            (Subject::Access { ttl_s }, State::Active, Some(step)) => {
+            (Subject::Access { ttl_s }, ApprovalState::Active, Some(step)) => {
                 Some(step.at_ms + u64::from(*ttl_s) * 1_000)
             }
             _ => None,
@@ -204,25 +168,25 @@ impl Request {
 
     /// Returns the request's present state. Access counts as active only while the requester's tokens really
     /// have it.
-    pub fn state(&self, ctx: &Context<'_>) -> Result<State, Error> {
+    pub fn state(&self, ctx: &Context<'_>) -> Result<ApprovalState, Error> {
         let has_it = |person: ResolvedEntity| person.timed.iter().any(|access| access.id == self.id);
         Ok(match self.written_state {
-            State::Pending if !self.is_pending(ctx.now_ms) => State::Expired,
-            State::Active
+            ApprovalState::Pending if !self.is_pending(ctx.now_ms) => ApprovalState::Expired,
+            ApprovalState::Active
                 if self.granted_until_ms() <= Some(ctx.now_ms) || !self.person(ctx)?.is_some_and(has_it) =>
             {
-                State::Ended
+                ApprovalState::Ended
             }
             state => state,
         })
     }
 
     /// Returns the part of a response that is the same for all readers.
-    pub fn show(&self, state: State, now_ms: u64) -> Approval {
+    pub fn show(&self, state: ApprovalState, now_ms: u64) -> Approval {
         let (kind, ttl_s, secrets) = match &self.subject {
-            Subject::Access { ttl_s } => ("access", Some(ttl_s), &[][..]),
-            Subject::Change { secrets } => ("change", None, &secrets[..]),
-            Subject::Share(_) => ("change", None, &[][..]),
+            Subject::Access { ttl_s } => (ApprovalKind::Access, Some(ttl_s), &[][..]),
+            Subject::Change { secrets } => (ApprovalKind::Change, None, &secrets[..]),
+            Subject::Share(_) => (ApprovalKind::Change, None, &[][..]),
         };
         let share = match &self.subject {
             Subject::Share(change) => {
@@ -235,14 +199,14 @@ impl Request {
         let ended = self.ended.as_ref();
         // If the access has ended early with a membership, its end time is unknown.
         let planned_ms =
-            self.granted_until_ms().filter(|ends_ms| state == State::Active || *ends_ms <= now_ms);
+            self.granted_until_ms().filter(|ends_ms| state == ApprovalState::Active || *ends_ms <= now_ms);
 
         Approval {
             id: self.id.clone(),
             project: self.project.clone(),
             environment: self.environment.clone(),
-            kind: kind.to_owned(),
-            state: state.name().to_owned(),
+            kind: kind.into(),
+            state: state.into(),
             reason: self.reason.clone(),
             emergency: self.is_emergency,
             requester: self.requester.clone(),
@@ -251,7 +215,7 @@ impl Request {
             ttl: ttl_s.copied(),
             secrets: secrets.to_vec(),
             share,
-            expire_time: (state == State::Pending).then(|| time_text(self.pending_until_ms())),
+            expire_time: (state == ApprovalState::Pending).then(|| time_text(self.pending_until_ms())),
             decided_by: decided.map(|step| step.by.clone()),
             decision_time: decided.map(|step| time_text(step.at_ms)),
             comment: decided.map(|step| step.comment.clone()).unwrap_or_default(),

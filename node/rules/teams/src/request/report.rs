@@ -4,15 +4,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use conclave_access::policy::Right;
-use conclave_api::teams::{ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow};
+use conclave_api::teams::{ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow, ApprovalState};
 use conclave_kernel::{Context, Error, Operation, Reply, stored};
 use conclave_kv::proposal::Proposal;
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use serde_json::{Map, Value};
 
 use super::approver::{self, manages};
 use super::reads;
-use super::record::{Request, State, Subject};
+use super::record::{Request, Subject};
 use crate::actor::Actor;
 use crate::project::{Project, Shared, share, unshared};
 
@@ -36,9 +37,9 @@ pub(super) fn require(
 }
 
 /// Returns the error for an action that needs a pending request.
-pub(super) fn closed(request: &Request, state: State) -> Error {
+pub(super) fn closed(request: &Request, state: ApprovalState) -> Error {
     let by = request.decided.as_ref().map(|step| format!(", decided by {}", step.by)).unwrap_or_default();
-    Error::invalid(format!("this request is no longer pending: it is {}{by}", state.name()))
+    Error::invalid(format!("this request is no longer pending: it is {state}{by}"))
 }
 
 /// Returns the proposal of a pending request, and whether the caller is its author.
@@ -74,10 +75,11 @@ pub fn list(
     project: Option<&str>,
     query: &Map<String, Value>,
 ) -> Result<Reply, Error> {
-    let wanted = ApprovalFilter::parse(query)?.state.to_lowercase();
-    let states = State::ALL.map(State::name);
-    if !wanted.is_empty() && !states.contains(&wanted.as_str()) {
-        return Err(Error::invalid(format!("state must be one of {}", states.join(", "))));
+    let given = ApprovalFilter::parse(query)?.state;
+    let wanted = given.known_ignoring_case();
+    if wanted.is_none() && !given.is_empty() {
+        let states = ApprovalState::NAMES.replace(' ', ", ");
+        return Err(Error::invalid(format!("state must be one of {states}")));
     }
 
     let mut projects = Vec::new();
@@ -101,8 +103,8 @@ pub fn list(
                 return Ok(());
             }
             let state = request.state(ctx)?;
-            if wanted.is_empty() || wanted == state.name() {
-                let rank = (state != State::Pending, Reverse(request.created_ms), request.id.clone());
+            if wanted.is_none_or(|wanted| wanted == state) {
+                let rank = (state != ApprovalState::Pending, Reverse(request.created_ms), request.id.clone());
                 first.insert(rank, (project, request, state));
                 is_truncated |= first.len() > LISTED_MAX && first.pop_last().is_some();
             }
@@ -122,9 +124,9 @@ fn row(
     actor: &Actor<'_>,
     project: &Project,
     request: &Request,
-    state: State,
+    state: ApprovalState,
 ) -> Result<ApprovalRow, Error> {
-    let is_pending = state == State::Pending;
+    let is_pending = state == ApprovalState::Pending;
     let proposal = if is_pending && request.is_change() { request.proposal(ctx)? } else { None };
     let is_stale = proposal.map_or(Ok(false), |proposal| proposal.is_stale(ctx, actor.mounts))?;
     let obstacle =
@@ -150,10 +152,10 @@ pub(super) fn details(
     actor: &Actor<'_>,
     project: &Project,
     request: &Request,
-    state: State,
+    state: ApprovalState,
     proposal: Option<&Proposal>,
 ) -> Result<ApprovalDetails, Error> {
-    let is_pending = state == State::Pending;
+    let is_pending = state == ApprovalState::Pending;
     let mut row = row(ctx, actor, project, request, state)?;
     if is_pending
         && let Subject::Share(change) = &request.subject
@@ -167,7 +169,8 @@ pub(super) fn details(
 
     let place = (project, request.environment.as_str());
     let diff = |proposal| unshared::diff(ctx, actor.mounts, place, proposal, is_pending);
-    let gives_access = !request.is_change() && matches!(state, State::Pending | State::Active);
+    let gives_access =
+        !request.is_change() && matches!(state, ApprovalState::Pending | ApprovalState::Active);
     let readable = project.environment(&request.environment).ok().filter(|_| gives_access);
     Ok(ApprovalDetails {
         row,

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::identity::timed;
+use conclave_api::teams::ApprovalState;
 use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, Visit};
 use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
 
-use super::record::{Request, State, Step, Subject};
+use super::record::{Request, Step, Subject};
 use super::{notice, reads};
 use crate::project::Project;
 
@@ -29,8 +30,7 @@ fn each(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) -> Result
             visit(Credential {
                 description: format!(
                     "{} {subject} {folder}, asked by {:?}",
-                    request.written_state.name(),
-                    request.requester
+                    request.written_state, request.requester
                 ),
                 issued_ms: request.created_ms,
                 expires_ms: request.granted_until_ms().unwrap_or(request.pending_until_ms()),
@@ -55,11 +55,11 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) ->
         let comment = "Revoked by an offboarding, or after a leak".to_owned();
         let step = Some(Step { by: "revocation".to_owned(), at_ms: ctx.now_ms, comment });
         if request.is_pending(ctx.now_ms) {
-            request.written_state = State::Cancelled;
+            request.written_state = ApprovalState::Cancelled;
             request.decided = step;
         } else {
             txn.delete(timed::key(ctx.barrier, &request.id));
-            request.written_state = State::Ended;
+            request.written_state = ApprovalState::Ended;
             request.ended = step;
         }
 
@@ -87,7 +87,7 @@ pub fn known_secrets(
                     let reads = reads::list(ctx, &request.id)?;
                     known.extend(reads.into_iter().map(|read| (read.path, "has read it on request")));
                 }
-                Subject::Change { secrets } if request.written_state == State::Applied => {
+                Subject::Change { secrets } if request.written_state == ApprovalState::Applied => {
                     known.extend(secrets.into_iter().map(|path| (path, "has proposed a change of it")));
                 }
                 Subject::Change { .. } | Subject::Share(_) => {}

@@ -3,22 +3,23 @@
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::identity::timed::{self, TimedAccess};
 use conclave_access::policy::Caller;
-use conclave_api::teams::{AccessRequest, ApprovalDetails, DecisionRequest};
+use conclave_api::teams::{AccessRequest, ApprovalDetails, ApprovalState, DecisionRequest, Role};
 use conclave_kernel::backend::read_rights;
 use conclave_kernel::{Context, Error, Plan, Reply, base62};
 use conclave_kv::proposal::Proposal;
 use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use conclave_schema::input::bounded;
 use conclave_system::alert::{self, Client};
 use serde_json::{Map, Value};
 
-use super::record::{Request, State, Step, Subject};
+use super::record::{Request, Step, Subject};
 use super::{approver, notice, report};
 use crate::actor::Actor;
 use crate::project::lockout::Effects;
 use crate::project::share::ShareChange;
-use crate::project::{Project, Role, member, precedence};
+use crate::project::{Project, member, precedence};
 
 const TTL_S: u64 = 3_600;
 const TTL_S_MAX: u32 = 24 * 3_600;
@@ -83,7 +84,6 @@ pub fn ask_for_access(
         ))
     })?;
     if role == Role::Maintainer || !environment.production {
-        let role = role.name();
         let folder = project.folder(&environment.name);
         return Err(Error::invalid(format!("a {role} can read {folder} without a request")));
     }
@@ -124,7 +124,7 @@ pub fn open(
         maker: actor.caller.maker(),
         is_of_member: own_role(actor, project).is_some(),
         created_ms: ctx.now_ms,
-        written_state: State::Pending,
+        written_state: ApprovalState::Pending,
         decided: None,
         ended: None,
     };
@@ -138,7 +138,7 @@ pub fn open(
         request.decided = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment: String::new() });
         match &mut change {
             Some((proposal, rights)) => txn.append(apply(ctx, actor, rights, &mut request, proposal)?),
-            None if request.is_change() => request.written_state = State::Applied,
+            None if request.is_change() => request.written_state = ApprovalState::Applied,
             None => grant(
                 ctx,
                 &mut txn,
@@ -266,7 +266,7 @@ pub fn decide(
                     txn.append(plan.txn);
                     warnings.extend(plan.reply.warnings);
                     crate::grant::track(ctx, &mut txn, || request.maker.clone())?;
-                    request.written_state = State::Applied;
+                    request.written_state = ApprovalState::Applied;
                 }
                 (Some(proposal), _) => {
                     proposal.require_rights(ctx, actor.mounts, rights)?;
@@ -283,11 +283,13 @@ pub fn decide(
                 (None, _) => grant(ctx, &mut txn, &project, &mut request, &requester)?,
             }
         }
-        (Verdict::Refuse, true) => (request.written_state, request.decided) = (State::Refused, step),
-        (Verdict::Cancel, true) => (request.written_state, request.decided) = (State::Cancelled, step),
+        (Verdict::Refuse, true) => (request.written_state, request.decided) = (ApprovalState::Refused, step),
+        (Verdict::Cancel, true) => {
+            (request.written_state, request.decided) = (ApprovalState::Cancelled, step)
+        }
         (Verdict::Cancel, false) if request.can_be_cancelled(ctx.now_ms) => {
             txn.delete(timed::key(ctx.barrier, &request.id));
-            (request.written_state, request.ended) = (State::Ended, step);
+            (request.written_state, request.ended) = (ApprovalState::Ended, step);
         }
         (_, false) => return Err(report::closed(&request, request.state(ctx)?)),
     }
@@ -312,9 +314,9 @@ fn grant(
     request: &mut Request,
     person: &ResolvedEntity,
 ) -> Result<(), Error> {
-    request.written_state = State::Active;
+    request.written_state = ApprovalState::Active;
     let mut group_ids = Vec::new();
-    for role in Role::ALL {
+    for &role in Role::ALL {
         group_ids.push(member::role_group(ctx, project, role)?.id);
     }
     if !person.direct_group_ids.iter().chain(&person.inherited_group_ids).any(|id| group_ids.contains(id)) {
@@ -341,7 +343,7 @@ fn apply(
     request: &mut Request,
     proposal: &mut Proposal,
 ) -> Result<Txn, Error> {
-    request.written_state = State::Applied;
+    request.written_state = ApprovalState::Applied;
     let author = match request.is_emergency {
         true => format!("{}, in an emergency", request.requester),
         false => format!("{}, approved by {}", request.requester, name_of(actor)),

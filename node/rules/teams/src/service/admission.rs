@@ -2,6 +2,7 @@
 //! for `doctor`.
 
 use conclave_access::policy::{Acl, Right};
+use conclave_api::teams::ServiceMethod;
 use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::time::DAY_MS;
@@ -13,7 +14,7 @@ use serde_json::Value;
 use super::ci::{Bound, TAGS, reference};
 use super::github::FORK_EVENTS;
 use super::gitlab;
-use crate::project::{Project, Service, ServiceMethod};
+use crate::project::{Project, Service};
 
 /// Maximum number of services that one finding names.
 const NAMED_MAX: usize = 20;
@@ -153,7 +154,7 @@ impl<'a> Admission<'a> {
 
         let mut flags = Vec::from_iter(fields.iter().map(|(field, value)| {
             let flag = match field.as_str() {
-                "repository" | "gitlab_project_id" => self.service.method.name().to_owned(),
+                "repository" | "gitlab_project_id" => self.service.method.to_string(),
                 _ => field.replace('_', "-"),
             };
             format!("-{flag}={}", quoted(value))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use conclave_access::token::live;
-use conclave_api::teams::{RetireRequest, ServiceCredential, ServiceCredentials};
+use conclave_api::teams::{CredentialState, RetireRequest, ServiceCredential, ServiceCredentials};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_logins::service_secret::{self, LastLogin, ServiceSecret};
@@ -124,20 +124,20 @@ fn tokens_by_credential(
 
 fn show(secret: &ServiceSecret, tokens: &Tokens) -> ServiceCredential {
     let (without_tokens, login_ms) = match secret.last_login {
-        LastLogin::Unknown => ("unknown", None),
-        LastLogin::Never => ("unused", None),
-        LastLogin::AtMs(at_ms) => ("idle", Some(at_ms)),
+        LastLogin::Unknown => (CredentialState::Unknown, None),
+        LastLogin::Never => (CredentialState::Unused, None),
+        LastLogin::AtMs(at_ms) => (CredentialState::Idle, Some(at_ms)),
     };
     let state = match tokens.count {
-        _ if secret.is_retiring => "retiring",
+        _ if secret.is_retiring => CredentialState::Retiring,
         0 => without_tokens,
-        _ => "in-use",
+        _ => CredentialState::InUse,
     };
     ServiceCredential {
         id: secret.accessor.clone(),
         creation_time: time_text(secret.created_ms),
         created_by: Some(secret.creator.clone()).filter(|name| !name.is_empty()),
-        state: state.to_owned(),
+        state: state.into(),
         last_used_time: login_ms.max(tokens.last_used_ms).map(time_text),
         token_count: tokens.count,
         tokens_expire_time: tokens.last_expiry_ms.map(time_text),

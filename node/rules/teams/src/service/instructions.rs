@@ -1,12 +1,12 @@
 //! The instructions for starting a service, which both the console and the command line show.
 
-use conclave_api::teams::{ClusterAddress, ServiceInstruction};
+use conclave_api::teams::{ClusterAddress, ServiceInstruction, ServiceMethod};
 use conclave_kernel::Error;
 use conclave_kernel::external_call::is_url;
 use conclave_kernel::shell::quoted;
 use serde_json::json;
 
-use crate::project::{Project, Service, ServiceMethod, check_literal};
+use crate::project::{Project, Service, check_literal};
 
 /// The folder for the files of secret IDs. It is outside any checkout, so that no commit takes a credential.
 const CREDENTIALS_FOLDER: &str = "~/.config/conclave/services";

@@ -1,17 +1,18 @@
 //! Where a service logs in, and the role that admits it.
 
 use conclave_access::policy::Right;
-use conclave_api::teams::AddServiceRequest;
+use conclave_api::teams::{AddServiceRequest, ServiceMethod};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::{Context, Error, Mount, Operation};
+use conclave_schema::{Choice as _, OneOf};
 use serde_json::{Value, json};
 
 use super::ci::Bound;
 use super::{github, gitlab};
 use crate::actor::Actor;
 use crate::draft::Draft;
-use crate::project::{Environment, Project, Service, ServiceMethod, check_literal};
+use crate::project::{Environment, Project, Service, check_literal, default_login_mount};
 
 /// Returns the fields that restrict who may log in. Each has its name, its value, the methods that it is for,
 /// and the characters that it may contain besides letters and digits.
@@ -34,13 +35,14 @@ fn bound_fields(request: &AddServiceRequest) -> [(&str, &Option<String>, &[Servi
     ]
 }
 
-pub fn method(name: &str) -> Result<ServiceMethod, Error> {
-    match name.to_lowercase().as_str() {
-        "" | "approle" => Ok(ServiceMethod::AppRole),
-        "kubernetes" => Ok(ServiceMethod::Kubernetes),
-        "github" | "github-actions" => Ok(ServiceMethod::GitHub),
-        "gitlab" | "gitlab-ci" => Ok(ServiceMethod::GitLab),
-        _ => Err(Error::invalid("the method must be approle, kubernetes, github or gitlab")),
+/// Parses a service's method, ignoring case. The name of the method's usual mount is accepted too.
+pub fn method(given: &OneOf<ServiceMethod>) -> Result<ServiceMethod, Error> {
+    match given.as_str().to_lowercase().as_str() {
+        "" => Ok(ServiceMethod::AppRole),
+        "github-actions" => Ok(ServiceMethod::GitHub),
+        "gitlab-ci" => Ok(ServiceMethod::GitLab),
+        name => ServiceMethod::from_name(name)
+            .ok_or_else(|| Error::invalid("the method must be approle, kubernetes, github or gitlab")),
     }
 }
 
@@ -93,7 +95,7 @@ pub fn mount(
     bound: &Bound,
     given: &str,
 ) -> Result<Mount, Error> {
-    let (usual, kind) = method.default_mount();
+    let (usual, kind) = default_login_mount(method);
     check_literal(given)?;
     let path = match given.trim_matches('/').trim_start_matches(AUTH_PREFIX) {
         "" => usual.to_owned(),

@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 use conclave_access::token::{self, TokenEntry, live};
 use conclave_api::auth::NewSecretId;
 use conclave_api::teams::{
-    AddServiceRequest, ClusterAddress, ServiceEnvironment, ServiceSecretRequest, ServiceSetup,
+    AddServiceRequest, ClusterAddress, ServiceEnvironment, ServiceMethod, ServiceSecretRequest, ServiceSetup,
 };
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, format};
@@ -31,7 +31,7 @@ use self::instructions::Instructions;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
 use crate::project::startup::main_secret;
-use crate::project::{self, Project, Service, ServiceMethod, checked_name, confinement};
+use crate::project::{self, Project, Service, checked_name, confinement, has_login_role};
 
 /// Maximum number of services in one project.
 const SERVICES_MAX: usize = 256;
@@ -102,7 +102,7 @@ impl ServiceRequest<'_> {
         };
 
         let path = role_path(&mount, &project, &service);
-        if method.has_role(ctx, &mount, &project.service_role(&service))? {
+        if has_login_role(ctx, method, &mount, &project.service_role(&service))? {
             return Err(Error::invalid(format!(
                 "{path} exists, and is not the project's: choose another name"
             )));
@@ -169,7 +169,7 @@ impl ServiceRequest<'_> {
         let role = project.service_role(&service);
 
         if let Some(mount) = service.mount(mounts) {
-            if service.method.has_role(ctx, mount, &role)? {
+            if has_login_role(ctx, service.method, mount, &role)? {
                 draft.login_method(ctx, Delete, &role_path(mount, &project, &service), &Value::Null)?;
                 return Ok(unfinished(draft));
             }
@@ -206,7 +206,9 @@ impl ServiceRequest<'_> {
     fn working_mount(&self, ctx: &Context<'_>, project: &Project) -> Result<&Mount, Error> {
         let service = self.find(project)?;
         match service.mount(self.actor.mounts) {
-            Some(mount) if service.method.has_role(ctx, mount, &project.service_role(service))? => Ok(mount),
+            Some(mount) if has_login_role(ctx, service.method, mount, &project.service_role(service))? => {
+                Ok(mount)
+            }
             _ => Err(Error::invalid("this service cannot log in any more: remove it, and add it again")),
         }
     }

@@ -12,7 +12,7 @@ use conclave_kernel::{Context, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
-use conclave_schema::{Invalid, Request, Response};
+use conclave_schema::{Invalid, OneOf, Request, Response};
 use conclave_system::audit::{self, Enabled};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
@@ -78,7 +78,7 @@ pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
     let mut show = |name: &str, type_name: &str, description: &str, options| {
         let path = format!("{name}/");
         let device = AuditDevice {
-            r#type: type_name.to_owned(),
+            r#type: OneOf::from_text(type_name),
             path: path.clone(),
             description: description.to_owned(),
             local: false,

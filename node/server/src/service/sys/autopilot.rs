@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use conclave_api::cluster::autopilot::{
-    AutopilotConfig, AutopilotConfigRequest, AutopilotServer, AutopilotState, AutopilotZone,
+    AutopilotConfig, AutopilotConfigRequest, AutopilotServer, AutopilotState, AutopilotZone, NodeStatus,
+    NodeType, ServerRole,
 };
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::duration::format_s;
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
-use super::membership::{role_name, zone_of};
+use super::membership::zone_of;
 use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::envelope::Shape;
@@ -222,25 +223,30 @@ pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
 }
 
 fn server_state(member: &Member, status: Option<&StatusResponse>, healthy: bool) -> AutopilotServer {
-    let votes = member.role != Role::Learner;
+    let role = match member.role {
+        Role::Leader => ServerRole::Leader,
+        Role::Voter => ServerRole::Voter,
+        Role::Learner => ServerRole::NonVoter,
+    };
+    let node_type = match member.node.suffrage {
+        _ if member.role != Role::Learner => NodeType::Voter,
+        Suffrage::Voter | Suffrage::NonVoter => NodeType::NonVoter,
+        Suffrage::Spare => NodeType::ZoneStandby,
+    };
+
     AutopilotServer {
         id: member.node.name.clone(),
         name: member.node.name.clone(),
         address: member.node.cluster_addr.clone(),
-        node_status: if status.is_some() { "alive" } else { "failed" }.to_owned(),
+        node_status: if status.is_some() { NodeStatus::Alive } else { NodeStatus::Failed }.into(),
         sealed: status.map(|status| status.sealed),
         last_contact: member.last_contact.map(|ago| format!("{}ms", ago.as_millis())),
         last_term: status.map_or(0, |status| status.term),
         last_index: status.map_or(0, |status| status.last_log_index),
         healthy,
-        status: if votes { role_name(member.role) } else { "non-voter" }.to_owned(),
+        status: role.into(),
         version: status.map_or("", |status| status.version.as_str()).to_owned(),
-        node_type: match member.node.suffrage {
-            _ if votes => "voter",
-            Suffrage::Voter | Suffrage::NonVoter => "non-voter",
-            Suffrage::Spare => "zone-standby",
-        }
-        .to_owned(),
+        node_type: node_type.into(),
         redundancy_zone: zone_of(member),
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use conclave_api::cluster::seals::ClusterCaStatus;
+use conclave_api::cluster::seals::{CaStage, ClusterCaStatus};
 use conclave_kernel::Context;
 use conclave_kernel::time::time_text;
 use conclave_proto::log::Txn;
@@ -123,16 +123,16 @@ pub fn describe(cluster: &Cluster) -> Result<ClusterCaStatus, Failure> {
     let KeySettings { authorities, .. } = KeySettings::load(cluster)?;
     Ok(ClusterCaStatus {
         certificate: authorities.trusted_by_clients(),
-        stage: authorities.stage().map(|stage| stage_name(stage).to_owned()),
+        stage: authorities.stage().map(|stage| shown_stage(stage).into()),
         overlap_until: authorities.replacement.map(|replacement| time_text(replacement.overlap_until_ms)),
     })
 }
 
-fn stage_name(stage: Stage) -> &'static str {
+fn shown_stage(stage: Stage) -> CaStage {
     match stage {
-        Stage::Announced => "announced",
-        Stage::Issuing => "issuing",
-        Stage::Overlap => "overlap",
+        Stage::Announced => CaStage::Announced,
+        Stage::Issuing => CaStage::Issuing,
+        Stage::Overlap => CaStage::Overlap,
     }
 }
 

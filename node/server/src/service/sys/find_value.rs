@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use conclave_access::policy::{Acl, Right};
-use conclave_api::kv::{FindValueRequest, ValueMatch, ValueMatches};
+use conclave_api::kv::{FindValueRequest, ValueMatch, ValueMatches, ValueState};
 use conclave_kernel::object::{Object, Secrets, Source};
 use conclave_kernel::scan::scan;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
@@ -81,10 +81,11 @@ fn add_passwords(
                     && !has_text(&WipedValue::parse(&settings)?.0, &holds)
                     && (may_name(acl, &path) || may_name(acl, &read_at))
                 {
-                    let state = if table.is_trashed(mount_uuid) { "in the trash" } else { "in use" };
+                    let state =
+                        if table.is_trashed(mount_uuid) { ValueState::InTrash } else { ValueState::InUse };
                     page.add(format!("{read_at} {mount_uuid}"), || ValueMatch {
                         path: read_at,
-                        state: state.to_owned(),
+                        state: state.into(),
                         kind: Some(noun.to_owned()),
                         ..ValueMatch::default()
                     });
@@ -125,10 +126,10 @@ fn add_credentials(
         // An ID or a user name also finds a credential, but is not a secret.
         let is_secret = !id.eq_ignore_ascii_case(wanted) && !found.credential.description.contains(wanted);
         if is_secret && mounts.resolve(&path).is_none_or(|(mount, _)| acl.reaches_below(mount.path())) {
-            let state = if found.credential.is_revoked { "revoked" } else { "in use" };
+            let state = if found.credential.is_revoked { ValueState::Revoked } else { ValueState::InUse };
             page.add(format!("{path} {id}"), || ValueMatch {
                 path,
-                state: state.to_owned(),
+                state: state.into(),
                 kind: Some(name.to_owned()),
                 id: Some(id.clone()),
                 ..ValueMatch::default()

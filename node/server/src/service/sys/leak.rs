@@ -16,7 +16,7 @@ use conclave_access::policy::Right;
 use conclave_api::review::{
     CredentialCounts, LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential,
 };
-use conclave_api::system::AuditQueryResponse;
+use conclave_api::system::{AuditEffect, AuditQueryResponse};
 use conclave_kernel::{Context, Error, Operation, Reply, format, restore};
 use conclave_proto::log::Txn;
 use conclave_runtime::clock::wall_clock_ns;
@@ -210,14 +210,14 @@ impl Incident<'_> {
             search.find(self.service, self.cluster, self.call).await?;
 
         let was_searched = !nodes.is_empty();
-        let with_effect = |effect: &str| {
-            let rows = found.summary().iter().filter(|row| row.access.effect.as_deref() == Some(effect));
+        let with_effect = |effect: AuditEffect| {
+            let rows = found.summary().iter().filter(|row| row.access.effect == Some(effect.into()));
             was_searched.then(|| rows.cloned().collect())
         };
         Ok(LeakActivity {
-            has_read: with_effect("read"),
-            has_created: with_effect("created"),
-            has_written: with_effect("wrote"),
+            has_read: with_effect(AuditEffect::Read),
+            has_created: with_effect(AuditEffect::Created),
+            has_written: with_effect(AuditEffect::Wrote),
             nodes,
             lacking,
             truncated: found.truncated,

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::cluster::node::LogLevel;
 use conclave_kernel::Operation;
-use conclave_schema::Request;
+use conclave_schema::{OneOf, Request};
 
 use crate::envelope::Shape;
 use crate::failure::Failure;
@@ -13,8 +14,8 @@ use crate::service::{Answer, Call};
 #[derive(Request)]
 pub struct LevelRequest {
     /// The least severe level to write.
-    #[api(required, choice = "trace debug info warn error")]
-    level: Option<String>,
+    #[api(required)]
+    level: Option<OneOf<LogLevel>>,
 }
 
 /// The log levels, by the logger's name.
@@ -33,7 +34,7 @@ pub fn answer(call: &Call, name: &str) -> Result<Answer, Failure> {
 
     let level = match call.operation {
         Operation::Write => {
-            let level = LevelRequest::parse(call.json()?)?.level.as_deref().and_then(level_of);
+            let level = LevelRequest::parse(call.json()?)?.level.and_then(|level| level_of(level.as_str()));
             Some(level.ok_or_else(|| Failure::invalid("level must be trace, debug, info, warn or error"))?)
         }
         Operation::Delete => None,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use conclave_api::cluster::join::{JoinTokenRequest, NewJoinToken};
 use conclave_api::cluster::members::{
-    ClusterMember, ClusterMembers, HaNode, HaStatus, RaftConfiguration, RaftPeer, RaftPeers,
-    RemovePeerRequest,
+    ClusterMember, ClusterMembers, HaNode, HaStatus, MemberRole, MemberStatus, MemberSuffrage,
+    RaftConfiguration, RaftPeer, RaftPeers, RemovePeerRequest,
 };
 use conclave_api::cluster::node::NodeProblem;
 use conclave_kernel::crypto::Kind;
@@ -14,6 +14,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode as _;
+use conclave_storage::types::Suffrage;
 use conclave_system::seal::join_token;
 use futures::future::join_all;
 use serde_json::{Map, Value};
@@ -373,13 +374,13 @@ pub fn members(cluster: &Cluster) -> ClusterMembers {
             raft_id: member.node_id,
             api_addr: member.node.api_addr.clone(),
             cluster_addr: member.node.cluster_addr.clone(),
-            role: role_name(member.role).to_owned(),
+            role: shown_role(member.role).into(),
             zone: member.node.zone.clone(),
-            suffrage: member.node.suffrage.name().to_owned(),
+            suffrage: shown_suffrage(member.node.suffrage).into(),
             lag_entries: lag.map(|lag| lag.entries),
             lag_ms: lag.map(|lag| lag.time.as_millis() as u64),
             heavy_callers: cluster.heavy_callers_of(member.node_id),
-            status: if dead.is_some() { "dead" } else { "alive" }.to_owned(),
+            status: if dead.is_some() { MemberStatus::Dead } else { MemberStatus::Alive }.into(),
             dead_since: dead.map(|contact| time_of(cluster, contact)),
             sealed,
             serving: if dead.is_some() { Some(false) } else { serving },
@@ -404,10 +405,18 @@ fn time_of(cluster: &Cluster, contact: &Contact) -> String {
     time_text(now_s.saturating_sub(contact.last.elapsed().as_secs()) * 1000)
 }
 
-pub(super) fn role_name(role: Role) -> &'static str {
+fn shown_role(role: Role) -> MemberRole {
     match role {
-        Role::Leader => "leader",
-        Role::Voter => "voter",
-        Role::Learner => "learner",
+        Role::Leader => MemberRole::Leader,
+        Role::Voter => MemberRole::Voter,
+        Role::Learner => MemberRole::Learner,
+    }
+}
+
+fn shown_suffrage(suffrage: Suffrage) -> MemberSuffrage {
+    match suffrage {
+        Suffrage::Voter => MemberSuffrage::Voter,
+        Suffrage::NonVoter => MemberSuffrage::NonVoter,
+        Suffrage::Spare => MemberSuffrage::Spare,
     }
 }

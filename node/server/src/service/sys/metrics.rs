@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use conclave_schema::{Either, Encode as _, Request, Response};
+use conclave_schema::{Choice, Either, Encode as _, OneOf, Request, Response};
 use hyper::header::ACCEPT;
 
 use super::autopilot::Settings;
@@ -24,8 +24,12 @@ const PROMETHEUS_TYPES: [&str; 3] = ["application/openmetrics-text", "prometheus
 #[derive(Request)]
 pub struct MetricsQuery {
     /// Answer in Prometheus's text format instead of JSON. Default: as the header `Accept` asks.
-    #[api(choice = "prometheus")]
-    format: String,
+    format: OneOf<MetricsFormat>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum MetricsFormat {
+    Prometheus,
 }
 
 #[derive(Default, Response)]
@@ -130,9 +134,11 @@ pub fn all(service: &Service, call: &Call) -> Result<Answer, Failure> {
 fn render_answer(service: &Service, call: &Call, extent: Extent) -> Result<Answer, Failure> {
     let accepted = call.headers.sent.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let accepted = Vec::from_iter(accepted).join(",");
-    let is_prometheus = match MetricsQuery::parse(&call.query.first_fields())?.format.as_str() {
-        "prometheus" => true,
-        "" => PROMETHEUS_TYPES.iter().any(|media_type| accepted.contains(media_type)),
+    let is_prometheus = match MetricsQuery::parse(&call.query.first_fields())?.format {
+        OneOf::Known(MetricsFormat::Prometheus) => true,
+        format if format.is_empty() => {
+            PROMETHEUS_TYPES.iter().any(|media_type| accepted.contains(media_type))
+        }
         _ => return Err(Failure::invalid("the query parameter 'format' must be 'prometheus' or absent")),
     };
 

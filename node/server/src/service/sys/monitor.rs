@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conclave_api::cluster::node::MonitorQuery;
+use conclave_api::cluster::node::{LogLevel, MonitorFormat, MonitorQuery};
 use conclave_kernel::Operation;
+use conclave_schema::OneOf;
 use tokio::sync::mpsc;
 
 use crate::cluster::Cluster;
@@ -23,13 +24,14 @@ const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
 /// Streams the log lines from now on, for as long as the caller reads them and is allowed to.
 pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let query = MonitorQuery::parse(&call.query.first_fields())?;
-    let level = if query.log_level.is_empty() { "info" } else { &query.log_level };
-    let level = level_of(level)
+    let level = if query.log_level.is_empty() { OneOf::from(LogLevel::Info) } else { query.log_level };
+    let level = level_of(level.as_str())
         .ok_or_else(|| Failure::invalid("log_level must be trace, debug, info, warn or error"))?;
-    let format = match query.log_format.to_ascii_lowercase().as_str() {
-        "" | "standard" => LogFormat::Text,
-        "json" => LogFormat::Json,
-        _ => return Err(Failure::invalid("log_format must be standard or json")),
+    let format = match query.log_format.known_ignoring_case() {
+        Some(MonitorFormat::Standard) => LogFormat::Text,
+        Some(MonitorFormat::Json) => LogFormat::Json,
+        None if query.log_format.is_empty() => LogFormat::Text,
+        None => return Err(Failure::invalid("log_format must be standard or json")),
     };
 
     // Keep a copy of the request, to check the caller's rights again while the stream runs.

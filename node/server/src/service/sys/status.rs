@@ -1,6 +1,6 @@
 //! Health, seal status and leader: open to all, without an envelope, about this node only.
 
-use conclave_api::cluster::init::SealStatus;
+use conclave_api::cluster::init::{SealStatus, StaticKeyStatus};
 use conclave_api::cluster::node::{ClusterIdentity, Readiness};
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_schema::{Encode as _, Invalid, Object, Request, Response, Value};
@@ -281,11 +281,11 @@ fn add_seals(body: &mut SealStatus, cluster: &Cluster, config: &SealConfig) {
         let proof = cluster.seal.proofs.of(name);
         if let Some(proof) = proof.as_ref().filter(|_| slot.is_direct()) {
             let status = match proof {
-                Ok(_) => "present",
-                Err(SealError::WrongKey(_)) => "wrong",
-                Err(_) => "missing",
+                Ok(_) => StaticKeyStatus::Present,
+                Err(SealError::WrongKey(_)) => StaticKeyStatus::Wrong,
+                Err(_) => StaticKeyStatus::Missing,
             };
-            body.static_key = Some(status.to_owned());
+            body.static_key = Some(status.into());
         }
 
         let warning = match proof {

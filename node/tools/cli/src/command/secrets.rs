@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use conclave_api::system::{
-    MountConfigRequest, MountRequest, Mounts, RemountRequest, RemountResponse, RemountStatus, TuneRequest,
+    MigrationStatus, MountConfigRequest, MountRequest, Mounts, RemountRequest, RemountResponse,
+    RemountStatus, TuneRequest,
 };
 use conclave_client::{Client, Request};
 use conclave_proto::duration::format_short_s;
-use conclave_schema::{Deferred, Encode, Response as _};
+use conclave_schema::{Deferred, Encode, OneOf, Response as _};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Location, Version};
 use serde_json::Value;
@@ -283,7 +284,7 @@ impl Settings {
         let config = MountConfigRequest {
             default_lease_ttl: Deferred::from_flag(self.default_lease_ttl.clone()),
             max_lease_ttl: Deferred::from_flag(self.max_lease_ttl.clone()),
-            listing_visibility: self.listing_visibility.clone(),
+            listing_visibility: self.listing_visibility.as_deref().map(OneOf::from_text),
             audit_non_hmac_request_keys: list(&self.audit_non_hmac_request_keys),
             audit_non_hmac_response_keys: list(&self.audit_non_hmac_response_keys),
             passthrough_request_headers: list(&self.passthrough_request_headers),
@@ -317,9 +318,9 @@ pub(super) async fn relocate(
 async fn wait_for_move(id: &str, client: &Client) -> Result<(), Failure> {
     for _ in 0..MOVE_POLLS_MAX {
         let answer = client.send(Request::get(format!("sys/remount/status/{id}"))).await?;
-        match RemountStatus::from_json(answer.data())?.migration_info.status.as_str() {
-            "success" => return Ok(()),
-            "failure" => {
+        match RemountStatus::from_json(answer.data())?.migration_info.status.known() {
+            Some(MigrationStatus::Success) => return Ok(()),
+            Some(MigrationStatus::Failure) => {
                 return Err(Failure::refused(format!(
                     "the move {id} failed: see the server's log for the cause"
                 )));

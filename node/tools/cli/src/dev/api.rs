@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use conclave_api::cluster::init::{SealStatus, UnsealRequest};
-use conclave_api::cluster::members::ClusterMembers;
+use conclave_api::cluster::members::{ClusterMembers, MemberRole};
 use conclave_client::{Client, Error, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
@@ -106,5 +106,9 @@ pub async fn unseal(client: &Client, keys: &[String]) -> Result<(), Failure> {
 pub async fn settled_members(client: &Client) -> usize {
     let Ok(answer) = client.send(Request::get("sys/cluster/members")).await else { return 0 };
     let Ok(cluster) = ClusterMembers::from_json(answer.data()) else { return 0 };
-    cluster.members.iter().filter(|member| (member.role != "learner") == member.is_meant_to_vote()).count()
+    cluster
+        .members
+        .iter()
+        .filter(|member| (member.role != MemberRole::Learner) == member.is_meant_to_vote())
+        .count()
 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::crypto::Carried;
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply};
 use conclave_schema::input::bounded;
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -36,8 +36,8 @@ pub struct AuthorizationRequest {
     #[api(required)]
     redirect_uri: String,
     /// What the client asks for.
-    #[api(required, choice = "code")]
-    response_type: Deferred<String>,
+    #[api(required)]
+    response_type: Deferred<OneOf<ResponseType>>,
     /// `openid` and further scopes, with spaces between them.
     #[api(required)]
     scope: Deferred<String>,
@@ -50,8 +50,20 @@ pub struct AuthorizationRequest {
     /// The challenge of PKCE. A public client needs it.
     code_challenge: Deferred<String>,
     /// How the challenge was made. Default: `plain`.
-    #[api(choice = "S256 plain")]
-    code_challenge_method: Deferred<String>,
+    code_challenge_method: Deferred<OneOf<ChallengeMethod>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum ResponseType {
+    Code,
+}
+
+/// How a PKCE challenge is derived from its verifier.
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum ChallengeMethod {
+    #[api(rename = "S256")]
+    Sha256,
+    Plain,
 }
 
 #[derive(Request)]
@@ -216,10 +228,12 @@ fn grant(
     let Some(scopes) = provider.scopes(&given.scope.get()?) else {
         return refuse(Code::InvalidRequest, &format!("scope parameter must contain the {OPENID:?} value"));
     };
-    match given.response_type.get()?.as_str() {
-        "code" => {}
-        "" => return refuse(Code::InvalidRequest, "response_type parameter is required"),
-        _ => return refuse(Code::UnsupportedResponseType, "unsupported response_type value"),
+    let response_type = given.response_type.get()?;
+    if response_type.is_empty() {
+        return refuse(Code::InvalidRequest, "response_type parameter is required");
+    }
+    if response_type != ResponseType::Code {
+        return refuse(Code::UnsupportedResponseType, "unsupported response_type value");
     }
 
     // The remaining checks need a user, so a check before the login ends here.
@@ -230,14 +244,16 @@ fn grant(
         return refuse(Code::AccessDenied, "identity entity not authorized by client assignment");
     }
 
-    let challenge = match (given.code_challenge.get()?, given.code_challenge_method.get()?.as_str()) {
-        (text, _) if text.is_empty() => None,
-        (text, _) if !CHALLENGE_BYTES.contains(&text.len()) => {
+    let text = given.code_challenge.get()?;
+    let method = given.code_challenge_method.get()?.known_or(ChallengeMethod::Plain);
+    let challenge = match method {
+        _ if text.is_empty() => None,
+        _ if !CHALLENGE_BYTES.contains(&text.len()) => {
             return refuse(Code::InvalidRequest, "invalid code_challenge");
         }
-        (text, "S256") => Some(Challenge { text, is_hashed: true }),
-        (text, "" | "plain") => Some(Challenge { text, is_hashed: false }),
-        _ => return refuse(Code::InvalidRequest, "invalid code_challenge_method"),
+        Some(ChallengeMethod::Sha256) => Some(Challenge { text, is_hashed: true }),
+        Some(ChallengeMethod::Plain) => Some(Challenge { text, is_hashed: false }),
+        None => return refuse(Code::InvalidRequest, "invalid code_challenge_method"),
     };
     if challenge.is_none() && client.is_public {
         return refuse(Code::InvalidRequest, "PKCE is required for public clients");

@@ -2,7 +2,7 @@
 
 use conclave_kernel::{Context, Error, Plan, Reply, base62};
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Request, Response, lenient};
+use conclave_schema::{Choice, OneOf, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 use url::Url;
@@ -36,8 +36,7 @@ pub struct ClientRequest {
     /// The name of the signing key, which cannot be changed. Default: `default`.
     key: Option<String>,
     /// A public client has no secret. Default: `confidential`.
-    #[api(choice = "confidential public")]
-    client_type: Option<String>,
+    client_type: Option<OneOf<ClientType>>,
     /// The lifetime of ID tokens. Default: 24h.
     #[api(duration, with = seconds)]
     id_token_ttl: Option<u64>,
@@ -48,6 +47,12 @@ pub struct ClientRequest {
     authorization_code: Option<bool>,
     /// Allow the client credentials grant.
     client_credentials: Option<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum ClientType {
+    Confidential,
+    Public,
 }
 
 #[derive(Request)]
@@ -68,7 +73,7 @@ pub struct ClientResponse {
     id_token_ttl: u64,
     /// In seconds.
     access_token_ttl: u64,
-    client_type: String,
+    client_type: OneOf<ClientType>,
     client_id: String,
     /// Only in the read of one confidential client.
     #[api(omit_empty)]
@@ -128,7 +133,7 @@ impl Client {
             key: self.key.clone(),
             id_token_ttl: self.id_token_ttl_s,
             access_token_ttl: self.access_token_ttl_s,
-            client_type: if self.is_public { "public" } else { "confidential" }.to_owned(),
+            client_type: if self.is_public { ClientType::Public } else { ClientType::Confidential }.into(),
             client_id: self.client_id.clone(),
             client_secret: None,
             client_credentials: self.client_credentials,
@@ -190,7 +195,7 @@ pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
 
     let given = ClientRequest::parse(asked.body)?;
     let secret = &credentials.client_secret;
-    let is_public = given.client_type.as_deref() == Some("public");
+    let is_public = given.client_type == Some(ClientType::Public.into());
     if is_public && !secret.is_empty() {
         return Err(Error::invalid("a public client has no client_secret"));
     }
@@ -248,10 +253,10 @@ fn store(
         client.key = key;
     }
     if let Some(kind) = given.client_type {
-        let is_public = match kind.as_str() {
-            "public" => true,
-            "confidential" => false,
-            _ => return Err(Error::invalid("invalid client_type: must be confidential or public")),
+        let is_public = match kind.known() {
+            Some(ClientType::Public) => true,
+            Some(ClientType::Confidential) => false,
+            None => return Err(Error::invalid("invalid client_type: must be confidential or public")),
         };
         if !is_new && is_public != client.is_public {
             return Err(Error::invalid("client_type modification is not allowed"));

@@ -7,7 +7,7 @@ use conclave_kernel::crypto::{Carried, Kind};
 use conclave_kernel::{Context, Error, Plan, Reply, stored};
 use conclave_keys::jose::Algorithm;
 use conclave_proto::log::Txn;
-use conclave_schema::{Deferred, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
@@ -33,8 +33,8 @@ const MS_PER_S: u64 = 1_000;
 #[derive(Request)]
 pub struct TokenRequest {
     /// The OAuth grant type.
-    #[api(required, choice = "authorization_code client_credentials")]
-    grant_type: Deferred<String>,
+    #[api(required)]
+    grant_type: Deferred<OneOf<GrantType>>,
     /// The authorization code.
     code: Deferred<Zeroizing<String>>,
     /// The URL for which the code was issued.
@@ -47,6 +47,12 @@ pub struct TokenRequest {
     client_secret: Deferred<Zeroizing<String>>,
     /// For client credentials: the scopes, with spaces between them.
     scope: Deferred<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Choice)]
+enum GrantType {
+    AuthorizationCode,
+    ClientCredentials,
 }
 
 #[derive(Response)]
@@ -83,23 +89,22 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
         Err(refusal) => return Ok(refusal.answer()),
     };
 
-    let grant_type = given.grant_type.get()?;
-    let allowed = match grant_type.as_str() {
-        "authorization_code" => asking.client.authorization_code,
-        "client_credentials" => asking.client.client_credentials,
-        _ => {
-            let message = "unsupported grant_type or parameter is empty value";
-            return Ok(Refusal::new(Code::UnsupportedGrantType, message).answer());
-        }
+    let Some(grant_type) = given.grant_type.get()?.known() else {
+        let message = "unsupported grant_type or parameter is empty value";
+        return Ok(Refusal::new(Code::UnsupportedGrantType, message).answer());
+    };
+    let allowed = match grant_type {
+        GrantType::AuthorizationCode => asking.client.authorization_code,
+        GrantType::ClientCredentials => asking.client.client_credentials,
     };
     if !allowed {
         let message = "client is not authorized to use given credentials flow";
         return Ok(Refusal::new(Code::InvalidGrant, message).answer());
     }
 
-    let outcome = match grant_type.as_str() {
-        "client_credentials" => for_itself(ctx, asked, &given, &asking)?,
-        _ => for_code(ctx, asked, &given, &asking)?,
+    let outcome = match grant_type {
+        GrantType::ClientCredentials => for_itself(ctx, asked, &given, &asking)?,
+        GrantType::AuthorizationCode => for_code(ctx, asked, &given, &asking)?,
     };
     Ok(match outcome {
         Ok((tokens, txn)) => Plan { txn, reply: Reply::legacy(&tokens) },

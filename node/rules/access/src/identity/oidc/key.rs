@@ -9,11 +9,11 @@ use conclave_kernel::{Context, Error, Plan, Reply, stored};
 use conclave_keys::jose::Algorithm;
 use conclave_keys::material::Material;
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::{OneOf, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::algorithm;
+use super::algorithm::{self, OfferedAlgorithm};
 use super::public_key::{Jwk, PublicKey};
 use super::table::{DEFAULT, Loaded, Table};
 use super::{OidcCall, check_name, names, seconds};
@@ -36,8 +36,7 @@ pub fn allows(allowed_client_ids: &[String], client_id: &str) -> bool {
 #[api(ignored = "name")]
 pub struct KeyRequest {
     /// How it signs. Default: `RS256`.
-    #[api(choice = "RS256 RS384 RS512 ES256 ES384 ES512 EdDSA")]
-    algorithm: String,
+    algorithm: OneOf<OfferedAlgorithm>,
     /// The client IDs that may use the key, or `*` for all.
     #[api(drop_blanks)]
     allowed_client_ids: Option<Vec<String>>,
@@ -259,7 +258,7 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
         key.allowed_client_ids = ids;
     }
     if !given.algorithm.is_empty() {
-        let algorithm = algorithm::parse(&given.algorithm)?;
+        let algorithm = algorithm::parse(given.algorithm.as_str())?;
         if algorithm != key.algorithm && key.signing.is_some() {
             // Retire the pairs of the old algorithm, so that the tokens that they have signed stay valid.
             let old = [key.signing.take(), key.next.take()];

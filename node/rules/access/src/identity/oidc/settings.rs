@@ -40,7 +40,7 @@ impl Discovery {
             jwks_uri: format!("{issuer}/.well-known/keys"),
             response_types_supported: vec![response_type.to_owned()],
             subject_types_supported: vec!["public".to_owned()],
-            id_token_signing_alg_values_supported: algorithm::names().map(str::to_owned).into(),
+            id_token_signing_alg_values_supported: algorithm::names(),
         }
     }
 }

@@ -14,14 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::policy::Caller;
 use conclave_access::review::preview::Preview;
-use conclave_api::kv::{PromotedReference, ProposedEdit};
+use conclave_api::kv::{EditAction as Action, PromotedReference, ProposedEdit};
 use conclave_kernel::backend::read_rights::{self, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply};
 use conclave_proto::key_name;
 use conclave_proto::log::Txn;
-use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -53,31 +52,6 @@ pub struct Proposal {
     /// The warnings of the edits that were left out because they change nothing.
     #[serde(skip)]
     warnings: Vec<String>,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Choice)]
-#[serde(rename_all = "lowercase")]
-enum Action {
-    #[default]
-    Patch,
-    Put,
-    Promote,
-    Rollback,
-    Delete,
-    Destroy,
-    /// This action and the following ones exist since format 9.
-    Rotate,
-    #[serde(rename = "confirm-rotation")]
-    #[api(rename = "confirm-rotation")]
-    ConfirmRotation,
-    /// Renames the single key in `removed` to the single key in `added`.
-    Rename,
-}
-
-impl Action {
-    fn is_of_rotation(self) -> bool {
-        matches!(self, Self::Rotate | Self::ConfirmRotation)
-    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -219,7 +193,7 @@ impl Proposal {
                 secret: edit.secret.clone(),
                 path,
                 data_path: format!("{}data/{}", self.mount, edit.path),
-                action: edit.action.name().to_owned(),
+                action: edit.action.into(),
                 base_version: edit.base.version,
                 from: edit.source.as_ref().map(|source| source.path.clone()),
                 from_version: edit.source.as_ref().and_then(|source| source.version),

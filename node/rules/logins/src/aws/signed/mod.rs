@@ -5,7 +5,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_api::auth::AwsSignedRequest;
+use conclave_api::auth::{AwsRequestMethod, AwsSignedRequest};
 use conclave_kernel::{Error, strict_json};
 use conclave_schema::Either;
 use serde_json::{Map, Value};
@@ -20,7 +20,6 @@ const FIELD_BYTES_MAX: usize = 64 * 1024;
 const HEADERS_MAX: usize = 64;
 /// Maximum length of a header's value, in bytes. A session token has several thousand.
 const HEADER_BYTES_MAX: usize = 16 * 1024;
-const METHOD: &str = "POST";
 const ACTION: &str = "GetCallerIdentity";
 /// The only version of STS's API.
 const VERSION: &str = "2011-06-15";
@@ -83,12 +82,10 @@ impl Signed {
     /// [`Error::Invalid`]: the request is not a `GetCallerIdentity` request that the mount's settings allow.
     pub fn read(fields: &Map<String, Value>, config: &ClientConfig) -> Result<Self, Error> {
         let given = AwsSignedRequest::parse(fields)?;
-        match field(&given.iam_http_request_method, "iam_http_request_method")? {
-            METHOD => {}
-            _ => {
-                let message = "invalid iam_http_request_method; currently only 'POST' is supported";
-                return Err(Error::invalid(message));
-            }
+        field(given.iam_http_request_method.as_str(), "iam_http_request_method")?;
+        if given.iam_http_request_method != AwsRequestMethod::Post {
+            let message = "invalid iam_http_request_method; currently only 'POST' is supported";
+            return Err(Error::invalid(message));
         }
         let url = decoded(field(&given.iam_request_url, "iam_request_url")?, "iam_request_url")?;
         let host = host_of(&url)?;

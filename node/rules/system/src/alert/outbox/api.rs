@@ -9,8 +9,8 @@ use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
-use conclave_schema::Request;
 use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{OneOf, Request};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -25,8 +25,7 @@ const NAME_BYTES_MAX: usize = 64;
 #[derive(Request)]
 pub struct ReceiverRequest {
     /// Default: that of the URL's host, or `json`.
-    #[api(choice = "json slack teams discord google-chat")]
-    format: Option<String>,
+    format: Option<OneOf<Format>>,
     /// Some of `alerts`, `requests` and `findings`. Default: all.
     topics: Option<Vec<String>>,
 }
@@ -55,7 +54,7 @@ fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<Receiv
         host: receiver.webhook.host(),
         ca_cert: receiver.webhook.authorities.clone(),
         console_url: receiver.webhook.console_url.clone(),
-        format: variant_name(&receiver.format),
+        format: receiver.format.to_string(),
         topics: receiver.topics.iter().map(variant_name).collect(),
         waiting: Queue(name).count(ctx)?,
         failure,
@@ -63,7 +62,7 @@ fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<Receiv
     })
 }
 
-/// Returns the API's name of a format or a topic, which is also its stored name.
+/// Returns the API's name of a topic, which is also its stored name.
 fn variant_name(variant: &impl Serialize) -> String {
     json!(variant).as_str().unwrap_or_default().to_owned()
 }
@@ -103,8 +102,9 @@ pub fn write(
 
     let request = ReceiverRequest::parse(body)?;
     let format = match request.format {
-        Some(format) => Format::deserialize(json!(format))
-            .map_err(|_| Error::invalid("format must be json, slack, teams, discord or google-chat"))?,
+        Some(format) => format
+            .known()
+            .ok_or_else(|| Error::invalid("format must be json, slack, teams, discord or google-chat"))?,
         None => match before.as_ref().filter(|before| before.webhook.host() == webhook.host()) {
             Some(before) => before.format,
             None => Format::of_host(&webhook.host()).unwrap_or(Format::Json),

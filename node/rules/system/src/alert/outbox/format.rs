@@ -2,6 +2,7 @@
 //!
 //! A message's text is plain, except for code spans. What users have chosen is only in these, where no chat looks for markup.
 
+use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -21,13 +22,14 @@ const HOSTS: [(&str, Format); 7] = [
     ("api.powerplatform.com", Format::Teams),
 ];
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Format {
     Json,
     Slack,
     Teams,
     Discord,
+    #[api(rename = "google-chat")]
     GoogleChat,
 }
 

@@ -7,13 +7,13 @@ use std::net::Ipv6Addr;
 use conclave_kernel::Error;
 use conclave_kernel::external_call::holds_authorities;
 use conclave_kernel::ignored_ca::IgnoredCa;
-use conclave_schema::Either;
+use conclave_schema::{Either, OneOf};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::{Host, Url};
 
 use super::settings::{
-    BackupSchedule, LocalRequest, LocalSettings, S3Request, S3Settings, ScheduleRequest, trimmed,
+    BackupSchedule, LocalRequest, LocalSettings, S3Request, S3Settings, ScheduleRequest, StorageType, trimmed,
 };
 
 const INTERVAL_S_MAX: i64 = 366 * 86_400;
@@ -115,7 +115,8 @@ impl Schedule {
             return Err(Error::invalid("'autoload_enabled' is not supported: leave it out"));
         }
 
-        let place = place(request.storage_type.as_deref(), body, before.map(|before| &before.place))?;
+        let place =
+            place(&request.storage_type.unwrap_or_default(), body, before.map(|before| &before.place))?;
         let path_prefix = request.path_prefix.or_else(|| before.map(|before| before.path_prefix.clone()));
         let path_prefix = match (&place, path_prefix.unwrap_or_default()) {
             (Destination::Local { .. }, folder) => check_folder(folder)?,
@@ -135,16 +136,16 @@ impl Schedule {
     pub(super) fn described(&self) -> BackupSchedule {
         let (storage_type, storage) = match &self.place {
             Destination::Local { max_bytes } => {
-                ("local", Either::Left(LocalSettings { local_max_space: *max_bytes }))
+                (StorageType::Local, Either::Left(LocalSettings { local_max_space: *max_bytes }))
             }
-            Destination::S3(s3) => ("aws-s3", Either::Right(s3.described())),
+            Destination::S3(s3) => (StorageType::AwsS3, Either::Right(s3.described())),
         };
         BackupSchedule {
             interval: self.interval_s,
             retain: self.retain,
             path_prefix: self.path_prefix.clone(),
             file_prefix: self.file_prefix.clone(),
-            storage_type: storage_type.to_owned(),
+            storage_type: storage_type.into(),
             storage,
         }
     }
@@ -160,21 +161,23 @@ pub(super) fn is_plain(text: &str) -> bool {
 }
 
 fn place(
-    storage_type: Option<&str>,
+    storage_type: &OneOf<StorageType>,
     body: &Map<String, Value>,
     before: Option<&Destination>,
 ) -> Result<Destination, Error> {
-    let given = storage_type.filter(|given| !given.is_empty());
-    let is_s3 = match (given, before) {
-        (Some("local"), _) | (None, Some(Destination::Local { .. })) => false,
-        (Some("aws-s3" | "s3"), _) | (None, Some(Destination::S3(_))) => true,
-        (None, None) => return Err(missing("storage_type", "local, or aws-s3")),
-        (Some("azure-blob" | "google-gcs"), _) => {
-            let other = "this 'storage_type' is not supported: use local, or aws-s3 with the \
-                         S3-compatible endpoint of your store";
-            return Err(Error::invalid(other));
-        }
-        (Some(_), _) => return Err(Error::invalid("'storage_type' must be local or aws-s3")),
+    let is_s3 = match storage_type {
+        OneOf::Known(known) => *known == StorageType::AwsS3,
+        OneOf::Other(other) => match (other.as_str(), before) {
+            ("", Some(before)) => matches!(before, Destination::S3(_)),
+            ("", None) => return Err(missing("storage_type", "local, or aws-s3")),
+            ("s3", _) => true,
+            ("azure-blob" | "google-gcs", _) => {
+                let message = "this 'storage_type' is not supported: use local, or aws-s3 with the \
+                               S3-compatible endpoint of your store";
+                return Err(Error::invalid(message));
+            }
+            _ => return Err(Error::invalid("'storage_type' must be local or aws-s3")),
+        },
     };
 
     if is_s3 {

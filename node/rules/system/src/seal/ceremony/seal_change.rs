@@ -7,7 +7,7 @@
 //! shares already, and operators who remove a seal have shown that the shares still open the cluster.
 
 use conclave_api::cluster::ceremony::KeyShareRequest;
-use conclave_api::cluster::seals::{SealChangeQuorum, SealChangeStatus, StaticSealRequest};
+use conclave_api::cluster::seals::{SealAction, SealChangeQuorum, SealChangeStatus, StaticSealRequest};
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored};
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ const REPEATED: &str = "given key has already been provided for this change of t
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Change {
     nonce: String,
-    action: Action,
+    action: SealAction,
     /// The hash of the token that began the change.
     begun_by: Option<String>,
     shown: SubmittedShares,
@@ -42,22 +42,6 @@ pub(super) struct Change {
 impl Change {
     fn name(&self) -> &str {
         self.name.as_deref().unwrap_or(STATIC)
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Action {
-    Add,
-    Remove,
-}
-
-impl Action {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Add => "add",
-            Self::Remove => "remove",
-        }
     }
 }
 
@@ -111,7 +95,7 @@ pub fn plan_seal_change(
         ));
     }
 
-    let action = if future.slot(name).is_some() { Action::Add } else { Action::Remove };
+    let action = if future.slot(name).is_some() { SealAction::Add } else { SealAction::Remove };
     if seal.config.shares() > 0 {
         return begin(ctx, &seal, action, Some(name.to_owned()), future, None);
     }
@@ -119,7 +103,7 @@ pub fn plan_seal_change(
     // Without key shares there is no quorum to wait for.
     let done = SealChangeStatus {
         complete: true,
-        action: Some(action.name().to_owned()),
+        action: Some(action.into()),
         name: Some(name.to_owned()),
         ..opened_by(future)
     };
@@ -132,8 +116,8 @@ fn begin_for_key_file(
     seal: &Seal,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let (action, config) = match StaticSealRequest::parse(body)?.action.as_str() {
-        "add" => {
+    let (action, config) = match StaticSealRequest::parse(body)?.action.known() {
+        Some(SealAction::Add) => {
             let key = ceremony.static_key.ok_or_else(|| {
                 Error::invalid(
                     "this node has no static key: configure the same --seal-key-file for every node, \
@@ -143,15 +127,15 @@ fn begin_for_key_file(
             if seal.config.unseal_with(key).is_ok() {
                 return Err(Error::invalid("this cluster already unseals with this node's static key"));
             }
-            (Action::Add, with_slot(&seal.config, ceremony.root_key, &key.clone().into(), ctx.rng)?)
+            (SealAction::Add, with_slot(&seal.config, ceremony.root_key, &key.clone().into(), ctx.rng)?)
         }
-        "remove" if seal.config.slot(STATIC).is_none() => {
+        Some(SealAction::Remove) if seal.config.slot(STATIC).is_none() => {
             return Err(Error::invalid(
                 "this cluster has no static key: 'conclave operator seals list' shows what unseals it",
             ));
         }
-        "remove" => (Action::Remove, without_slot(&seal.config, STATIC)?),
-        _ => return Err(Error::invalid("'action' must be \"add\" or \"remove\"")),
+        Some(SealAction::Remove) => (SealAction::Remove, without_slot(&seal.config, STATIC)?),
+        None => return Err(Error::invalid("'action' must be \"add\" or \"remove\"")),
     };
     begin(ctx, seal, action, None, &config, begun_by(&ceremony.caller))
 }
@@ -159,7 +143,7 @@ fn begin_for_key_file(
 fn begin(
     ctx: &mut Context<'_>,
     seal: &Seal,
-    action: Action,
+    action: SealAction,
     name: Option<String>,
     config: &SealConfig,
     begun_by: Option<String>,
@@ -223,7 +207,7 @@ fn update(
 
     let done = SealChangeStatus {
         complete: true,
-        action: change.name.is_some().then(|| change.action.name().to_owned()),
+        action: change.name.is_some().then(|| change.action.into()),
         name: change.name,
         nonce: Some(change.nonce),
         ..opened_by(&config)
@@ -239,7 +223,7 @@ fn status(change: Option<&Change>, config: &SealConfig) -> Reply {
     };
     Reply::legacy(&SealChangeStatus {
         nonce: Some(change.map_or("", |change| &change.nonce).to_owned()),
-        action: Some(change.map_or("", |change| change.action.name()).to_owned()),
+        action: Some(change.map(|change| change.action.into()).unwrap_or_default()),
         name: change.and_then(|change| change.name.clone()),
         quorum: Some(quorum),
         ..opened_by(config)

@@ -6,7 +6,7 @@ use conclave_access::person::{self, Match, display_name};
 use conclave_access::policy::Right;
 use conclave_api::identity::GroupRequest;
 use conclave_api::teams::{
-    Membership, Memberships, TeamDetails, TeamList, TeamMember, TeamRequest, TeamRole,
+    Membership, Memberships, Role, TeamDetails, TeamList, TeamMember, TeamMode, TeamRequest, TeamRole,
 };
 use conclave_kernel::{Context, Error, Operation, Plan, Reply};
 use serde_json::{Map, Value};
@@ -14,9 +14,9 @@ use serde_json::{Map, Value};
 use super::{Team, end_lost_access, group_name, name_of, resolve, role, roles_among};
 use crate::actor::Actor;
 use crate::draft::Draft;
+use crate::project::Project;
 use crate::project::member::{self, MEMBERS_MAX};
 use crate::project::precedence::RoleCheck;
-use crate::project::{Project, Role};
 
 /// Maximum number of people in one request.
 const LISTED_MAX: usize = 100;
@@ -63,7 +63,7 @@ fn visible_roles(ctx: &Context<'_>, actor: &Actor<'_>, group_ids: &[String]) -> 
     Ok(roles_among(ctx, group_ids)?
         .into_iter()
         .filter(|(project, _)| actor.acl().holds(&Right::new(Operation::Read, project.path())))
-        .map(|(project, role)| TeamRole { project: project.name, role: role.name().to_owned() })
+        .map(|(project, role)| TeamRole { project: project.name, role: role.into() })
         .collect())
 }
 
@@ -86,15 +86,16 @@ pub fn write(
     if add.len() + remove.len() > LISTED_MAX {
         return Err(Error::invalid(format!("name at most {LISTED_MAX} people at a time")));
     }
-    let roles = match (mode.as_str(), identity::group_by_name(ctx, &group)?) {
-        ("update", _) | ("", Some(_)) => roles_among(ctx, &Team::named(ctx, name)?.group.parent_group_ids)?,
-        ("" | "create", None) => Vec::new(),
-        ("create", Some(_)) => {
+    let exists = identity::group_by_name(ctx, &group)?.is_some();
+    let roles = match mode.known_or(if exists { TeamMode::Update } else { TeamMode::Create }) {
+        Some(TeamMode::Update) => roles_among(ctx, &Team::named(ctx, name)?.group.parent_group_ids)?,
+        Some(TeamMode::Create) if exists => {
             return Err(Error::invalid(format!(
                 "the team {name} exists. To add people: conclave team add {name} PERSON"
             )));
         }
-        _ => return Err(Error::invalid("mode must be create or update")),
+        Some(TeamMode::Create) => Vec::new(),
+        None => return Err(Error::invalid("mode must be create or update")),
     };
 
     let mut draft = Draft::of(actor);
@@ -155,11 +156,7 @@ fn after_leaving(
     for (project, lost) in roles {
         let left = member::role_of(project, &after);
         draft.warnings.extend(left.map(|role| {
-            format!(
-                "{name:?} stays a {} of {}, by name or through another team or group",
-                role.name(),
-                project.name
-            )
+            format!("{name:?} stays a {} of {}, by name or through another team or group", role, project.name)
         }));
         if *lost == Role::Maintainer && left != Some(Role::Maintainer) {
             let warning = member::left_open(ctx, project)?;

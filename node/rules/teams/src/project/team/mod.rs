@@ -8,11 +8,12 @@ pub mod role;
 
 use conclave_access::identity::{self, Group, GroupKind, ResolvedEntity, timed};
 use conclave_access::person::display_name;
+use conclave_api::teams::Role;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, stored};
 
 use super::held::{Grant, Grants};
-use super::record::{Project, Role, checked_name};
+use super::record::{Project, checked_name};
 use crate::draft::Draft;
 
 const GROUP_PREFIX: &str = "project-team.";

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use conclave_access::identity::{self, ResolvedEntity, Resolver};
 use conclave_access::person::display_name;
-use conclave_api::teams::{ProjectMemberRequest, ProjectTeam};
+use conclave_api::teams::{ProjectMemberRequest, ProjectTeam, Role};
 use conclave_kernel::{Context, Error, Plan, Reply};
 use serde_json::{Map, Value};
 
@@ -13,7 +13,7 @@ use super::{Team, end_lost_access};
 use crate::actor::Actor;
 use crate::project::member::{self, MEMBERS_MAX};
 use crate::project::precedence::RoleCheck;
-use crate::project::{Role, generated, group, sponsor};
+use crate::project::{generated, group, parse_role, sponsor};
 
 pub fn write(
     ctx: &mut Context<'_>,
@@ -22,7 +22,7 @@ pub fn write(
     name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let role = Role::parse(&ProjectMemberRequest::parse(body)?.role)?;
+    let role = parse_role(ProjectMemberRequest::parse(body)?.role.as_str())?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let team = Team::named(ctx, name)?;
     let before = group::set(ctx, &mut draft, &project, &team.group.id, Some(role))?;
@@ -49,7 +49,7 @@ pub fn write(
     } else if before == Some(Role::Maintainer) && role != Role::Maintainer {
         draft.warnings.extend(member::left_open(ctx, &project)?);
     }
-    Ok(draft.finish(Reply::legacy(&ProjectTeam { name: name.to_owned(), role: role.name().to_owned() })))
+    Ok(draft.finish(Reply::legacy(&ProjectTeam { name: name.to_owned(), role: role.into() })))
 }
 
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
-    AccessRequest, Approval, ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow, DecisionRequest,
-    RecordedRead,
+    AccessRequest, Approval, ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow, ApprovalState,
+    DecisionRequest, RecordedRead,
 };
 use conclave_client::{Answer, Client, Request};
 use conclave_proto::duration::format_short_s;
-use conclave_schema::{Deferred, Response};
+use conclave_schema::{Deferred, OneOf, Response};
 use conclave_toolkit::failure::Failure;
 
 use crate::command::common::pages::{cell, table_or, time_cell, with_query};
@@ -151,11 +151,11 @@ async fn ask(asked: Ask, client: &Client) -> Result<Report, Failure> {
     let mut answer = send(client, request, "'conclave project list' shows your projects and roles").await?;
     let mut approval = Approval::from_json(answer.data())?;
 
-    if asked.wait && approval.state == "pending" {
+    if asked.wait && approval.state == ApprovalState::Pending {
         let id = cell(&approval.id);
         let _progress =
             Progress::start(&format!("Waiting for a maintainer to run 'conclave access approve {id}'"));
-        while approval.state == "pending" {
+        while approval.state == ApprovalState::Pending {
             tokio::time::sleep(POLL_PAUSE).await;
             let hint = format!("The request was made. To see its state: conclave access show {id}");
             answer = client
@@ -166,7 +166,7 @@ async fn ask(asked: Ask, client: &Client) -> Result<Report, Failure> {
         }
     }
 
-    let is_denied = asked.wait && approval.state != "active";
+    let is_denied = asked.wait && approval.state != ApprovalState::Active;
     Ok(report(client, &answer, false).await?.with_code(if is_denied { 2 } else { 0 }))
 }
 
@@ -175,7 +175,7 @@ async fn list(client: &Client, project: Option<String>, state: Option<String>) -
         || "sys/requests".to_owned(),
         |name| format!("sys/projects/{}/requests", trimmed(&name)),
     );
-    let filter = ApprovalFilter { state: state.unwrap_or_default() };
+    let filter = ApprovalFilter { state: OneOf::from_text(state.unwrap_or_default()) };
     let answer = client.send(with_query(Request::get(path), &filter.to_body())).await?;
     let list = ApprovalList::from_json(answer.data())?;
 
@@ -231,18 +231,18 @@ async fn report(client: &Client, answer: &Answer, show_values: bool) -> Result<R
 
     let row = details.row;
     let id = cell(&row.request.id);
-    let hint = match row.request.state.as_str() {
-        "pending" if row.stale => {
+    let hint = match row.request.state.known() {
+        Some(ApprovalState::Pending) if row.stale => {
             format!("It must be proposed again. To close this one: conclave access cancel {id}")
         }
-        "pending" if row.can_approve => {
+        Some(ApprovalState::Pending) if row.can_approve => {
             format!("To approve it: conclave access approve {id}")
         }
-        "pending" if row.is_mine => {
+        Some(ApprovalState::Pending) if row.is_mine => {
             format!("A maintainer approves it with: conclave access approve {id}")
         }
-        "pending" => format!("You cannot approve it: {}", cell(&row.cannot_approve)),
-        "active" => format!("To revoke the access early: conclave access cancel {id}"),
+        Some(ApprovalState::Pending) => format!("You cannot approve it: {}", cell(&row.cannot_approve)),
+        Some(ApprovalState::Active) => format!("To revoke the access early: conclave access cancel {id}"),
         _ => return Ok(report),
     };
     Ok(report.with_hint(hint))
@@ -260,7 +260,7 @@ async fn describe(client: &Client, details: &ApprovalDetails, show_values: bool)
         format!("! {}\n", cell(warning))
     } else if !reads.is_empty() {
         table::columns(["Secret read", "Version", "First read", "Through", "Copied to"], &reads)
-    } else if matches!(request.state.as_str(), "active" | "ended") {
+    } else if matches!(request.state.known(), Some(ApprovalState::Active | ApprovalState::Ended)) {
         "No secret has been read.\n".to_owned()
     } else {
         return Ok(summary);

@@ -6,9 +6,9 @@ pub mod query;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use conclave_api::system::{AuditDeviceRequest, AuditDevices, AuditStream};
+use conclave_api::system::{AuditDeviceRequest, AuditDeviceType, AuditDevices, AuditStream};
 use conclave_client::{Client, Request};
-use conclave_schema::Response as _;
+use conclave_schema::{OneOf, Response as _};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
@@ -99,26 +99,22 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
     let path = trimmed(args.path.as_deref().unwrap_or(&args.device)).to_owned();
     let options = input::data(&args.options)?;
     let description = args.description.unwrap_or_default();
-    let body = AuditDeviceRequest {
-        r#type: args.device.clone(),
-        options: Some(&options),
-        description,
-        local: false,
-    }
-    .to_body();
+    let device_type = OneOf::from_text(&args.device);
+    let is_file = device_type == AuditDeviceType::File;
+    let body = AuditDeviceRequest { r#type: device_type, options: Some(&options), description, local: false }
+        .to_body();
 
     let answer = change::send(client, Request::put(format!("sys/audit/{path}"), body)).await?;
     let mut report =
         change::done(&answer, &format!("Success! Enabled the {} audit device at: {path}/", args.device));
 
-    if args.device == "file" && grows_without_limit(&options) {
+    if is_file && grows_without_limit(&options) {
         report.warn(
             "This device's files grow until their disk is full, and then requests are refused. Unless logrotate or \
              another tool deletes them, set a limit: 'conclave doctor' prints the commands, with one that fits the disk",
         );
     }
-    if args.device != "file" && enabled_devices(client).await.is_some_and(|all| is_only_required(&all, &path))
-    {
+    if !is_file && enabled_devices(client).await.is_some_and(|all| is_only_required(&all, &path)) {
         report.warn(
             "This is the only required audit device: without its collector, every request is refused. Add a file \
              beside it: 'conclave doctor' prints the command",
@@ -190,7 +186,7 @@ fn short(devices: &AuditDevices) -> String {
     let rows = devices.iter().map(|(path, device)| {
         // A device is required by default.
         let required = device.options.get("required").map_or("true", String::as_str);
-        [path.as_str(), &device.r#type, required].map(str::to_owned)
+        [path.as_str(), device.r#type.as_str(), required].map(str::to_owned)
     });
     table::columns(["Path", "Type", "Required"], &rows.collect::<Vec<_>>())
 }
@@ -201,7 +197,7 @@ fn in_detail(devices: &AuditDevices) -> String {
         let replication = if device.local { "local" } else { "replicated" };
         [
             path.clone(),
-            device.r#type.clone(),
+            device.r#type.to_string(),
             device.description.clone(),
             replication.to_owned(),
             options.join(" "),

@@ -6,7 +6,7 @@ use conclave_api::system::{
     AuditSummaryRow, LackingNode, SearchedNode,
 };
 use conclave_client::{Client, Request};
-use conclave_schema::{Encode, Response as _};
+use conclave_schema::{Encode, OneOf, Response as _};
 use conclave_toolkit::failure::{CODE_REFUSED, Failure};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
@@ -66,7 +66,7 @@ pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Repor
     let request = AuditQueryRequest {
         paths: vec![query.path],
         by,
-        operation: query.operation,
+        operation: query.operation.map(OneOf::from_text),
         since: since.map(|time| time.to_string()),
         refused: query.refused,
         reads: query.reads,

@@ -6,7 +6,7 @@ pub mod totp;
 use clap::{Args, Subcommand};
 use conclave_api::system::{TuneRequest, UserLockoutRequest};
 use conclave_client::{Client, Request};
-use conclave_schema::{Deferred, Encode as _};
+use conclave_schema::{Deferred, Encode as _, OneOf};
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
@@ -102,7 +102,7 @@ struct AuthSettings {
 impl AuthSettings {
     fn request(&self) -> Result<TuneRequest, Failure> {
         let mut request = self.settings.request()?;
-        request.config.token_type.clone_from(&self.token_type);
+        request.config.token_type = self.token_type.as_deref().map(OneOf::from_text);
         Ok(request)
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use conclave_api::identity::{
-    CreatedEntity, EntityAliasRequest, EntityRequest, EntityResponse, GroupRequest, GroupResponse,
+    CreatedEntity, EntityAliasRequest, EntityRequest, EntityResponse, GroupKind, GroupRequest, GroupResponse,
     GroupSettings, IdentityLookupRequest, LoginEnforcementRequest, MfaMethodName, TotpAdminRequest,
     TotpMethod, TotpMethodId, TotpMethodRequest, TotpSecret, WriteTarget,
 };
@@ -118,7 +118,7 @@ pub fn qr_code(url: &str) -> Result<String, Failure> {
 /// Puts the entity into the group whose logins need a code.
 async fn enforce(method: &str, entity: &str, client: &Client) -> Result<(), Failure> {
     let joining = GroupRequest {
-        settings: GroupSettings { kind: "internal".to_owned(), ..Default::default() },
+        settings: GroupSettings { kind: GroupKind::Internal.into(), ..Default::default() },
         add_member_entity_ids: vec![entity.to_owned()],
         ..Default::default()
     };

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use conclave_api::cluster::node::MonitorQuery;
 use conclave_client::Error;
+use conclave_schema::OneOf;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use tokio::io::AsyncWrite;
@@ -47,7 +48,8 @@ pub async fn follow(
     format: &str,
     sink: &mut (impl AsyncWrite + Unpin),
 ) -> Error {
-    let fields = MonitorQuery { log_level: level.to_owned(), log_format: format.to_owned() }.to_body();
+    let fields =
+        MonitorQuery { log_level: OneOf::from_text(level), log_format: OneOf::from_text(format) }.to_body();
     let query: Vec<_> =
         object(&fields).iter().map(|(name, field)| (name.clone(), value::plain(field))).collect();
     loop {

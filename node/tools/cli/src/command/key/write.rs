@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::Args;
+use conclave_api::kv::EditAction;
 use conclave_api::teams::EditRequest;
 use conclave_proto::key_name;
 use conclave_proto::reference::{Piece, next_opening, pieces};
@@ -160,7 +161,7 @@ pub async fn set_values(
         set: Some(set),
         references: options.references,
         replace_references: options.replace_references,
-        ..edit("patch", secret)
+        ..edit(EditAction::Patch, secret)
     });
     change.apply(scope, edits.collect()).await
 }
@@ -174,7 +175,11 @@ pub async fn unset(args: Unset, session: &Session) -> Result<Report, Failure> {
             // Remove the key from all secrets that have it, or `run` would give a value that was hidden until
             // now.
             for secret in scope.require(&layout, &key)? {
-                by_secret.entry(secret).or_insert_with(|| edit("patch", secret)).remove.push(key.clone());
+                by_secret
+                    .entry(secret)
+                    .or_insert_with(|| edit(EditAction::Patch, secret))
+                    .remove
+                    .push(key.clone());
             }
         }
         change.apply(scope, by_secret.into_values().collect()).await
@@ -210,7 +215,12 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
                 scope.shown()
             )));
         }
-        change.apply(scope, vec![EditRequest { version, keys: vec![key], ..edit("rollback", secret) }]).await
+        change
+            .apply(
+                scope,
+                vec![EditRequest { version, keys: vec![key], ..edit(EditAction::Rollback, secret) }],
+            )
+            .await
     };
     scope.enter(session, roll_back).await
 }
@@ -230,13 +240,13 @@ pub async fn rename(args: KeyRename, session: &Session) -> Result<Report, Failur
         let edits = secrets.iter().map(|secret| EditRequest {
             key: old.clone(),
             to: new.clone(),
-            ..edit("rename", secret)
+            ..edit(EditAction::Rename, secret)
         });
         change.apply(scope, edits.collect()).await
     };
     scope.enter(session, rename).await
 }
 
-fn edit<'a>(action: &str, secret: &str) -> EditRequest<'a> {
-    EditRequest { action: action.to_owned(), secret: Some(secret.to_owned()), ..EditRequest::default() }
+fn edit<'a>(action: EditAction, secret: &str) -> EditRequest<'a> {
+    EditRequest { action: action.into(), secret: Some(secret.to_owned()), ..EditRequest::default() }
 }

@@ -6,7 +6,7 @@ use conclave_api::kv::{
     SecretSearchRequest, SecretUsage, ValueMatch, ValueMatches,
 };
 use conclave_api::system::{AUDIT_ROWS_MAX, AuditQueryRequest, AuditQueryResponse, AuditSummaryRow};
-use conclave_api::teams::ApprovalList;
+use conclave_api::teams::{ApprovalKind, ApprovalList};
 use conclave_client::{Client, Method, Request};
 use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
@@ -194,7 +194,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
 async fn proposals_warning(client: &Client) -> Option<String> {
     let answer = client.send(Request::get("sys/requests").query("state", "pending")).await.ok()?;
     let pending = ApprovalList::from_json(answer.data()).ok()?.requests;
-    pending.iter().any(|row| row.request.kind == "change").then(|| {
+    pending.iter().any(|row| row.request.kind == ApprovalKind::Change).then(|| {
         "Changes that wait for approval were not searched, and 'kv destroy' does not reach them. Check them with \
          'conclave access requests' and 'conclave access show -show-values ID'"
             .to_owned()

@@ -1,7 +1,7 @@
 //! `conclave lease failing`: lists the revocations and rotations that fail in other systems, and the
 //! passwords that do not log in there.
 
-use conclave_api::system::{FailingResponse, FailingWork};
+use conclave_api::system::{FailingResponse, FailingWork, WorkKind};
 use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
@@ -14,17 +14,21 @@ pub async fn run(client: &Client) -> Result<Report, Failure> {
 }
 
 fn render(data: &FailingResponse) -> String {
-    let row =
-        |item: &FailingWork| [item.work.clone(), item.path.clone(), item.since.clone().unwrap_or_default()];
+    let row = |item: &FailingWork| {
+        [item.work.to_string(), item.path.clone(), item.since.clone().unwrap_or_default()]
+    };
     let mut rows: Vec<_> = data.failing.iter().map(row).collect();
 
-    let counts =
-        [("revocation", data.revocations), ("rotation", data.rotations), ("password", data.passwords)];
+    let counts = [
+        (WorkKind::Revocation, data.revocations),
+        (WorkKind::Rotation, data.rotations),
+        (WorkKind::Password, data.passwords),
+    ];
     for (work, count) in counts {
         let named = data.failing.iter().filter(|item| item.work == work).count() as u64;
         let more = count.saturating_sub(named);
         if more > 0 {
-            rows.push([work.to_owned(), format!("and {more} more"), String::new()]);
+            rows.push([work.to_string(), format!("and {more} more"), String::new()]);
         }
     }
 

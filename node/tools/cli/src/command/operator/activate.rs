@@ -2,7 +2,7 @@
 //! imported another server's databases.
 
 use clap::Args;
-use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldStatus};
+use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, HoldScope, HoldStatus};
 use conclave_client::{Client, ErrorCode, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
@@ -17,9 +17,9 @@ const TWO_ACTIVE: &str = "Make sure that the original cluster has stopped: once 
 
 /// Names the work that a held cluster leaves undone, by the scope of its hold.
 pub fn held_work(hold: &HoldStatus) -> &'static str {
-    match hold.scope.as_str() {
+    match hold.scope.known() {
         _ if hold.promoted => "the expiry of the old site's leases, and scheduled rotations",
-        "mounts" => "the scheduled rotations of some mounts",
+        Some(HoldScope::Mounts) => "the scheduled rotations of some mounts",
         _ => "revocations of restored leases, scheduled rotations and scheduled backups",
     }
 }
@@ -49,7 +49,7 @@ pub async fn run(args: Activate, client: &Client) -> Result<Report, Failure> {
     if hold.waiting.revocations > 0 || hold.waiting.rotations > 0 {
         report.warn(TWO_ACTIVE);
     }
-    if hold.status.scope == "cluster" {
+    if hold.status.scope == HoldScope::Cluster {
         for warning in missing_safeguards(client).await {
             report.warn(warning);
         }

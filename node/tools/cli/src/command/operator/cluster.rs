@@ -2,7 +2,7 @@
 
 use clap::Args;
 use conclave_api::cluster::join::{JoinTokenRequest, NewJoinToken, RaftJoinRequest, RaftJoinResult};
-use conclave_api::cluster::members::{ClusterMember, ClusterMembers, HaNode, HaStatus};
+use conclave_api::cluster::members::{ClusterMember, ClusterMembers, HaNode, HaStatus, MemberRole};
 use conclave_api::cluster::node::InstalledVersion;
 use conclave_client::{Client, Request, UNTRUSTED};
 use conclave_schema::list::KeysWithInfo;
@@ -109,8 +109,11 @@ fn render(members: &[ClusterMember]) -> String {
     }
 
     let widened = |([id, api, cluster, role, status], member): ([String; 5], &ClusterMember)| {
-        let role =
-            if role == "learner" && !member.is_meant_to_vote() { member.suffrage.clone() } else { role };
+        let role = if member.role == MemberRole::Learner && !member.is_meant_to_vote() {
+            member.suffrage.to_string()
+        } else {
+            role
+        };
         let lag = member.lag_ms.map_or("n/a".to_owned(), |ms| format!("{}s", ms / 1000));
         [id, api, cluster, role, cell(&member.zone), lag, status]
     };
@@ -137,7 +140,7 @@ fn condition(member: &ClusterMember) -> String {
             let reasons: Vec<_> = member.reasons.iter().map(|reason| reason.message.as_str()).collect();
             format!("not serving: {}", reasons.join("; "))
         }
-        None => member.status.clone(),
+        None => member.status.to_string(),
     }
 }
 

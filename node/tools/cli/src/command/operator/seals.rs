@@ -3,7 +3,8 @@
 
 use clap::Subcommand;
 use conclave_api::cluster::seals::{
-    RootKeyRotation, RootKeyRotationRequest, SealChangeRequest, SealChangeStatus, SealList, TestedSeal,
+    RootKeyRotation, RootKeyRotationRequest, SealAction, SealChangeRequest, SealChangeStatus, SealList,
+    TestedSeal,
 };
 use conclave_client::{Answer, Client, Request};
 use conclave_schema::{Deferred, Response as _};
@@ -168,7 +169,7 @@ fn progress(json: &Value) -> Result<Report, Failure> {
     let quorum = change.quorum.unwrap_or_default();
     // A change that `static-seal` has started has no name.
     let name = change.name.as_deref().unwrap_or("static");
-    let is_added = change.action.as_deref().map_or(change.static_key, |action| action == "add");
+    let is_added = change.action.as_ref().map_or(change.static_key, |action| *action == SealAction::Add);
 
     let text = match (change.complete, quorum.started) {
         (true, _) if is_added => format!("Success! The seal {name} now unseals the cluster.\n"),

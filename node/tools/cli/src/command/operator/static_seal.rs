@@ -1,7 +1,7 @@
 //! `conclave operator static-seal`: adds or removes a key file that unseals the cluster automatically.
 
 use clap::Args;
-use conclave_api::cluster::seals::{SealChangeStatus, StaticSealRequest};
+use conclave_api::cluster::seals::{SealAction, SealChangeStatus, StaticSealRequest};
 use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
@@ -56,7 +56,7 @@ pub async fn run(args: StaticSeal, session: &Session) -> Result<Report, Failure>
     };
 
     if args.add || args.remove {
-        let action = if args.add { "add" } else { "remove" }.to_owned();
+        let action = if args.add { SealAction::Add } else { SealAction::Remove }.into();
         let body = StaticSealRequest { action, credential: quorum::credential(args.key) }.to_body();
         let answer = client.send(Request::put(INIT, body)).await?.into_body();
         return Ok(report(&answer));

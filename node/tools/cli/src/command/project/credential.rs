@@ -1,6 +1,6 @@
 //! `conclave project service credential list`: a service's credentials, and which of them are in use.
 
-use conclave_api::teams::{ServiceCredential, ServiceCredentials};
+use conclave_api::teams::{CredentialState, ServiceCredential, ServiceCredentials};
 use conclave_client::{Client, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
@@ -22,7 +22,7 @@ pub async fn list(service_path: &str, client: &Client) -> Result<Report, Failure
 fn row(credential: &ServiceCredential) -> [String; 6] {
     let last_used = match &credential.last_used_time {
         Some(time) => time_cell(time),
-        None if credential.state == "unused" => "never".to_owned(),
+        None if credential.state == CredentialState::Unused => "never".to_owned(),
         None => "unknown".to_owned(),
     };
     let until = credential.tokens_expire_time.as_ref().map(|time| format!(", until {}", time_cell(time)));

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
-    AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationSummary, Invitations,
-    InviteRequest, OpenInvitation, ResetLink, ResetRequest,
+    AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationState, InvitationSummary,
+    Invitations, InviteRequest, OpenInvitation, ResetLink, ResetRequest,
 };
 use conclave_client::{Client, Request};
-use conclave_schema::{Deferred, Response};
+use conclave_schema::{Deferred, OneOf, Response};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::login::token_of;
 use serde_json::{Map, Value, json};
@@ -108,7 +108,7 @@ pub async fn run(command: Invitation, session: &Session) -> Result<Report, Failu
 pub async fn invite(args: Invite, client: &Client) -> Result<Report, Failure> {
     let request = InviteRequest {
         projects: Deferred::Text(args.project),
-        role: Some(args.role),
+        role: Some(OneOf::from_text(args.role)),
         ..args.people.request()
     };
     create(&request, client).await
@@ -227,11 +227,14 @@ async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
     let Invitations { invitations } = Invitations::from_json(answer.data())?;
     let is_meant = |one: &&InvitationSummary| one.id == name || one.name == name.to_lowercase();
     let (used, unused): (Vec<_>, Vec<_>) =
-        invitations.iter().filter(is_meant).partition(|one| one.state == "accepted");
+        invitations.iter().filter(is_meant).partition(|one| one.state == InvitationState::Accepted);
     // If only expired links are unused, include the used ones, so that revoking an old link does not pass for
     // revoking the used one. The server refuses a used link, and says what to do.
-    let meant =
-        if unused.iter().all(|one| one.state == "expired") { [used, unused].concat() } else { unused };
+    let meant = if unused.iter().all(|one| one.state == InvitationState::Expired) {
+        [used, unused].concat()
+    } else {
+        unused
+    };
     let Some(first) = meant.first() else {
         return Err(Failure::refused(
             "you manage no invitation with this name or ID: see 'conclave invitation list'",

@@ -13,12 +13,12 @@ pub mod team;
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
-    ListedMember, OutgoingShare, ProjectDetails, ProjectGroup, ProjectList, ProjectMember,
-    ProjectMemberRequest, ProjectRequest, ProjectSummary, ProposedShare, ShareGrounds, ShareRequest,
-    SharedPaths, UnshareRequest,
+    ChangeOutcome, GroupRole, ListedMember, OutgoingShare, ProjectDetails, ProjectGroup, ProjectList,
+    ProjectMember, ProjectMemberRequest, ProjectMode, ProjectRequest, ProjectSummary, ProposedShare,
+    ShareGrounds, ShareRequest, SharedPaths, UnshareRequest,
 };
 use conclave_client::{Answer, Client, ErrorKind, Request};
-use conclave_schema::{Deferred, Response};
+use conclave_schema::{Deferred, OneOf, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
@@ -213,10 +213,10 @@ pub struct Share {
 pub async fn run(command: Project, session: &Session) -> Result<Report, Failure> {
     let client = &session.client()?;
     match command {
-        Project::Create(settings) => write(&settings, ["create", "Created"], false, false, client).await,
-        Project::Adopt(settings) => write(&settings, ["adopt", "Adopted"], false, false, client).await,
+        Project::Create(settings) => write(&settings, ProjectMode::Create, false, false, client).await,
+        Project::Adopt(settings) => write(&settings, ProjectMode::Adopt, false, false, client).await,
         Project::Update { settings, repair, yes } => {
-            write(&settings, ["update", "Updated"], repair, !yes, client).await
+            write(&settings, ProjectMode::Update, repair, !yes, client).await
         }
         Project::List => list(client).await,
         Project::Show { project } => {
@@ -236,8 +236,8 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
         }
         Project::Invite(args) => invitation::invite(args, client).await,
         Project::Member(command) => member(command, client).await,
-        Project::Group(Group::Add { group, role }) => group.set(&role.role, client).await,
-        Project::Group(Group::Remove(group)) => group.set("none", client).await,
+        Project::Group(Group::Add { group, role }) => group.set(OneOf::from_text(role.role), client).await,
+        Project::Group(Group::Remove(group)) => group.set(GroupRole::None.into(), client).await,
         Project::Service(command) => service::run(command, client).await,
         Project::Share(args) => share(args, client).await,
         Project::Promote(args) => proposal::promote(args, client).await,
@@ -247,7 +247,7 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
 
 async fn write(
     args: &Settings,
-    [mode, done]: [&str; 2],
+    mode: ProjectMode,
     repair: bool,
     confirms: bool,
     client: &Client,
@@ -255,18 +255,19 @@ async fn write(
     let typed = args.project.trim_matches('/');
     // Only `adopt` takes a mount before the name: a mistaken "orders/prod" must not enable a mount, or move a
     // project.
-    let (mount, name) = typed.rsplit_once('/').filter(|_| mode == "adopt" && args.mount.is_none()).unzip();
+    let (mount, name) =
+        typed.rsplit_once('/').filter(|_| mode == ProjectMode::Adopt && args.mount.is_none()).unzip();
     let name = api::name(name.unwrap_or(typed)).map_err(Failure::usage)?;
 
     let request = ProjectRequest {
-        mode: mode.to_owned(),
+        mode: mode.into(),
         description: args.description.clone(),
         mount: args.mount.as_deref().or(mount).unwrap_or_default().to_owned(),
         environments: Deferred::from_flag(args.environments.clone()),
         add_environments: Deferred::from_flag(args.add_environments.clone()),
         production: Deferred::from_flag(args.production.clone()),
         approve_changes: Deferred::from_flag(args.approve_changes.clone()),
-        emergency: args.emergency.clone(),
+        emergency: args.emergency.as_deref().map(OneOf::from_text),
         repair: repair.into(),
         dry_run: args.dry_run,
     };
@@ -276,6 +277,11 @@ async fn write(
     }
 
     let mut report = overview(&send(client, Request::post(path, request.to_body())).await?)?;
+    let done = match mode {
+        ProjectMode::Create => "Created",
+        ProjectMode::Adopt => "Adopted",
+        ProjectMode::Update => "Updated",
+    };
     report.lead(&match args.dry_run {
         true => format!("Nothing was changed. The project {name} would have:\n\n"),
         false => format!("Success! {done} the project {name}\n\n"),
@@ -374,9 +380,9 @@ fn overview(answer: &Answer) -> Result<Report, Failure> {
     let former_names =
         section(["Former name", "Leads to"], rename::former_names(&project.summary), |row| row);
 
-    let teams = section(["Team", "Role"], &project.teams, |one| [&one.name, &one.role].map(cell));
+    let teams = section(["Team", "Role"], &project.teams, |one| [cell(&one.name), cell(&one.role)]);
     let groups = section(["Group", "Login", "Role"], &project.groups, |one| {
-        [&one.name, &one.mount, &one.role].map(cell)
+        [cell(&one.name), cell(&one.mount), cell(&one.role)]
     });
     let headings = ["Service", "Environment", "Method", "Added by", "Runs in"];
     let services = section(headings, &project.services, |one| {
@@ -432,7 +438,7 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
         }
         Member::Show(person) => return team::memberships(person, client).await,
         Member::Add { person, role } => {
-            let body = ProjectMemberRequest { role: role.role.clone() }.to_body();
+            let body = ProjectMemberRequest { role: OneOf::from_text(&role.role) }.to_body();
             (person, Request::post(path(person, "members"), body), "is")
         }
         Member::Confirm(person) => {
@@ -453,11 +459,10 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
 }
 
 impl ExternalGroup {
-    async fn set(&self, role: &str, client: &Client) -> Result<Report, Failure> {
+    async fn set(&self, role: OneOf<GroupRole>, client: &Client) -> Result<Report, Failure> {
         let project = &self.named.project;
         let name = printable(&self.name);
-        let body = ProjectGroup { mount: self.login.clone(), name: self.name.clone(), role: role.to_owned() }
-            .to_body();
+        let body = ProjectGroup { mount: self.login.clone(), name: self.name.clone(), role }.to_body();
         let answer = send(client, Request::post(format!("{API}/{project}/groups"), body)).await?;
         let shown = match ProjectGroup::from_json(answer.data())?.role.as_str() {
             "" => format!("Success! {name} has no role in {project} any more\n"),
@@ -484,7 +489,7 @@ async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
     let ProposedShare { outcome, id } = ProposedShare::from_json(answer.data())?;
     let SharedPaths { shared } = SharedPaths::from_json(answer.data())?;
     let shown = match cell(&shared).as_str() {
-        _ if outcome == "proposed" => format!(
+        _ if outcome == ChangeOutcome::Proposed => format!(
             "Proposed as {0}. It takes effect when a maintainer of {1} runs: conclave access approve {0}\n",
             cell(&id),
             environment.project

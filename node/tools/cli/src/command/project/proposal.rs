@@ -5,8 +5,10 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
-use conclave_api::kv::{ProposedEdit, ProposedValues};
-use conclave_api::teams::{Approval, ChangeRequest, ChangeResult, ChangeRow, EditRequest, ProjectList};
+use conclave_api::kv::{EditAction, ProposedEdit, ProposedValues};
+use conclave_api::teams::{
+    Approval, ApprovalState, ChangeOutcome, ChangeRequest, ChangeResult, ChangeRow, EditRequest, ProjectList,
+};
 use conclave_client::{Answer, Client, Request};
 use conclave_proto::key_name;
 use conclave_schema::{Encode, Response};
@@ -116,25 +118,25 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
     }
 
     let action = match (args.rollback, args.destroy) {
-        (Some(_), _) => "rollback",
-        (_, Some(_)) => "destroy",
-        _ if args.rename.is_some() => "rename",
-        _ if args.delete => "delete",
-        _ if args.rotate => "rotate",
-        _ if args.confirm_rotation => "confirm-rotation",
-        _ if args.replace => "put",
-        _ => "patch",
+        (Some(_), _) => EditAction::Rollback,
+        (_, Some(_)) => EditAction::Destroy,
+        _ if args.rename.is_some() => EditAction::Rename,
+        _ if args.delete => EditAction::Delete,
+        _ if args.rotate => EditAction::Rotate,
+        _ if args.confirm_rotation => EditAction::ConfirmRotation,
+        _ if args.replace => EditAction::Put,
+        _ => EditAction::Patch,
     };
     let set = match action {
-        "put" | "patch" if args.remove.is_empty() => Some(input::some_data(&args.data)?),
-        "put" | "patch" => Some(input::data(&args.data)?),
+        EditAction::Put | EditAction::Patch if args.remove.is_empty() => Some(input::some_data(&args.data)?),
+        EditAction::Put | EditAction::Patch => Some(input::data(&args.data)?),
         _ => None,
     };
     let names = args.rename.as_deref().map_or(Some(("", "")), |names| names.split_once('='));
     let (key, to) = names.ok_or_else(|| Failure::usage("give both names of the key: -rename=OLD=NEW"))?;
 
     let edit = EditRequest {
-        action: action.to_owned(),
+        action: action.into(),
         secret: secret.map(str::to_owned),
         version: args.rollback.or(args.destroy),
         set: set.as_ref(),
@@ -168,7 +170,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     let to = to.split_once('/').filter(|(named, _)| *named == project).map_or(to, |(_, to)| to);
 
     let promotion = |secret: Option<&str>| EditRequest {
-        action: "promote".to_owned(),
+        action: EditAction::Promote.into(),
         secret: secret.map(str::to_owned),
         keys: args.keys.clone(),
         ..EditRequest::default()
@@ -225,7 +227,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     let (answer, result) = send(client, project, &change).await?;
 
     let mut report = report(&answer, &result, &shown);
-    if !asks && args.keys.is_empty() && result.outcome == "written" {
+    if !asks && args.keys.is_empty() && result.outcome == ChangeOutcome::Written {
         result.changes.iter().filter_map(overwrite_warning).for_each(|warning| report.warn(&warning));
     }
     Ok(report)
@@ -286,13 +288,13 @@ pub fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
     let secrets = counted(change.changes.len() as u64, "secret");
     let request_id = change.request.as_ref().map(|details| &details.row.request.id);
     let id = cell(&request_id);
-    let result = match change.outcome.as_str() {
+    let result = match change.outcome.known() {
         _ if change.changes.is_empty() => "There is nothing to change".to_owned(),
-        "proposed" => {
+        Some(ChangeOutcome::Proposed) => {
             format!("Proposed as {id}. It is written when a maintainer runs: conclave access approve {id}")
         }
-        "written" if request_id.is_none() => format!("Success! Changed {secrets}"),
-        "written" => {
+        Some(ChangeOutcome::Written) if request_id.is_none() => format!("Success! Changed {secrets}"),
+        Some(ChangeOutcome::Written) => {
             format!("Changed {secrets} without approval, and raised an alert. The request is {id}")
         }
         _ if change.needs_approval => format!("Would change {secrets}, after approval"),
@@ -307,7 +309,7 @@ pub fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
     let mut report = Report::answer(answer, shown.trim_start()).with_fields(fields);
 
     // Only a preview needs these warnings. After a write, the server sends its own.
-    for lockout in change.lockouts.iter().filter(|_| change.outcome == "preview") {
+    for lockout in change.lockouts.iter().filter(|_| change.outcome == ChangeOutcome::Preview) {
         report.warn(format!("This needs -force. {lockout}"));
     }
     report
@@ -321,7 +323,7 @@ pub async fn diff(
     show_values: bool,
 ) -> Result<String, Failure> {
     let mut proposed = BTreeMap::new();
-    if show_values && let Some(request) = request.filter(|request| request.state == "pending") {
+    if show_values && let Some(request) = request.filter(|request| request.state == ApprovalState::Pending) {
         let path = format!("sys/projects/{}/requests/{}/values", cell(&request.project), cell(&request.id));
         proposed = ProposedValues::from_json(client.send(Request::get(path)).await?.data())?.values;
     }
@@ -331,8 +333,9 @@ pub async fn diff(
         let edit = &row.edit;
         let mut old = Value::Null;
         let mut new = Value::Null;
-        let is_unread = !edit.compared && request.is_none_or(|request| request.state == "pending");
-        if show_values && edit.action != "destroy" {
+        let is_unread =
+            !edit.compared && request.is_none_or(|request| request.state == ApprovalState::Pending);
+        if show_values && edit.action != EditAction::Destroy {
             // A developer may propose a change of an environment that they cannot read.
             if edit.compared || request.is_some() {
                 old = read(client, &edit.path, Some(edit.base_version), is_unread).await?;
@@ -387,13 +390,15 @@ fn heading(row: &ChangeRow) -> String {
     let edit = &row.edit;
     let base = edit.base_version;
     let version = cell(&edit.version);
-    let mut notes = vec![match edit.action.as_str() {
-        "delete" => format!("delete version {base}"),
-        "destroy" => format!("destroy version {version} permanently"),
-        "rotate" => format!("rotate version {base}"),
-        "confirm-rotation" => "revoke the value that the last rotation has replaced".to_owned(),
-        "rollback" => format!("from version {base} back to {version}"),
-        "rename" => format!("rename a key of version {base}"),
+    let mut notes = vec![match edit.action.known() {
+        Some(EditAction::Delete) => format!("delete version {base}"),
+        Some(EditAction::Destroy) => format!("destroy version {version} permanently"),
+        Some(EditAction::Rotate) => format!("rotate version {base}"),
+        Some(EditAction::ConfirmRotation) => {
+            "revoke the value that the last rotation has replaced".to_owned()
+        }
+        Some(EditAction::Rollback) => format!("from version {base} back to {version}"),
+        Some(EditAction::Rename) => format!("rename a key of version {base}"),
         _ if base == 0 => "new".to_owned(),
         _ => format!("version {base}"),
     }];

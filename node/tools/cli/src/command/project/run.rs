@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use conclave_agent::{Credential, Identity, OWN_ENVIRONMENT, ProjectLookup, run_command};
-use conclave_api::teams::{ApprovalList, ProjectSummary, ServiceEnvironment};
+use conclave_api::teams::{ApprovalKind, ApprovalList, ApprovalState, ProjectSummary, ServiceEnvironment};
 use conclave_client::{Client, ErrorCode, ErrorKind, Request};
 use conclave_schema::Response;
 use conclave_toolkit::env_file;
@@ -230,8 +230,11 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
         let list = ask::<ApprovalList>(client, Request::get(format!("{API}/{name}/requests"))).await;
         let mut own =
             list.iter().flat_map(|list| &list.requests).filter(|row| row.is_mine).map(|row| &row.request);
-        let pending =
-            own.find(|one| one.kind == "access" && one.environment == environment && one.state == "pending");
+        let pending = own.find(|one| {
+            one.kind == ApprovalKind::Access
+                && one.environment == environment
+                && one.state == ApprovalState::Pending
+        });
         if let Some(id) = pending.map(|one| &one.id) {
             return Failure::refused(format!(
                 "Error: permission denied: your request for {name}/{environment} still waits for approval"

@@ -2,10 +2,11 @@
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
-    AddServiceRequest, ClusterAddress, RetireRequest, ServiceInstruction, ServiceSecretRequest, ServiceSetup,
+    AddServiceRequest, ClusterAddress, RetireRequest, ServiceInstruction, ServiceMethod,
+    ServiceSecretRequest, ServiceSetup,
 };
 use conclave_client::{Answer, Client, Request};
-use conclave_schema::Response;
+use conclave_schema::{OneOf, Response};
 use conclave_toolkit::failure::Failure;
 
 use super::api::{self, Environment, report, send};
@@ -169,11 +170,11 @@ impl Add {
         let (namespace, account) =
             self.kubernetes.as_deref().map(|typed| typed.split_once('/').unwrap_or((typed, ""))).unzip();
         let method = namespace
-            .and(Some("kubernetes"))
-            .or(self.github.as_ref().and(Some("github")))
-            .or(self.gitlab.as_ref().and(Some("gitlab")));
+            .and(Some(ServiceMethod::Kubernetes))
+            .or(self.github.as_ref().and(Some(ServiceMethod::GitHub)))
+            .or(self.gitlab.as_ref().and(Some(ServiceMethod::GitLab)));
         AddServiceRequest {
-            method: method.unwrap_or_default().to_owned(),
+            method: method.map(OneOf::from).unwrap_or_default(),
             mount: self.mount.clone().unwrap_or_default(),
             namespace: namespace.map(str::to_owned),
             service_account: account.map(str::to_owned),
@@ -253,7 +254,7 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
         Some(tool) => manifest(&answer, &setup, &tool)?,
         None => with_instructions(&answer, &setup, lead, &hint),
     };
-    if setup.service.method == "kubernetes"
+    if setup.service.method == ServiceMethod::Kubernetes
         && ["//127.", "//localhost", "//[::1]"].iter().any(|host| address.contains(host))
     {
         eprintln!(

@@ -2,10 +2,10 @@
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
-    Membership, Memberships, ProjectMemberRequest, TeamDetails, TeamList, TeamMember, TeamRequest,
+    Membership, Memberships, ProjectMemberRequest, TeamDetails, TeamList, TeamMember, TeamMode, TeamRequest,
 };
 use conclave_client::{Client, Error, Request};
-use conclave_schema::Response;
+use conclave_schema::{OneOf, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
@@ -85,10 +85,10 @@ pub struct Person {
 }
 
 pub async fn run(command: Team, client: &Client) -> Result<Report, Failure> {
-    let update = TeamRequest { mode: "update".to_owned(), add: Vec::new(), remove: Vec::new() };
+    let update = TeamRequest { mode: TeamMode::Update.into(), add: Vec::new(), remove: Vec::new() };
     match command {
         Team::Create { named, people } => {
-            let request = TeamRequest { mode: "create".to_owned(), add: people, ..update };
+            let request = TeamRequest { mode: TeamMode::Create.into(), add: people, ..update };
             write(&named.team, &request, "Created", client).await
         }
         Team::List => list(client).await,
@@ -150,7 +150,9 @@ async fn set_role(args: Projects, role: Option<&str>, client: &Client) -> Result
     for (index, project) in projects.iter().enumerate() {
         let path = format!("{API}/{project}/teams/{team}");
         let request = match role {
-            Some(role) => Request::post(path, ProjectMemberRequest { role: role.to_owned() }.to_body()),
+            Some(role) => {
+                Request::post(path, ProjectMemberRequest { role: OneOf::from_text(role) }.to_body())
+            }
             None => Request::delete(path),
         };
         let sent = send(client, request.long_running()).await;
@@ -183,7 +185,7 @@ pub async fn memberships(args: &Person, client: &Client) -> Result<Report, Failu
             (None, Some(group)) => format!("through the group {group}"),
             (None, None) => "by name".to_owned(),
         };
-        [&one.project, &one.role, &way].map(cell)
+        [cell(&one.project), cell(&one.role), cell(&way)]
     };
     let roles =
         table_or(["Project", "Role", "Member"], &projects, row, &format!("{} is in no project", cell(&name)));

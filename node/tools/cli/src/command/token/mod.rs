@@ -9,7 +9,7 @@ use conclave_api::token::{
     ByAccessorRequest, ByTokenRequest, Envelope, TokenCreateRequest, TokenRenewRequest,
 };
 use conclave_client::{Answer, Client, Request};
-use conclave_schema::{Deferred, Response as _};
+use conclave_schema::{Deferred, OneOf, Response as _};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use serde_json::{Map, Value};
@@ -209,7 +209,7 @@ impl Create {
             period: Deferred::from_flag(self.period),
             renewable: self.renewable,
             num_uses: self.use_limit,
-            kind: self.kind,
+            kind: self.kind.map(OneOf::from_text),
             display_name: self.display_name,
             meta: input::pairs(&self.metadata)?,
             entity_alias: self.entity_alias,

@@ -16,6 +16,7 @@ use conclave_api::cluster::backup::{
 };
 use conclave_api::cluster::init::SealStatus;
 use conclave_api::cluster::offline::{BackupSeal, BackupSealConfig, VerifiedBackup};
+use conclave_api::system::HoldScope;
 use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
@@ -292,7 +293,7 @@ async fn next_steps(client: &Client) -> String {
             status.threshold, status.shares
         ));
     }
-    if status.sealed || status.hold.is_some_and(|hold| hold.scope == "cluster") {
+    if status.sealed || status.hold.is_some_and(|hold| hold.scope == HoldScope::Cluster) {
         done.push_str(HELD);
     }
     done
