@@ -12,15 +12,20 @@ pub fn resolve<'t>(
     kind: Method,
     folder: &str,
 ) -> Result<(&'t Mount, String), Error> {
-    let unknown = || {
+    let invalid_path = || {
         Error::invalid(format!(
             "the path must be {folder}NAME, in lower case, below a mount of this login method"
         ))
     };
 
-    let (mount, below) =
-        table.resolve(path).filter(|(mount, _)| Method::of(mount) == Some(kind)).ok_or_else(unknown)?;
-    let name =
-        below.strip_prefix(folder).and_then(|given| method::subject(given).ok().filter(|name| name == given));
-    Ok((mount, name.ok_or_else(unknown)?))
+    let (mount, below) = table.resolve(path).ok_or_else(invalid_path)?;
+    if Method::of(mount) != Some(kind) {
+        return Err(invalid_path());
+    }
+
+    let given = below.strip_prefix(folder).ok_or_else(invalid_path)?;
+    match method::subject(given) {
+        Ok(name) if name == given => Ok((mount, name)),
+        _ => Err(invalid_path()),
+    }
 }

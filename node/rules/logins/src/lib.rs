@@ -59,11 +59,13 @@ pub const METHODS: LoginMethods = LoginMethods(&[
 
 /// Returns the storage format that introduced the settings in `body`, or `None` if all releases know them.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
-    let lists =
-        ["policies", "value"].into_iter().filter_map(|name| lenient::filled_texts(body, name).ok().flatten());
-    if lists.flatten().any(|name| name == HELD_BACK) {
-        Some(format::IMPORTED_LOGINS)
-    } else {
-        jwt::since_format(body)
+    let holds_back = |field: &str| {
+        let policies = lenient::filled_texts(body, field).ok().flatten().unwrap_or_default();
+        policies.iter().any(|policy| policy == HELD_BACK)
+    };
+    // `value` is the list of policies in a mapping of `github`.
+    if holds_back("policies") || holds_back("value") {
+        return Some(format::IMPORTED_LOGINS);
     }
+    jwt::since_format(body)
 }

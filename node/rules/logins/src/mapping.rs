@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_access::identity;
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login, policies_of};
 use conclave_access::method::{LoginSubject, RenewalTerms, VisitSubject};
-use conclave_access::params::{TokenParams, is_within};
+use conclave_access::params::TokenParams;
 use conclave_access::token::{LoginOrigin, Method, TokenEntry, TokenKind};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::object::{Object, Source};
@@ -17,9 +17,8 @@ use conclave_schema::Encode;
 use conclave_schema::list::Keys;
 use serde::{Deserialize, Serialize};
 
-use crate::named::{self, Named};
+use crate::named::{self, CONFIG, Named};
 use crate::objects;
-use crate::platform::CONFIG;
 
 /// Maximum length of a name in bytes. Aliases have the same limit.
 const NAME_BYTES_MAX: usize = 512;
@@ -103,16 +102,15 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
 
     /// Loads a mapping, or returns an empty one if there is none. `txn` requires the record's revision in
     /// both cases, because a mapping that is created meanwhile may add a policy that denies something.
-    fn required(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str) -> Result<Self, Error> {
+    fn load_guarded(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str) -> Result<Self, Error> {
         let found = named::load::<Self>(ctx, mount_uuid, name)?;
-        txn.require(
-            named::key::<Self>(ctx, mount_uuid, name),
-            found.as_ref().map_or(0, |found| found.revision),
-        );
+        let revision = found.as_ref().map_or(0, |found| found.revision);
+        txn.require(named::key::<Self>(ctx, mount_uuid, name), revision);
         Ok(found.map(|found| found.value).unwrap_or_default())
     }
 }
 
+/// Whether a user or group of the external system can have this name here.
 pub fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
 }
@@ -138,19 +136,20 @@ pub fn policies_at(
 }
 
 /// Loads a mount's settings for a login or a renewal, with the precondition that they are unchanged.
-pub fn config<T: Named>(ctx: &Context<'_>, mount_uuid: &str) -> Result<(T, Precondition), Error> {
+pub fn load_config<T: Named>(ctx: &Context<'_>, mount_uuid: &str) -> Result<(T, Precondition), Error> {
     let Stored { value, revision, .. } = named::load::<T>(ctx, mount_uuid, CONFIG)?
         .ok_or_else(|| Error::invalid("this login method is not configured: write its config first"))?;
     Ok((value, Precondition { key: named::key::<T>(ctx, mount_uuid, CONFIG).into(), revision }))
 }
 
+/// Returns the token settings for a renewal, which `params` takes from the mount's settings.
 pub fn renewal_terms<T: Named>(
     ctx: &Context<'_>,
     origin: &LoginOrigin,
     params: fn(T) -> TokenParams,
 ) -> Result<RenewalTerms, Error> {
-    config(ctx, &origin.mount_uuid)
-        .map(|(config, unchanged)| RenewalTerms { unchanged, params: params(config) })
+    let (config, unchanged) = load_config(ctx, &origin.mount_uuid)?;
+    Ok(RenewalTerms { unchanged, params: params(config) })
 }
 
 /// A user whom the external system has authenticated.
@@ -177,15 +176,9 @@ pub struct Rules<'a> {
 }
 
 impl Rules<'_> {
+    /// Returns the spelling under which the mapping of a user or group is stored.
     pub fn stored_name(&self, name: &str) -> String {
         if self.is_case_sensitive { name.to_owned() } else { name.to_lowercase() }
-    }
-
-    /// Checks the caller's address against the mount's bound CIDRs. Call this before asking the external
-    /// system.
-    pub fn expect_from(&self, request: &Request<'_>) -> Result<(), Error> {
-        let bound = &self.params.bound_cidrs;
-        if bound.is_empty() || is_within(bound, request.from) { Ok(()) } else { Err(Error::Denied) }
     }
 
     /// Returns the settings of a user's tokens, and the user's groups. The policies come from the mount and
@@ -202,7 +195,7 @@ impl Rules<'_> {
         let mut groups: BTreeSet<String> = groups.iter().filter(|name| !name.is_empty()).cloned().collect();
 
         for name in username.into_iter().chain(self.default_name) {
-            let user = User::required(ctx, txn, mount_uuid, &self.stored_name(name))?;
+            let user = User::load_guarded(ctx, txn, mount_uuid, &self.stored_name(name))?;
             policies.extend(user.policies);
             groups.extend(user.groups);
         }
@@ -219,7 +212,7 @@ impl Rules<'_> {
         }
 
         for name in groups.iter().map(String::as_str).chain(self.default_name) {
-            policies.extend(Group::required(ctx, txn, mount_uuid, &self.stored_name(name))?.policies);
+            policies.extend(Group::load_guarded(ctx, txn, mount_uuid, &self.stored_name(name))?.policies);
         }
 
         let params = TokenParams { policies: Vec::from_iter(policies), ..self.params.clone() };
@@ -237,10 +230,10 @@ impl Rules<'_> {
         mut member: Member,
         secret: &str,
     ) -> Result<AcceptedLogin, Error> {
-        let mut read = Txn::default();
+        let mut mapping_guard = Txn::default();
         let (params, groups) = self.resolve(
             ctx,
-            &mut read,
+            &mut mapping_guard,
             (mount.uuid(), mount.accessor()),
             Some(&member.username),
             &member.groups,
@@ -268,7 +261,7 @@ impl Rules<'_> {
         };
 
         let mut login = plan_login(ctx, mount, accepted)?;
-        login.txn.append(read);
+        login.txn.append(mapping_guard);
         if login.token.entry.kind == TokenKind::Service {
             login.token.entry.login_secret = secret.to_owned();
         }
@@ -277,7 +270,7 @@ impl Rules<'_> {
 
     /// Checks a renewal: `member` must be the token's user, and a new login must give the same policies as
     /// the token has. Returns the user's groups.
-    pub fn confirm(
+    pub fn check_renewal(
         &self,
         ctx: &Context<'_>,
         txn: &mut Txn,
@@ -310,20 +303,14 @@ impl Rules<'_> {
         mount: &Mount,
         visit: VisitSubject<'_>,
     ) -> Result<(), Error> {
+        // A user is visited with an alias, and a group without one.
         let mut visit = |name: &str, alias: Option<&str>, groups: &[String]| {
-            let (params, _) = self.resolve(
-                ctx,
-                &mut Txn::default(),
-                (mount.uuid(), mount.accessor()),
-                alias.and(Some(name)),
-                groups,
-            )?;
+            let is_group = alias.is_none();
+            let username = if is_group { None } else { Some(name) };
+            let (params, _) =
+                self.resolve(ctx, &mut Txn::default(), (mount.uuid(), mount.accessor()), username, groups)?;
             let alias = alias.map(|alias| (alias.to_owned(), BTreeMap::new()));
-            visit(LoginSubject {
-                is_group: alias.is_none(),
-                alias,
-                ..LoginSubject::new(name.to_owned(), params)
-            })
+            visit(LoginSubject { is_group, alias, ..LoginSubject::new(name.to_owned(), params) })
         };
 
         visit(EVERYONE, None, &[])?;
@@ -331,6 +318,7 @@ impl Rules<'_> {
             visit(&group.name, None, std::slice::from_ref(&group.name))
         })?;
 
+        // The default user is no person, and its policies are already among those of `EVERYONE`.
         let mut visited = BTreeSet::from_iter(self.default_name.map(str::to_owned));
         identity::login::each_alias(ctx, mount.accessor(), &mut |alias| {
             let name = self.stored_name(alias.metadata.get("name").unwrap_or(&alias.name));

@@ -1,4 +1,5 @@
-//! Named records of login methods: roles and users. All methods store, list and delete them here.
+//! Named records of login methods: roles, users, and the settings of some methods. All methods store, list and
+//! delete them here.
 
 use std::ops::ControlFlow;
 
@@ -13,7 +14,10 @@ use conclave_schema::{Response, lenient};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A role or a user.
+/// The name of the record with a mount's settings, for the methods that keep them in a named record.
+pub const CONFIG: &str = "config";
+
+/// A record that is stored under a name below a mount, such as a role or a user.
 pub(crate) trait Named: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
     const KIND: Kind;
     /// Version of the record's format. Every field that was added later has a default.
@@ -78,7 +82,7 @@ pub(crate) fn load_or<T: Named>(
 
 /// Loads the user or role of a login, with the precondition that its record is unchanged. Returns `None` if
 /// the user or role no longer exists.
-pub(crate) fn of_login<T: Named>(
+pub(crate) fn load_for_login<T: Named>(
     ctx: &Context<'_>,
     origin: &LoginOrigin,
 ) -> Result<Option<(T, Precondition)>, Error> {
@@ -87,12 +91,12 @@ pub(crate) fn of_login<T: Named>(
     Ok(found.map(|Stored { value, revision, .. }| (value, Precondition { key, revision })))
 }
 
-/// Loads a token's role for a renewal. Unlike [`of_login`], this fails if the role no longer exists.
-pub(crate) fn role_of_token<T: Named>(
+/// Loads a token's role for a renewal. Unlike [`load_for_login`], this fails if the role no longer exists.
+pub(crate) fn role_for_renewal<T: Named>(
     ctx: &Context<'_>,
     origin: &LoginOrigin,
 ) -> Result<(T, Precondition), Error> {
-    of_login(ctx, origin)?.ok_or_else(role_is_gone)
+    load_for_login(ctx, origin)?.ok_or_else(role_is_gone)
 }
 
 pub(crate) fn role_is_gone() -> Error {
@@ -148,23 +152,22 @@ pub(crate) fn each<T: Named>(
     scan(ctx.view, &prefix::<T>(ctx, mount.uuid()), None, |key, record| {
         let opened = ctx.barrier.open(key, &record.sealed)?;
         let value = serde_json::from_slice::<T>(&opened.payload).ok().filter(T::has_known_version);
-        visit(
-            opened.path.rsplit('/').next().unwrap_or_default().to_owned(),
-            value.ok_or_else(stored::unknown)?,
-        )?;
+        let value = value.ok_or_else(stored::unknown)?;
+        let name = opened.path.rsplit('/').next().unwrap_or_default();
+        visit(name.to_owned(), value)?;
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(())
 }
 
 /// Returns the name of the user or role in a request's path, in its stored spelling.
-pub fn in_path(request: &Request<'_>) -> Result<String, Error> {
+pub fn name_in_path(request: &Request<'_>) -> Result<String, Error> {
     subject(request.param("name"))
 }
 
 /// Returns the name of the user or role in a field of a login request, or `None` if the field is missing,
 /// empty or malformed.
-pub fn in_field(request: &Request<'_>, field: &str) -> Option<String> {
+pub fn name_in_field(request: &Request<'_>, field: &str) -> Option<String> {
     lenient::text(request.body, field).ok().flatten().filter(|name| !name.is_empty())
 }
 
@@ -175,6 +178,6 @@ pub fn creates<T: Named>(ctx: &Context<'_>, mount: &Mount, folder: &str, path: &
 }
 
 /// Returns the reply to a write: status 204, or status 200 if there are warnings.
-pub fn done(warnings: Vec<String>) -> Reply {
+pub fn write_reply(warnings: Vec<String>) -> Reply {
     if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } }
 }

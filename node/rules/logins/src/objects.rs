@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use crate::named::Shown;
 
 pub const ROLE_PATTERNS: &[&str] = &["role/{name}"];
-/// `ROLES` and `SETTINGS` are the names of record types that several methods have.
+/// The name that all methods give the record type of their roles.
 pub const ROLES: &str = "login roles";
+/// The name that all methods give the record type of their settings.
 pub const SETTINGS: &str = "settings of login methods";
 
 /// Returns the object for a role's record.
@@ -50,6 +51,7 @@ pub fn policies_in(
     struct Subject {
         params: TokenParams,
     }
+
     let path = format!("{}{folder}/{}", mount_path(table, source), source.name());
     let policies = Reference::policies(&source.parse::<Subject>()?.params.policies);
     Ok(policies.into_iter().map(|policy| (path.clone(), policy)).collect())
@@ -69,8 +71,10 @@ pub fn merge_settings<T: Serialize + DeserializeOwned>(
     difference: &mut Difference<'_>,
     keep: fn(&mut T, T) -> bool,
 ) -> Result<(), Error> {
-    if let (Some(mut restored), Some(present)) =
-        (difference.load_restored::<T>(ctx)?, difference.load_present::<T>(ctx)?)
+    let restored = difference.load_restored::<T>(ctx)?;
+    let present = difference.load_present::<T>(ctx)?;
+    if let Some(mut restored) = restored
+        && let Some(present) = present
         && difference.is_present_newer
         && keep(&mut restored.value, present.value)
     {

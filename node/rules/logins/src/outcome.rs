@@ -1,9 +1,18 @@
-//! Turns a method's verdict on a login into a plan.
+//! The steps that the logins of all methods share: checking the client's address, and turning the method's
+//! verdict into a plan.
 
 use conclave_access::login::AcceptedLogin;
 use conclave_access::mfa;
+use conclave_access::params::{TokenParams, is_within};
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+
+/// Checks that the client's address is within the bound CIDRs of `params`. Methods call this before they ask
+/// another server, so that a client from elsewhere causes no request.
+pub fn check_client_address(params: &TokenParams, request: &Request<'_>) -> Result<(), Error> {
+    let bound = &params.bound_cidrs;
+    if bound.is_empty() || is_within(bound, request.from) { Ok(()) } else { Err(Error::Denied) }
+}
 
 /// A method's verdict on a login. The method itself creates no token.
 pub enum LoginOutcome {
@@ -14,7 +23,7 @@ pub enum LoginOutcome {
 
 impl LoginOutcome {
     /// Converts the result of a login that may have to ask another server first.
-    pub fn of(accepted: Result<AcceptedLogin, Halt>) -> Result<Self, Error> {
+    pub fn from_result(accepted: Result<AcceptedLogin, Halt>) -> Result<Self, Error> {
         match accepted {
             Ok(login) => Ok(Self::Accepted(login)),
             Err(Halt::Refused(error)) => Err(error),

@@ -1,8 +1,8 @@
 //! Shared code of the `gcp` and `azure` methods: verifies a token that the cloud platform has signed, and
-//! checks the lists of bindings in roles.
+//! checks the lists of bindings in roles. Other methods use its checks of URLs and lists too.
 
 use conclave_access::method;
-use conclave_access::params::{TokenParams, is_within};
+use conclave_access::params::TokenParams;
 use conclave_kernel::external_call::{Halt, is_secret, is_url};
 use conclave_kernel::{Context, Error, Mount, Request, Stored};
 use conclave_keys::jose::document::{FetchError, Library};
@@ -12,12 +12,11 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::named::{self, Named};
+use crate::outcome::check_client_address;
 use crate::setting;
 
 /// Matches all names, and must be the only entry of its list.
 pub const ANY: &str = "*";
-/// The name of the one record with a mount's settings.
-pub const CONFIG: &str = "config";
 /// Maximum length of a text setting, in bytes.
 pub const TEXT_BYTES_MAX: usize = 2_048;
 /// Maximum number of entries in a list.
@@ -35,7 +34,7 @@ pub struct Attempt<R> {
 impl<R: Named> Attempt<R> {
     /// Loads the role of a login, and checks that it allows the caller's address. This comes first so that a
     /// login that fails here causes no request to another server.
-    pub fn of(
+    pub fn load(
         ctx: &Context<'_>,
         mount: &Mount,
         request: &Request<'_>,
@@ -43,17 +42,16 @@ impl<R: Named> Attempt<R> {
         jwt: Option<Zeroizing<String>>,
         params: fn(&R) -> &TokenParams,
     ) -> Result<Self, Error> {
-        let named = role.filter(|name| !name.is_empty()).ok_or_else(|| Error::invalid("role is required"))?;
+        let given_name =
+            role.filter(|name| !name.is_empty()).ok_or_else(|| Error::invalid("role is required"))?;
         let token = jwt.ok_or_else(|| Error::invalid("jwt is required"))?;
 
-        let role_name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
+        let role_name =
+            method::subject(&given_name).map_err(|_| Error::invalid("no role has such a name"))?;
         let role = named::load::<R>(ctx, mount.uuid(), &role_name)?;
         let role = role.ok_or_else(|| Error::invalid(format!("role {role_name:?} not found")))?;
 
-        let bound = &params(&role.value).bound_cidrs;
-        if !bound.is_empty() && !is_within(bound, request.from) {
-            return Err(Error::Denied);
-        }
+        check_client_address(params(&role.value), request)?;
         Ok(Self { role_name, role, token })
     }
 }
@@ -78,7 +76,8 @@ pub fn verify(
     keys_url: &str,
     (issuer, audiences): (&str, &[String]),
 ) -> Result<Claims, Halt> {
-    let keys = |anew| Library { anew, ..library }.keys(keys_url).map_err(|cause| unreadable(keys_url, cause));
+    let keys =
+        |anew| Library { anew, ..library }.keys(keys_url).map_err(|cause| fetch_error(keys_url, cause));
     let (algorithm, claims) = verify_by(token, keys)?.map_err(|cause| match cause {
         Unverified::Malformed(message) => Error::invalid(message),
         Unverified::UnknownKey | Unverified::Signature => {
@@ -105,7 +104,7 @@ pub fn verify(
 }
 
 /// Converts a failure to fetch `url` into an upstream error. A `Halt`, such as a pending fetch, is passed on.
-pub fn unreadable(url: &str, cause: FetchError) -> Halt {
+pub fn fetch_error(url: &str, cause: FetchError) -> Halt {
     match cause {
         FetchError::Halt(halt) => halt,
         FetchError::Bad(message) => Error::Upstream(format!("{url} cannot be read: {message}")).into(),
@@ -119,7 +118,7 @@ pub fn is_trustworthy(url: &str) -> bool {
 
 /// Validates the URL of a service, and returns it without a trailing slash. An empty URL stands for the
 /// default.
-pub fn endpoint(name: &str, url: &str) -> Result<String, Error> {
+pub fn service_url(name: &str, url: &str) -> Result<String, Error> {
     if !url.is_empty() && (!is_trustworthy(url) || url.contains(['?', '#'])) {
         return Err(Error::invalid(format!("{name} must be an https URL without a query")));
     }
@@ -127,13 +126,13 @@ pub fn endpoint(name: &str, url: &str) -> Result<String, Error> {
 }
 
 /// Replaces a list of bindings, if the request has it.
-pub fn update(list: &mut Vec<String>, given: Option<Vec<String>>, name: &str) -> Result<(), Error> {
+pub fn update_bindings(list: &mut Vec<String>, given: Option<Vec<String>>, name: &str) -> Result<(), Error> {
     setting::update(list, given);
-    check(list, name)
+    check_bindings(list, name)
 }
 
 /// Checks the size of a list of bindings, and that `*` is not mixed with other entries.
-pub fn check(list: &[String], name: &str) -> Result<(), Error> {
+pub fn check_bindings(list: &[String], name: &str) -> Result<(), Error> {
     if list.len() > ENTRIES_MAX || list.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(Error::invalid(format!("{name} has at most {ENTRIES_MAX} entries")));
     }
@@ -150,11 +149,13 @@ pub fn restricts(list: &[String]) -> bool {
 
 /// Whether the list allows a caller who has these names. Both platforms ignore the case of names.
 pub fn allows<'n>(list: &[String], names: impl IntoIterator<Item = &'n String>) -> bool {
-    let is_listed = |name: &String| !name.is_empty() && list.iter().any(|one| one.eq_ignore_ascii_case(name));
+    let is_listed =
+        |name: &String| !name.is_empty() && list.iter().any(|entry| entry.eq_ignore_ascii_case(name));
     !restricts(list) || names.into_iter().any(is_listed)
 }
 
-/// Refuses a binding that only the platform's management API could check.
+/// Refuses the binding `name` unless it is empty, because only the platform's management API could check it.
+/// The error message recommends `instead`.
 pub fn refuse_unchecked(body: &Map<String, Value>, name: &str, instead: &str) -> Result<(), Error> {
     match body.get(name) {
         None | Some(Value::Null) => Ok(()),
@@ -169,7 +170,7 @@ pub fn refuse_unchecked(body: &Map<String, Value>, name: &str, instead: &str) ->
 
 /// Returns a warning for each of the credential fields `names` that `body` sets, because this server neither
 /// needs nor stores them.
-pub fn unused_credentials(body: &Map<String, Value>, names: &[&str]) -> Vec<String> {
+pub fn unused_credential_warnings(body: &Map<String, Value>, names: &[&str]) -> Vec<String> {
     let is_given =
         |name: &&&str| body.get(**name).and_then(Value::as_str).is_some_and(|text| !text.is_empty());
     let warning =

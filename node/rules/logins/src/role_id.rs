@@ -27,35 +27,39 @@ pub fn import_role_id(
     path: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let (mount, below) = table.resolve(path).ok_or_else(unknown)?;
-    let name = method::subject(below.strip_prefix("role/").ok_or_else(unknown)?)?;
+    let (mount, below) = table.resolve(path).ok_or_else(no_such_role)?;
+    let name = method::subject(below.strip_prefix("role/").ok_or_else(no_such_role)?)?;
     match Method::of(mount) {
-        Some(Method::Aws) => replace(ctx, mount, &name, body, |role: &mut aws::Role| &mut role.role_id),
-        Some(Method::Gcp) => replace(ctx, mount, &name, body, |role: &mut gcp::Role| &mut role.role_id),
-        _ => Err(unknown()),
+        Some(Method::Aws) => replace_id(ctx, mount, &name, body, |role: &mut aws::Role| &mut role.role_id),
+        Some(Method::Gcp) => replace_id(ctx, mount, &name, body, |role: &mut gcp::Role| &mut role.role_id),
+        _ => Err(no_such_role()),
     }
 }
 
-/// Replaces a role's ID with the one in `body`. `id_of` selects the role's ID field.
-fn replace<R: Named>(
+/// Replaces a role's ID with the one in `body`. `id_field` selects the role's ID field.
+fn replace_id<R: Named>(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
     body: &Map<String, Value>,
-    id_of: fn(&mut R) -> &mut String,
+    id_field: fn(&mut R) -> &mut String,
 ) -> Result<Plan, Error> {
-    let mut found = named::load::<R>(ctx, mount.uuid(), name)?.ok_or_else(unknown)?;
+    let mut found = named::load::<R>(ctx, mount.uuid(), name)?.ok_or_else(no_such_role)?;
     let role_id = RoleIdImport::parse(body)?.role_id;
 
     // The ID must be unused in all mounts of this method.
     stored::each::<R>(ctx.view, ctx.barrier, R::KIND, 0, |mut role| {
-        if *id_of(&mut role) == role_id { Err(Error::invalid("role_id is already in use")) } else { Ok(()) }
+        if *id_field(&mut role) == role_id {
+            Err(Error::invalid("role_id is already in use"))
+        } else {
+            Ok(())
+        }
     })?;
 
-    *id_of(&mut found.value) = role_id;
+    *id_field(&mut found.value) = role_id;
     Ok(Plan { txn: named::put(ctx, mount, name, found.revision, &found.value)?, reply: Reply::no_content() })
 }
 
-fn unknown() -> Error {
+fn no_such_role() -> Error {
     Error::invalid("there is no role of an aws or gcp mount at this path")
 }

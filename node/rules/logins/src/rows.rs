@@ -31,7 +31,8 @@ fn read_named<T: Shown>(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<T::Response>, Error> {
-    let found = named::load::<T>(ctx, mount.uuid(), &named::in_path(request)?)?.ok_or(Error::NotFound)?;
+    let found =
+        named::load::<T>(ctx, mount.uuid(), &named::name_in_path(request)?)?.ok_or(Error::NotFound)?;
     Ok(Reply::of(&found.value.show()))
 }
 
@@ -40,5 +41,5 @@ fn delete_named<T: Named>(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    named::delete::<T>(ctx, mount, &named::in_path(request)?)
+    named::delete::<T>(ctx, mount, &named::name_in_path(request)?)
 }

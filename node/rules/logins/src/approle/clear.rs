@@ -7,7 +7,7 @@ use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of records that one batch deletes.
-const BATCH: usize = 256;
+const BATCH_RECORDS_MAX: usize = 256;
 
 #[derive(Serialize, Deserialize)]
 struct Job {
@@ -16,7 +16,7 @@ struct Job {
 }
 
 /// Queues a job to delete the secret IDs of a role.
-pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role_uid: &str) -> Result<(), Error> {
+pub fn queue(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str, role_uid: &str) -> Result<(), Error> {
     let key = ctx.barrier.key(Kind::AppRoleClearing, [mount_uuid, role_uid]);
     let job = Job { mount_uuid: mount_uuid.to_owned(), role_uid: role_uid.to_owned() };
     stored::put(ctx, txn, &key, role_uid, &job, 0)
@@ -30,9 +30,9 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
 /// Deletes a batch of a job's records, and the job itself once no records are left.
 fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Result<bool, Error> {
     let ids = [job.mount_uuid.as_str(), &job.role_uid];
-    let below =
+    let prefixes =
         [Kind::SecretId, Kind::SecretIdAccessor, Kind::SecretIdLogin].map(|kind| ctx.barrier.key(kind, ids));
-    if scan::delete_below(ctx.view, txn, below, BATCH)? {
+    if scan::delete_below(ctx.view, txn, prefixes, BATCH_RECORDS_MAX)? {
         txn.delete(job_key.to_vec());
     }
     Ok(true)

@@ -42,7 +42,7 @@ struct Limits {
     expiration_time: Option<u64>,
 }
 
-/// Not read if the secret ID has expired.
+/// The fields that are parsed only if the secret ID has not expired.
 #[derive(Request)]
 struct Details {
     #[api(with = lenient::required_id)]
@@ -70,18 +70,18 @@ pub fn import_secret_id(
     let mut role = found.value;
 
     let Hmac { hmac_key, secret_id_hmac } = Hmac::parse(item.fields)?;
-    let key = Some(hmac_key);
+    let imported_key = Some(hmac_key);
     let hash = secret_id::imported_hash(ctx.barrier, &role, &secret_id_hmac);
-    let Some(given) = parse(ctx, item.fields, maker)? else { return Ok(Outcome::Ended) };
-    let brought = Outcome::Brought(given.uses_left.to_string());
+    let Some(given) = parse_item(ctx, item.fields, maker)? else { return Ok(Outcome::Ended) };
+    let outcome = Outcome::Brought(given.uses_left.to_string());
 
     match secret_id::by_accessor(ctx, mount, &role, &given.accessor)? {
         Some(present) if present.hash != hash => Err(Error::invalid("another secret ID has this accessor")),
         // The secret ID is already here. Subtract its uses on the other server since the last run.
         Some(present) => {
-            let before = item.mark.parse().unwrap_or(present.stored.value.uses_left);
-            follow_uses(ctx, txn, mount, &role, &present, before.saturating_sub(given.uses_left))?;
-            Ok(brought)
+            let uses_before = item.mark.parse().unwrap_or(present.stored.value.uses_left);
+            subtract_uses(ctx, txn, mount, &role, &present, uses_before.saturating_sub(given.uses_left))?;
+            Ok(outcome)
         }
         // An earlier run imported the secret ID, and it has ended here since. It must not come back.
         None if item.is_known => Ok(Outcome::Ended),
@@ -94,21 +94,22 @@ pub fn import_secret_id(
             }
             secret_id::put_new(ctx, txn, mount, &role, &hash, &given)?;
 
-            if role.imported_key == key {
+            // Logins need the other server's HMAC key to find the secret ID, so the role must have it.
+            if role.imported_key == imported_key {
                 txn.append(mount.guarded_txn(ctx));
                 txn.require(named::key::<Role>(ctx, mount.uuid(), &name), found.revision);
             } else {
-                role.imported_key = key;
+                role.imported_key = imported_key;
                 txn.append(named::put(ctx, mount, &name, found.revision, &role)?);
             }
-            Ok(brought)
+            Ok(outcome)
         }
     }
 }
 
 /// Subtracts the uses on the other server from an imported secret ID, so that logins at both servers count
 /// against its limit.
-fn follow_uses(
+fn subtract_uses(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
@@ -124,7 +125,11 @@ fn follow_uses(
 }
 
 /// Parses an item into the record of a secret ID. Returns `None` if the secret ID has expired.
-fn parse(ctx: &mut Context<'_>, body: &Map<String, Value>, maker: &Maker) -> Result<Option<SecretId>, Error> {
+fn parse_item(
+    ctx: &mut Context<'_>,
+    body: &Map<String, Value>,
+    maker: &Maker,
+) -> Result<Option<SecretId>, Error> {
     let limits = Limits::parse(body)?;
     let created_ms = limits.creation_time.ok_or_else(|| Error::invalid("missing creation_time"))?;
 

@@ -130,7 +130,7 @@ impl LoginMethod for AppRole {
         mount: &Mount,
         request: &Request<'_>,
     ) -> Result<Option<String>, Error> {
-        login::role_of(ctx, mount, Payload::new(request.body))
+        login::requested_role(ctx, mount, Payload::new(request.body))
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
@@ -144,7 +144,7 @@ impl LoginMethod for AppRole {
         origin: &LoginOrigin,
         _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        let (role, unchanged) = named::role_for_renewal::<Role>(ctx, origin)?;
         Ok(RenewalTerms { unchanged, params: role.params })
     }
 }

@@ -15,7 +15,7 @@ use conclave_kernel::{Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode;
 
-use super::role::{self, ById, Role};
+use super::role::{self, Role, RoleIdMapping};
 use super::secret_id::{self, SecretId};
 use crate::named::{self, Shown};
 use crate::objects;
@@ -52,16 +52,21 @@ const ROLE: ObjectType = ObjectType {
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut role: Role = earlier.parse()?;
     if let Some(present) = earlier.present::<Role>(ctx)? {
-        (role.uid, role.role_id, role.imported_key) = (present.uid, present.role_id, present.imported_key);
+        role.uid = present.uid;
+        role.role_id = present.role_id;
+        role.imported_key = present.imported_key;
         return earlier.put(ctx, &role);
     }
 
     // The role was deleted. With a new UID, its old secret IDs stay invalid even if they are still stored.
     role.uid = new_uuid(ctx);
     let txn = role::put(ctx, earlier.mount()?, earlier.name(), 0, None, &role)?;
-    let warning =
-        role.bind_secret_id.then(|| "The role's secret IDs were revoked with it: create new ones".to_owned());
-    Ok(PutBack { warnings: Vec::from_iter(warning), ..txn.into() })
+
+    let mut warnings = Vec::new();
+    if role.bind_secret_id {
+        warnings.push("The role's secret IDs were revoked with it: create new ones".to_owned());
+    }
+    Ok(PutBack { warnings, ..txn.into() })
 }
 
 /// Merges a role's record in a restore, so that neither a replaced role ID nor the secret IDs of a deleted
@@ -99,17 +104,19 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     // If the role ID was replaced after the backup, keep the present ID, and map that to the role.
     match present.filter(|present| present.role_id != role.role_id) {
         Some(present) => {
-            let [old, new] = [&role.role_id, &present.role_id].map(|id| role::id_key(ctx.barrier, uuid, id));
-            // Another role may have taken the old ID over.
-            if stored::load::<ById>(ctx.view, ctx.barrier, &old, 0)?
-                .is_some_and(|found| found.value.name == name)
-            {
-                txn.delete(old);
+            // Another role may have taken the old ID over, and must keep it.
+            let old_key = role::id_key(ctx.barrier, uuid, &role.role_id);
+            let old_mapping = stored::load::<RoleIdMapping>(ctx.view, ctx.barrier, &old_key, 0)?;
+            if old_mapping.is_some_and(|found| found.value.name == name) {
+                txn.delete(old_key);
             }
-            stored::put(ctx, txn, &new, &path, &ById { name: name.to_owned() }, 0)?;
+
+            let new_key = role::id_key(ctx.barrier, uuid, &present.role_id);
+            stored::put(ctx, txn, &new_key, &path, &RoleIdMapping { name: name.to_owned() }, 0)?;
             role.role_id = present.role_id;
             difference.count(Outcome::StaysEnded, "role IDs", 1);
         }
+        // The role must be written because it has a new UID.
         None if is_clearing => {}
         None => return Ok(()),
     }
@@ -121,7 +128,7 @@ fn describe(role: &str, secret_id: SecretId) -> Credential {
     Credential {
         description: format!("role {role}"),
         issued_ms: secret_id.created_ms,
-        expires_ms: secret_id.ends_ms(),
+        expires_ms: secret_id.expires_ms(),
         id: secret_id.accessor,
         maker: secret_id.maker,
         handle: role.to_owned(),
@@ -129,12 +136,14 @@ fn describe(role: &str, secret_id: SecretId) -> Credential {
     }
 }
 
+/// Visits the secret IDs of all roles of the mount, except the expired ones.
 fn each(ctx: &Context<'_>, mount: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     named::each(ctx, mount, |name, role: Role| {
         scan(ctx.view, &ctx.barrier.key(Kind::SecretId, [mount.uuid(), &role.uid]), None, |key, record| {
             if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
                 let payload = ctx.barrier.open(key, &record.sealed)?.payload;
-                visit(describe(&name, serde_json::from_slice(&payload).map_err(|_| stored::unknown())?))?;
+                let secret_id = serde_json::from_slice(&payload).map_err(|_| stored::unknown())?;
+                visit(describe(&name, secret_id))?;
             }
             Ok(ControlFlow::Continue(()))
         })
@@ -150,15 +159,19 @@ fn find(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Resul
                 visit(describe(&name, found.stored.value))?;
             }
         }
-        let found = secret_id::by_accessor(ctx, mount, &role, text)?;
-        found.map_or(Ok(()), |found| visit(describe(&name, found.stored.value)))
+
+        if let Some(found) = secret_id::by_accessor(ctx, mount, &role, text)? {
+            visit(describe(&name, found.stored.value))?;
+        }
+        Ok(())
     })
 }
 
+/// Revokes secret IDs that [`describe`] has described: `handle` is the name of the role, and `id` the accessor.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, secret_ids: &[Credential]) -> Result<(), Error> {
-    for one in secret_ids {
-        let role = role::expect(ctx, mount, &one.handle)?.value;
-        match secret_id::by_accessor(ctx, mount, &role, &one.id)? {
+    for credential in secret_ids {
+        let role = role::load_existing(ctx, mount, &credential.handle)?.value;
+        match secret_id::by_accessor(ctx, mount, &role, &credential.id)? {
             Some(found) => secret_id::revoke(ctx, txn, mount, &role, &found),
             None => return Err(Error::Corrupt("the accessor of a secret ID leads nowhere".to_owned())),
         }

@@ -109,7 +109,7 @@ impl Shown for Role {
 
 /// Maps a role ID to the role's name.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct ById {
+pub struct RoleIdMapping {
     pub name: String,
 }
 
@@ -119,7 +119,7 @@ pub fn id_key(barrier: &Barrier, mount_uuid: &str, role_id: &str) -> Vec<u8> {
 }
 
 /// Loads a role, or fails with `Error::NotFound`.
-pub fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
+pub fn load_existing(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
     named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)
 }
 
@@ -142,6 +142,8 @@ impl Role {
     /// Applies the fields of `given` except the role ID, and the token settings in `body`.
     pub fn apply(&mut self, given: RoleRequest, body: &Map<String, Value>) -> Result<(), Error> {
         update(&mut self.bind_secret_id, given.bind_secret_id);
+
+        // The current name comes last, so that it wins if a request has both.
         for (name, cidrs) in [
             ("bound_cidr_list", given.bound_cidr_list),
             ("secret_id_bound_cidrs", given.secret_id_bound_cidrs),
@@ -150,6 +152,7 @@ impl Role {
                 self.secret_id_bound_cidrs = cidr_blocks(&cidrs, name)?;
             }
         }
+
         if let Some(uses) = given.secret_id_num_uses {
             self.secret_id_num_uses =
                 u64::try_from(uses).map_err(|_| Error::invalid("secret_id_num_uses cannot be negative"))?;
@@ -160,8 +163,9 @@ impl Role {
         self.old_names.apply(&mut self.params, body, &["policies", "period"])?;
 
         // The role ID alone must not be enough to log in from anywhere.
-        if !self.bind_secret_id && self.secret_id_bound_cidrs.is_empty() && self.params.bound_cidrs.is_empty()
-        {
+        let is_bound_to_networks =
+            !self.secret_id_bound_cidrs.is_empty() || !self.params.bound_cidrs.is_empty();
+        if !self.bind_secret_id && !is_bound_to_networks {
             return Err(Error::invalid("at least one constraint should be enabled on the role"));
         }
         Ok(())
@@ -175,15 +179,16 @@ pub fn write(
     request: &Request<'_>,
     payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let found = named::load::<Role>(ctx, mount.uuid(), name)?;
     let (role_fields, ..) = payload.split();
     let mut given = role_fields.parse()?;
-    if let Some(local) = given.local_secret_ids {
+
+    if let Some(is_local) = given.local_secret_ids {
         if found.is_some() {
             return Err(Error::invalid("local_secret_ids can only be modified during role creation"));
         }
-        if local {
+        if is_local {
             return Err(Error::invalid("local_secret_ids is not supported: there is one cluster"));
         }
     }
@@ -199,12 +204,12 @@ pub fn write(
 
     let warnings = role.params.warnings(mount);
     let txn = put(ctx, mount, name, revision, old_id.as_deref(), &role)?;
-    Ok(Plan { txn, reply: named::done(warnings) })
+    Ok(Plan { txn, reply: named::write_reply(warnings) })
 }
 
 /// Deletes a role, which invalidates its secret IDs. It is no error if there is no such role.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let Some(found) = named::load::<Role>(ctx, mount.uuid(), name)? else {
         return Ok(Reply::no_content().into());
     };
@@ -214,11 +219,12 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     txn.require(key.clone(), found.revision);
     txn.delete(key);
     txn.delete(id_key(ctx.barrier, mount.uuid(), &found.value.role_id));
-    clear::put(ctx, &mut txn, mount.uuid(), &found.value.uid)?;
+    clear::queue(ctx, &mut txn, mount.uuid(), &found.value.uid)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Writes a role whose record was at `revision`, and the record that maps its role ID to it.
+/// Writes a role whose record was at `revision`. If its role ID differs from `old_id`, also replaces the record
+/// that maps the role ID to the role.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the role ID is too long, or another role has it.
@@ -245,7 +251,7 @@ pub fn put(
 
     txn.require(new_key.clone(), 0);
     let path = format!("{}/{name}", mount.uuid());
-    stored::put(ctx, &mut txn, &new_key, &path, &ById { name: name.to_owned() }, 0)?;
+    stored::put(ctx, &mut txn, &new_key, &path, &RoleIdMapping { name: name.to_owned() }, 0)?;
     if let Some(old_id) = old_id {
         txn.delete(id_key(ctx.barrier, mount.uuid(), old_id));
     }

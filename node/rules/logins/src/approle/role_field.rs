@@ -31,7 +31,7 @@ impl FieldGroup for TokenFields {
 pub const SETTING_IN_PATH: &[Field] =
     &[choice("field", RoleField::NAMES, "The setting. A write has only the field for this one.")];
 
-/// Has only the setting that the path names. An empty list of networks is `null`.
+/// The response to a read, which has only the setting that the path names. An empty list of networks is `null`.
 #[derive(Default, Response)]
 pub struct RoleSetting {
     #[api(omit_empty)]
@@ -179,7 +179,7 @@ fn load_target(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<(String, RoleField, Option<Stored<Role>>), Error> {
-    let name = named::in_path(request)?;
+    let name = named::name_in_path(request)?;
     let field = RoleField::from_name(request.param("field")).ok_or(Error::NotFound)?;
     let found = named::load::<Role>(ctx, mount.uuid(), &name)?;
     Ok((name, field, found))
@@ -233,7 +233,7 @@ pub fn write(
         role.params.spellings = TokenParams::default().spellings;
     }
 
-    let mut plan = change(ctx, mount, &name, found.revision, &found.value.role_id, &role)?;
+    let mut plan = put_role(ctx, mount, &name, found.revision, &found.value.role_id, &role)?;
     // The endpoint's row has the fields of all settings, but only those of this one were read.
     let known = [body_names, &["role_name"]].concat();
     known_fields::warn_of_others(&mut plan.reply, payload.json(), &known);
@@ -252,10 +252,10 @@ pub fn reset(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
     field.reset(&mut role);
     // Applying an empty request checks that the role still has a constraint.
     role.apply(RoleRequest::default(), &Map::new())?;
-    change(ctx, mount, &name, found.revision, &found.value.role_id, &role)
+    put_role(ctx, mount, &name, found.revision, &found.value.role_id, &role)
 }
 
-fn change(
+fn put_role(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,

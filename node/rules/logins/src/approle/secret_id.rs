@@ -74,7 +74,7 @@ pub struct SecretIdResponse {
 
 /// Maps an accessor to the hash of its secret ID.
 #[derive(Serialize, Deserialize)]
-struct ByAccessor {
+struct AccessorMapping {
     hash: String,
 }
 
@@ -102,12 +102,11 @@ pub fn hashes(
     role: &Role,
     secret_id: &str,
 ) -> Result<impl Iterator<Item = String> + use<>, Error> {
-    let hmac = role
-        .imported_key
-        .as_ref()
-        .map(|key| Sha2_256.hmac(key.as_bytes(), secret_id.as_bytes()))
-        .transpose()?;
-    let imported = hmac.map(|hmac| imported_hash(barrier, role, &hex::encode(hmac)));
+    let mut imported = None;
+    if let Some(key) = &role.imported_key {
+        let hmac = Sha2_256.hmac(key.as_bytes(), secret_id.as_bytes())?;
+        imported = Some(imported_hash(barrier, role, &hex::encode(hmac)));
+    }
     Ok(std::iter::once(hash(barrier, role, secret_id)).chain(imported))
 }
 
@@ -118,9 +117,12 @@ pub fn find(
     role: &Role,
     secret_id: &str,
 ) -> Result<Option<SecretIdEntry>, Error> {
-    hashes(ctx.barrier, role, secret_id)?
-        .find_map(|hash| load(ctx, mount, role, &hash).transpose())
-        .transpose()
+    for hash in hashes(ctx.barrier, role, secret_id)? {
+        if let Some(found) = load(ctx, mount, role, &hash)? {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
 }
 
 pub fn key(barrier: &Barrier, mount: &Mount, role: &Role, hash: &str) -> Vec<u8> {
@@ -156,26 +158,26 @@ impl SecretId {
 
     /// Returns the response to a lookup.
     pub fn show(&self) -> SecretIdResponse {
-        let ends_ms = self.ends_ms();
+        let expires_ms = self.expires_ms();
         SecretIdResponse {
-            cidr_list: texts(&self.cidr_list),
+            cidr_list: cidr_texts(&self.cidr_list),
             creation_time: time_text(self.created_ms),
-            expiration_time: if ends_ms == 0 {
+            expiration_time: if expires_ms == 0 {
                 "0001-01-01T00:00:00Z".to_owned()
             } else {
-                time_text(ends_ms)
+                time_text(expires_ms)
             },
             last_updated_time: time_text(self.updated_ms),
             metadata: self.metadata.clone(),
             secret_id_accessor: self.accessor.clone(),
             secret_id_num_uses: self.uses_left,
             secret_id_ttl: self.ttl_s,
-            token_bound_cidrs: texts(&self.token_bound_cidrs),
+            token_bound_cidrs: cidr_texts(&self.token_bound_cidrs),
         }
     }
 
     /// Returns the expiry time in Unix milliseconds, or 0 if the secret ID does not expire.
-    pub fn ends_ms(&self) -> u64 {
+    pub fn expires_ms(&self) -> u64 {
         if self.ttl_s == 0 { 0 } else { self.created_ms.saturating_add(self.ttl_s * MS_PER_S) }
     }
 }
@@ -202,7 +204,7 @@ pub fn by_accessor(
     accessor: &str,
 ) -> Result<Option<SecretIdEntry>, Error> {
     let key = accessor_key(ctx.barrier, mount, role, accessor);
-    match stored::load::<ByAccessor>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
+    match stored::load::<AccessorMapping>(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
         Some(found) => load(ctx, mount, role, &found.value.hash),
         None => Ok(None),
     }
@@ -227,15 +229,15 @@ pub fn put_new(
     secret_id: &SecretId,
 ) -> Result<(), Error> {
     // An expired or replaced record may still be stored under this key, so the revision need not be 0.
-    let place = key(ctx.barrier, mount, role, hash);
-    let stamp = ctx.view.stamp(&place)?;
-    txn.require(place, stamp.map_or(0, |stamp| stamp.revision));
+    let record_key = key(ctx.barrier, mount, role, hash);
+    let stamp = ctx.view.stamp(&record_key)?;
+    txn.require(record_key, stamp.map_or(0, |stamp| stamp.revision));
     put(ctx, txn, mount, role, hash, secret_id)?;
 
     let accessor = &secret_id.accessor;
     let key = accessor_key(ctx.barrier, mount, role, accessor);
     let path = format!("{}/{accessor}", role.uid);
-    stored::put(ctx, txn, &key, &path, &ByAccessor { hash: hash.to_owned() }, secret_id.ends_ms())
+    stored::put(ctx, txn, &key, &path, &AccessorMapping { hash: hash.to_owned() }, secret_id.expires_ms())
 }
 
 pub fn put(
@@ -247,7 +249,7 @@ pub fn put(
     secret_id: &SecretId,
 ) -> Result<(), Error> {
     let key = key(ctx.barrier, mount, role, hash);
-    stored::put(ctx, txn, &key, &format!("{}/{hash}", role.uid), secret_id, secret_id.ends_ms())
+    stored::put(ctx, txn, &key, &format!("{}/{hash}", role.uid), secret_id, secret_id.expires_ms())
 }
 
 /// Counts uses of a secret ID, and requires that its record is unchanged. The last use deletes
@@ -285,11 +287,13 @@ pub fn revoke(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &Role, foun
     txn.delete(key(ctx.barrier, mount, role, &found.hash));
     let SecretId { accessor, uses_left, .. } = &found.stored.value;
     txn.delete(accessor_key(ctx.barrier, mount, role, accessor));
+
+    // Only a secret ID with unlimited uses can have a record of its last login.
     if *uses_left == 0 && ctx.view.format() >= format::GRANTS {
         txn.delete(login_key(ctx.barrier, mount, role, accessor));
     }
 }
 
-fn texts(nets: &[IpNet]) -> Vec<String> {
+fn cidr_texts(nets: &[IpNet]) -> Vec<String> {
     nets.iter().map(ToString::to_string).collect()
 }

@@ -36,7 +36,7 @@ const TIDY_WARNING: &str = "Secret IDs are deleted when they expire: there is no
 #[api(ignored = "secret_id")]
 pub struct NewSecretIdRequest {
     /// A JSON object of strings, as text. Tokens get it as their metadata.
-    #[api(kind = Text, with = metadata)]
+    #[api(kind = Text, with = parse_metadata)]
     metadata: BTreeMap<String, String>,
     /// Networks from which it logs in, within those of the role.
     cidr_list: Vec<String>,
@@ -77,7 +77,7 @@ pub struct AccessorQuery {
     secret_id_accessor: Option<String>,
 }
 
-/// Vault's `data` with the status 404.
+/// The `data` that Vault sends with the status 404 when a lookup finds no such accessor.
 #[derive(Response)]
 struct UnknownAccessor {
     error: String,
@@ -90,10 +90,10 @@ pub fn create(
     request: &Request<'_>,
     payload: Payload<'_, NewSecretIdRequest>,
 ) -> Result<Plan<NewSecretId>, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
     let secret_id = Zeroizing::new(new_uuid(ctx));
-    make(ctx, mount, name, &role, &secret_id, request, payload)
+    plan_new(ctx, mount, name, &role, &secret_id, request, payload)
 }
 
 /// Stores a secret ID that the operator has chosen.
@@ -103,47 +103,50 @@ pub fn register(
     request: &Request<'_>,
     payload: Payload<'_, (SecretIdRequest, NewSecretIdRequest)>,
 ) -> Result<Plan<NewSecretId>, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let role = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
     let (chosen, limits) = payload.split();
-    let secret_id = secret_id_in(request, chosen)?;
+    let secret_id = requested_secret_id(request, chosen)?;
     if secret_id.len() > SECRET_ID_BYTES_MAX {
         return Err(Error::invalid(format!("a secret_id has at most {SECRET_ID_BYTES_MAX} bytes")));
     }
     if secret_id::find(ctx, mount, &role.value, &secret_id)?.is_some() {
         return Err(Error::invalid("failed to store secret_id: SecretID is already registered"));
     }
-    make(ctx, mount, name, &role, &secret_id, request, limits)
+    plan_new(ctx, mount, name, &role, &secret_id, request, limits)
 }
 
+/// Lists the accessors of a role's secret IDs.
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let role = existing_role(ctx, mount, name)?;
     let accessors = secret_id::accessors(ctx, mount, &role.value)?;
     Ok(Reply::of(&Keys { keys: paging::page(accessors, request.query)? }))
 }
 
+/// Looks up a secret ID by its value. The reply has no content if the role has no such secret ID.
 pub fn look_up(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, SecretIdRequest>,
 ) -> Result<Reply<SecretIdResponse>, Error> {
-    let name = &named::in_path(request)?;
-    let secret_id = secret_id_in(request, payload)?;
+    let name = &named::name_in_path(request)?;
+    let secret_id = requested_secret_id(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
     let found = secret_id::find(ctx, mount, &role.value, &secret_id)?;
     Ok(found.map_or_else(Reply::no_content, |found| Reply::of(&found.stored.value.show())))
 }
 
+/// Destroys a secret ID by its value. It is no error if the role has no such secret ID.
 pub fn destroy_by_id(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, SecretIdRequest>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
-    let secret_id = secret_id_in(request, payload)?;
+    let name = &named::name_in_path(request)?;
+    let secret_id = requested_secret_id(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
 
     // The secret ID may be stored under two hashes. If a restore removed it, undoing that restore must not
@@ -152,7 +155,7 @@ pub fn destroy_by_id(
     for hash in secret_id::hashes(ctx.barrier, &role.value, &secret_id)? {
         if let Some(found) = secret_id::load(ctx, mount, &role.value, &hash)? {
             plan.txn.append(destroy(ctx, mount, &role.value, &found));
-            plan.reply = destroyed(mount, name);
+            plan.reply = destruction_reply(mount, name);
         }
         restore::end_rolled_back(
             ctx.view,
@@ -169,8 +172,8 @@ pub fn look_up_accessor(
     request: &Request<'_>,
     payload: Payload<'_, AccessorRequest>,
 ) -> Result<Reply<SecretIdResponse>, Error> {
-    let name = &named::in_path(request)?;
-    let accessor = accessor_in(request, payload)?;
+    let name = &named::name_in_path(request)?;
+    let accessor = requested_accessor(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
     let Some(found) = secret_id::by_accessor(ctx, mount, &role.value, &accessor)? else {
         let unknown = Reply::of(&UnknownAccessor { error: NO_ACCESSOR.to_owned() });
@@ -185,12 +188,12 @@ pub fn destroy_by_accessor(
     request: &Request<'_>,
     payload: Payload<'_, AccessorRequest>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
-    let accessor = accessor_in(request, payload)?;
+    let name = &named::name_in_path(request)?;
+    let accessor = requested_accessor(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
     let found = secret_id::by_accessor(ctx, mount, &role.value, &accessor)?;
     let found = found.ok_or_else(|| Error::invalid(NO_ACCESSOR))?;
-    Ok(Plan { txn: destroy(ctx, mount, &role.value, &found), reply: destroyed(mount, name) })
+    Ok(Plan { txn: destroy(ctx, mount, &role.value, &found), reply: destruction_reply(mount, name) })
 }
 
 pub fn tidy(_: &mut Context<'_>, _: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
@@ -199,7 +202,7 @@ pub fn tidy(_: &mut Context<'_>, _: &Mount, _: &Request<'_>) -> Result<Reply, Er
 
 /// Returns the reply to destroying a secret ID, with a warning that its tokens stay valid. The warning does
 /// not count the tokens, because that takes a scan, and programs destroy secret IDs often.
-fn destroyed(mount: &Mount, role: &str) -> Reply {
+fn destruction_reply(mount: &Mount, role: &str) -> Reply {
     let warning = format!(
         "Tokens from logins with this secret ID stay valid. If it has leaked, revoke all tokens of the role: \
          conclave token revoke -role={} -mount={}",
@@ -209,6 +212,7 @@ fn destroyed(mount: &Mount, role: &str) -> Reply {
     Reply { warnings: vec![warning], ..Reply::no_content() }
 }
 
+/// Loads a role. Unlike [`role::load_existing`], this reports a missing role as an invalid request.
 fn existing_role(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<Role>, Error> {
     named::load(ctx, mount.uuid(), name)?
         .ok_or_else(|| Error::invalid(format!("role {name:?} does not exist")))
@@ -216,7 +220,7 @@ fn existing_role(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Stored<
 
 /// Returns the secret ID from the body, or else from the query, because many clients send no body with a
 /// DELETE.
-fn secret_id_in(
+fn requested_secret_id(
     request: &Request<'_>,
     payload: Payload<'_, SecretIdRequest>,
 ) -> Result<Zeroizing<String>, Error> {
@@ -225,8 +229,8 @@ fn secret_id_in(
     required(in_body.or(Some(in_query)), "secret_id")
 }
 
-/// Returns the accessor from the body, or else from the query, as [`secret_id_in`] does for the secret ID.
-fn accessor_in(request: &Request<'_>, payload: Payload<'_, AccessorRequest>) -> Result<String, Error> {
+/// Returns the accessor from the body, or else from the query, as [`requested_secret_id`] does for the secret ID.
+fn requested_accessor(request: &Request<'_>, payload: Payload<'_, AccessorRequest>) -> Result<String, Error> {
     let in_body = payload.parse()?.secret_id_accessor;
     let in_query = AccessorQuery::parse(&request.query.first_fields())?.secret_id_accessor;
     required(in_body.or(in_query), "secret_id_accessor")
@@ -239,7 +243,7 @@ fn destroy(ctx: &Context<'_>, mount: &Mount, role: &Role, found: &SecretIdEntry)
 }
 
 /// Plans the write of a new secret ID, with the request's limits and metadata.
-fn make(
+fn plan_new(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
@@ -259,9 +263,6 @@ fn make(
     let ttl_s = ttl_s(role, mount, given.ttl)?;
     let cidr_list = cidr_blocks(&given.cidr_list, "cidr_list")?;
     let token_bound_cidrs = nets(&given.token_bound_cidrs, "token_bound_cidrs")?;
-    let is_subset = |blocks: &[IpNet], of: &[IpNet]| {
-        of.is_empty() || blocks.iter().all(|block| of.iter().any(|bound| bound.contains(block)))
-    };
     if !is_subset(&cidr_list, &role.secret_id_bound_cidrs)
         || !is_subset(&token_bound_cidrs, &role.params.bound_cidrs)
     {
@@ -282,59 +283,66 @@ fn make(
     txn.require(named::key::<role::Role>(ctx, mount.uuid(), name), *revision);
     let hash = secret_id::hash(ctx.barrier, role, secret_id);
     secret_id::put_new(ctx, &mut txn, mount, role, &hash, &entry)?;
-    service_secret::note_login(ctx, &mut txn, mount, (name, role), &entry, 0)?;
+    service_secret::record_login(ctx, &mut txn, mount, (name, role), &entry, 0)?;
 
-    let made = NewSecretId {
+    let response = NewSecretId {
         secret_id: Zeroizing::new(secret_id.to_owned()),
         secret_id_accessor: entry.accessor,
         secret_id_num_uses: uses,
         secret_id_ttl: ttl_s,
     };
     let warnings = fields::body_warnings(payload.json(), &[NewSecretIdRequest::FIELDS]);
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&made) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&response) } })
+}
+
+/// Whether each of `blocks` lies within one of `bounds`. An empty list of bounds allows all blocks.
+fn is_subset(blocks: &[IpNet], bounds: &[IpNet]) -> bool {
+    bounds.is_empty() || blocks.iter().all(|block| bounds.iter().any(|bound| bound.contains(block)))
 }
 
 /// Returns the number of uses of a new secret ID. The role's number is the default and the limit; 0 means
 /// unlimited.
-fn num_uses(role: &Role, asked: Option<i64>) -> Result<u64, Error> {
-    let Some(asked) = asked else { return Ok(role.secret_id_num_uses) };
-    let asked = u64::try_from(asked).map_err(|_| Error::invalid("num_uses cannot be negative"))?;
-    if role.secret_id_num_uses > 0 && (asked == 0 || asked > role.secret_id_num_uses) {
+fn num_uses(role: &Role, requested: Option<i64>) -> Result<u64, Error> {
+    let Some(requested) = requested else { return Ok(role.secret_id_num_uses) };
+    let requested = u64::try_from(requested).map_err(|_| Error::invalid("num_uses cannot be negative"))?;
+    if role.secret_id_num_uses > 0 && (requested == 0 || requested > role.secret_id_num_uses) {
         return Err(Error::invalid("num_uses cannot be higher than the role's secret_id_num_uses"));
     }
-    Ok(asked)
+    Ok(requested)
 }
 
 /// Returns the lifetime of a new secret ID; 0 means no expiry. The role's lifetime is the default and the
-/// limit. Any other result than 0 is capped at the mount's maximum.
-fn ttl_s(role: &Role, mount: &Mount, asked: Option<i64>) -> Result<u64, Error> {
+/// limit. A lifetime other than 0 is capped at the mount's maximum.
+fn ttl_s(role: &Role, mount: &Mount, requested: Option<i64>) -> Result<u64, Error> {
     let longest_s = mount.effective_max_lease_s();
-    let Some(asked) = asked else {
+    let Some(requested) = requested else {
         return Ok(role.secret_id_ttl_s.min(longest_s));
     };
-    let asked = lifetime_s(asked, "ttl")?;
-    if role.secret_id_ttl_s > 0 && (asked == 0 || asked > role.secret_id_ttl_s) {
+    let requested = lifetime_s(requested, "ttl")?;
+    if role.secret_id_ttl_s > 0 && (requested == 0 || requested > role.secret_id_ttl_s) {
         return Err(Error::invalid("ttl cannot be longer than the role's secret_id_ttl"));
     }
-    Ok(asked.min(longest_s))
+    Ok(requested.min(longest_s))
 }
 
 /// Parses the `metadata` field: a JSON object of strings that is encoded as a string, or `key=value` pairs
 /// separated by commas.
-fn metadata(body: &Map<String, Value>, name: &str) -> Result<BTreeMap<String, String>, Invalid> {
+fn parse_metadata(body: &Map<String, Value>, name: &str) -> Result<BTreeMap<String, String>, Invalid> {
     let refuse =
         || Invalid::new("failed to parse metadata: it must be a JSON object of strings, encoded as a string");
     let text = lenient::text(body, name).map_err(|_| refuse())?.unwrap_or_default();
-    let metadata: BTreeMap<String, String> = if text.is_empty() {
-        BTreeMap::new()
-    } else if text.trim_start().starts_with('{') {
-        serde_json::from_str(&text).map_err(|_| refuse())?
-    } else {
-        let pair = |pair: &str| {
-            pair.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
-        };
-        text.split(',').map(pair).collect::<Option<_>>().ok_or_else(refuse)?
-    };
+    if text.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    if text.trim_start().starts_with('{') {
+        return serde_json::from_str(&text).map_err(|_| refuse());
+    }
+
+    let mut metadata = BTreeMap::new();
+    for pair in text.split(',') {
+        let (key, value) = pair.split_once('=').ok_or_else(refuse)?;
+        metadata.insert(key.trim().to_owned(), value.trim().to_owned());
+    }
     Ok(metadata)
 }
 

@@ -14,6 +14,7 @@ const PRECISION_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum LastLogin {
+    /// The logins with this secret ID are not recorded.
     Unknown,
     Never,
     AtMs(u64),
@@ -31,7 +32,7 @@ pub struct ServiceSecret {
 /// Records the time of a secret ID's last login. `login_ms` is 0 for a new secret ID, and means "never". For
 /// roles that do not belong to a project, and for secret IDs with limited uses, this neither reads nor
 /// writes.
-pub(super) fn note_login(
+pub(super) fn record_login(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
@@ -39,14 +40,15 @@ pub(super) fn note_login(
     secret: &SecretId,
     login_ms: u64,
 ) -> Result<(), Error> {
-    if !name.starts_with("project.") || secret.uses_left != 0 || ctx.view.format() < format::GRANTS {
+    let is_project_role = name.starts_with("project.");
+    if !is_project_role || secret.uses_left != 0 || ctx.view.format() < format::GRANTS {
         return Ok(());
     }
 
     let key = secret_id::login_key(ctx.barrier, mount, role, &secret.accessor);
     match last_login(ctx, &key)? {
         LastLogin::AtMs(last_ms) if login_ms.abs_diff(last_ms) < PRECISION_MS => Ok(()),
-        _ => stored::put(ctx, txn, &key, &role.uid, &login_ms, secret.ends_ms()),
+        _ => stored::put(ctx, txn, &key, &role.uid, &login_ms, secret.expires_ms()),
     }
 }
 
@@ -60,17 +62,19 @@ fn last_login(ctx: &Context<'_>, key: &[u8]) -> Result<LastLogin, Error> {
 
 /// Returns a role's secret IDs, the oldest first. Adds preconditions to `txn` that all of them are unchanged.
 pub fn all(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount, role: &str) -> Result<Vec<ServiceSecret>, Error> {
-    let role = role::expect(ctx, mount, role)?.value;
-    let mut all = Vec::new();
+    let role = role::load_existing(ctx, mount, role)?.value;
+
+    let mut secrets = Vec::new();
     for accessor in secret_id::accessors(ctx, mount, &role)? {
         let Some(found) = secret_id::by_accessor(ctx, mount, &role, &accessor)? else { continue };
         txn.require(secret_id::key(ctx.barrier, mount, &role, &found.hash), found.stored.revision);
         let SecretId { created_ms, maker, is_retiring, .. } = found.stored.value;
         let last_login = last_login(ctx, &secret_id::login_key(ctx.barrier, mount, &role, &accessor))?;
-        all.push(ServiceSecret { accessor, created_ms, creator: maker.name, last_login, is_retiring });
+        secrets.push(ServiceSecret { accessor, created_ms, creator: maker.name, last_login, is_retiring });
     }
-    all.sort_by_key(|one| one.created_ms);
-    Ok(all)
+
+    secrets.sort_by_key(|secret| secret.created_ms);
+    Ok(secrets)
 }
 
 /// Marks a secret ID as retiring, so that logins with it are refused from now on.
@@ -81,7 +85,7 @@ pub fn begin_retiring(
     role: &str,
     accessor: &str,
 ) -> Result<(), Error> {
-    let role = role::expect(ctx, mount, role)?.value;
+    let role = role::load_existing(ctx, mount, role)?.value;
     let found = secret_id::by_accessor(ctx, mount, &role, accessor)?.ok_or(Error::NotFound)?;
 
     txn.append(mount.guarded_txn(ctx));

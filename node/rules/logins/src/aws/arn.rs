@@ -84,22 +84,23 @@ impl Principal {
     }
 }
 
-/// Whether this is a valid beginning of the ARN of a user or role. It must have the complete
+/// Whether the text is a valid prefix of the ARN of a user or role. The prefix must have the complete
 /// account, and the kind (`user/` or `role/`) must be complete or missing.
-pub fn is_start(text: &str) -> bool {
+pub fn is_prefix(text: &str) -> bool {
     let parts: Vec<&str> = text.split(':').collect();
     let ["arn", partition, "iam", "", account, resource] = parts[..] else { return false };
+
     let name = if resource.is_empty() {
         Some("")
     } else {
         resource.strip_prefix("user/").or_else(|| resource.strip_prefix("role/"))
     };
-    let is_begun =
+    let is_name_prefix =
         |name: &str| !name.starts_with('/') && !name.contains("//") && name.split('/').all(is_name);
     text.len() <= ARN_BYTES_MAX
         && is_partition(partition)
         && is_account(account)
-        && name.is_some_and(is_begun)
+        && name.is_some_and(is_name_prefix)
 }
 
 /// Whether this is a partition: `aws`, `aws-cn`, `aws-us-gov` and so on.
@@ -202,7 +203,7 @@ mod tests {
     #[test]
     fn an_arn_begins_with_a_whole_account_and_a_whole_kind() {
         for start in ["", "user/", "role/", "role/a", "role/a/b/", "user/ann@x"] {
-            assert!(is_start(&format!("arn:aws:iam::123456789012:{start}")), "{start}");
+            assert!(is_prefix(&format!("arn:aws:iam::123456789012:{start}")), "{start}");
         }
         for start in [
             "",
@@ -217,7 +218,7 @@ mod tests {
             "arn:aws:sts::123456789012:assumed-role/",
             "arn:*:iam::123456789012:role/",
         ] {
-            assert!(!is_start(start), "{start}");
+            assert!(!is_prefix(start), "{start}");
         }
     }
 

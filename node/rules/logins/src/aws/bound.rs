@@ -18,7 +18,7 @@ use crate::setting::update;
 const PRINCIPALS_MAX: usize = 256;
 /// Maximum number of principals that one write may look up in IAM.
 const LOOKUPS_MAX: usize = 8;
-const NAME: &str = "bound_iam_principal_arn";
+const ARNS_FIELD: &str = "bound_iam_principal_arn";
 /// Matches any text at the end of an ARN.
 const ANY: char = '*';
 
@@ -34,10 +34,11 @@ pub struct BoundRequest {
 pub struct Bound {
     #[serde(rename = "bound_iam_principal_arns")]
     pub arns: Vec<String>,
-    /// ARNs without a star are resolved to unique IDs, so that a new principal of the same name
+    /// Whether ARNs without a star are resolved to unique IDs, so that a new principal of the same name
     /// does not match.
     #[serde(default)]
     pub resolves: bool,
+    /// The unique IDs that the ARNs were resolved to.
     #[serde(default)]
     pub ids: Vec<String>,
 }
@@ -52,17 +53,17 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// Parses the text that [`Holder::kept`] returns.
-    pub fn of(text: &str) -> Self {
+    /// Parses the text that [`Holder::to_stored`] returns.
+    pub fn from_stored(text: &str) -> Self {
         let mut parts = text.split(' ').map(str::to_owned);
-        let mut next = || parts.next();
-        let canonical = next().unwrap_or_default();
-        Self { canonical, unique_id: next().unwrap_or_default(), full_arn: next() }
+        let canonical = parts.next().unwrap_or_default();
+        let unique_id = parts.next().unwrap_or_default();
+        Self { canonical, unique_id, full_arn: parts.next() }
     }
 
     /// Formats the principal for the token's record, where renewals need it. No part contains a
     /// space.
-    pub fn kept(&self) -> String {
+    pub fn to_stored(&self) -> String {
         let parts = [Some(&self.canonical), Some(&self.unique_id), self.full_arn.as_ref()];
         parts.into_iter().flatten().map(String::as_str).collect::<Vec<_>>().join(" ")
     }
@@ -80,9 +81,9 @@ impl Bound {
         is_new: bool,
         look_up: impl Fn(&Principal) -> Result<Entry, Halt>,
     ) -> Result<(), Halt> {
-        let resolved = self.resolves;
+        let resolved_before = self.resolves;
         match given.resolve_aws_unique_ids {
-            Some(false) if resolved => {
+            Some(false) if resolved_before => {
                 let message = "changing resolve_aws_unique_ids from true to false is not allowed";
                 return Err(Error::invalid(message).into());
             }
@@ -91,7 +92,7 @@ impl Bound {
             None => {}
         }
 
-        let is_changed = given.bound_iam_principal_arn.is_some() || self.resolves != resolved;
+        let is_changed = given.bound_iam_principal_arn.is_some() || self.resolves != resolved_before;
         update(&mut self.arns, given.bound_iam_principal_arn);
         if self.arns.is_empty() {
             let message = "at least one bound parameter should be specified on the role";
@@ -107,7 +108,7 @@ impl Bound {
 
     /// Builds the bindings of an imported role, with the unique IDs that the other server looked up. They are
     /// not looked up again, because a name may belong to a new principal by now.
-    pub fn imported(given: BoundRequest, ids: Vec<String>) -> Result<Self, Error> {
+    pub fn from_import(given: BoundRequest, ids: Vec<String>) -> Result<Self, Error> {
         let bound = Self {
             arns: given.bound_iam_principal_arn.unwrap_or_default(),
             resolves: given.resolve_aws_unique_ids.unwrap_or(true),
@@ -115,7 +116,7 @@ impl Bound {
         };
         if bound.arns.is_empty() || bound.ids.len() > PRINCIPALS_MAX {
             return Err(Error::invalid(format!(
-                "a role needs {NAME}, and has at most {PRINCIPALS_MAX} unique IDs"
+                "a role needs {ARNS_FIELD}, and has at most {PRINCIPALS_MAX} unique IDs"
             )));
         }
         bound.check()?;
@@ -125,22 +126,27 @@ impl Bound {
     /// Returns a stand-in for the full ARN of an imported token's principal, whose path the other server
     /// checked but did not keep. The stand-in is the first bound prefix that could have admitted the
     /// principal. Returns `None` if the path does not matter.
-    pub fn assumed_path(&self, holder: &Holder) -> Option<String> {
-        let mut starts = self.arns.iter().filter_map(|arn| arn.strip_suffix(ANY));
-        starts
-            .find(|start| begins(start, holder).is_none())
-            .filter(|_| self.has(holder).is_none())
-            .map(str::to_owned)
+    pub fn stand_in_arn(&self, holder: &Holder) -> Option<String> {
+        if self.admits(holder).is_some() {
+            return None;
+        }
+        self.prefixes().find(|prefix| has_prefix(holder, prefix).is_none()).map(str::to_owned)
+    }
+
+    /// Returns the ARNs that end in a star, each without that star.
+    fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.arns.iter().filter_map(|arn| arn.strip_suffix(ANY))
     }
 
     /// Checks that each ARN can match a principal: otherwise logins would fail for no visible
     /// reason.
     fn check(&self) -> Result<(), Error> {
         if self.arns.len() > PRINCIPALS_MAX {
-            return Err(Error::invalid(format!("{NAME} has at most {PRINCIPALS_MAX} entries")));
+            return Err(Error::invalid(format!("{ARNS_FIELD} has at most {PRINCIPALS_MAX} entries")));
         }
+
         let is_usable = |arn: &String| match (arn.strip_suffix(ANY), Principal::parse(arn)) {
-            (Some(start), _) => arn::is_start(start),
+            (Some(prefix), _) => arn::is_prefix(prefix),
             (None, Ok(principal)) if self.resolves => principal.session.is_none(),
             (None, Ok(principal)) => principal.canonical() == *arn,
             (None, Err(_)) => false,
@@ -149,7 +155,7 @@ impl Bound {
             return Ok(());
         }
         Err(Error::invalid(format!(
-            "each entry of {NAME} must be arn:aws:iam::123456789012:role/NAME or .../user/NAME, with a path \
+            "each entry of {ARNS_FIELD} must be arn:aws:iam::123456789012:role/NAME or .../user/NAME, with a path \
              only if resolve_aws_unique_ids is true, or the beginning of such an ARN and a star: \
              .../role/PATH/*"
         )))
@@ -157,8 +163,8 @@ impl Bound {
 
     /// Looks up the unique IDs of the principals whose ARNs have no star.
     fn resolve(&self, look_up: impl Fn(&Principal) -> Result<Entry, Halt>) -> Result<Vec<String>, Halt> {
-        let named: Vec<&String> = self.arns.iter().filter(|arn| !arn.ends_with(ANY)).collect();
-        if named.len() > LOOKUPS_MAX {
+        let exact_arns: Vec<&String> = self.arns.iter().filter(|arn| !arn.ends_with(ANY)).collect();
+        if exact_arns.len() > LOOKUPS_MAX {
             return Err(Error::invalid(format!(
                 "at most {LOOKUPS_MAX} users and roles can be looked up in IAM for one role: use \
                  several roles, or a star"
@@ -166,7 +172,7 @@ impl Bound {
             .into());
         }
 
-        let resolve = |arn: &String| -> Result<String, Halt> {
+        let unique_id = |arn: &String| -> Result<String, Halt> {
             let principal =
                 Principal::parse(arn).map_err(|_| Error::invalid("it is neither a user nor a role"))?;
             let found = look_up(&principal)?;
@@ -178,22 +184,23 @@ impl Bound {
             Ok(found.unique_id)
         };
 
-        let numbered = (1..).zip(named);
-        numbered
-            .map(|(number, arn)| {
-                resolve(arn).map_err(|halt| match halt {
-                    Halt::Refused(Error::Invalid(why)) => Error::Invalid(format!(
-                        "unable to resolve ARN {number} of {NAME} to a unique ID: {why}"
-                    ))
-                    .into(),
-                    halt => halt,
-                })
-            })
-            .collect()
+        let mut ids = Vec::new();
+        for (number, arn) in (1..).zip(exact_arns) {
+            match unique_id(arn) {
+                Ok(id) => ids.push(id),
+                Err(Halt::Refused(Error::Invalid(why))) => {
+                    let message =
+                        format!("unable to resolve ARN {number} of {ARNS_FIELD} to a unique ID: {why}");
+                    return Err(Error::Invalid(message).into());
+                }
+                Err(halt) => return Err(halt),
+            }
+        }
+        Ok(ids)
     }
 
-    /// Whether the principal may log in; `None`: that depends on its path, which is unknown.
-    pub fn has(&self, holder: &Holder) -> Option<bool> {
+    /// Whether the principal may log in. Returns `None` if that depends on its path, which is unknown.
+    pub fn admits(&self, holder: &Holder) -> Option<bool> {
         let is_named = if self.resolves {
             self.ids.contains(&holder.unique_id)
         } else {
@@ -203,23 +210,29 @@ impl Bound {
             return Some(true);
         }
 
-        // One matching prefix is enough. Without one, the result is open if any prefix needs the path.
-        let starts = self.arns.iter().filter_map(|arn| arn.strip_suffix(ANY));
-        let all: Vec<Option<bool>> = starts.map(|start| begins(start, holder)).collect();
-        let is_open = !all.contains(&Some(true)) && all.contains(&None);
-        if is_open { None } else { Some(all.contains(&Some(true))) }
+        // One matching prefix is enough. Without one, the result is unknown if any prefix needs the path.
+        let mut needs_path = false;
+        for prefix in self.prefixes() {
+            match has_prefix(holder, prefix) {
+                Some(true) => return Some(true),
+                Some(false) => {}
+                None => needs_path = true,
+            }
+        }
+        if needs_path { None } else { Some(false) }
     }
 }
 
-/// Whether the principal's ARN begins with `start`; `None`: that depends on its path.
-fn begins(start: &str, holder: &Holder) -> Option<bool> {
+/// Whether the principal's ARN begins with `prefix`. Returns `None` if that depends on its path, which is
+/// unknown.
+fn has_prefix(holder: &Holder, prefix: &str) -> Option<bool> {
     // Up to the kind (`user/`, `role/`), the canonical ARN is the same as the one with the path.
-    let kind_end = start.find('/').map_or(start.len(), |slash| slash + 1);
-    if !holder.canonical.starts_with(&start[..kind_end]) {
+    let kind_end = prefix.find('/').map_or(prefix.len(), |slash| slash + 1);
+    if !holder.canonical.starts_with(&prefix[..kind_end]) {
         return Some(false);
     }
-    if kind_end == start.len() {
+    if kind_end == prefix.len() {
         return Some(true);
     }
-    holder.full_arn.as_ref().map(|arn| arn.starts_with(start))
+    holder.full_arn.as_ref().map(|arn| arn.starts_with(prefix))
 }

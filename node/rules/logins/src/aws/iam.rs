@@ -19,10 +19,10 @@ pub(super) const NAMESPACE: &str = "https://iam.amazonaws.com/doc/2010-05-08/";
 const SERVICE: &str = "iam";
 /// Maximum size of a response in bytes, and maximum number of its XML nodes. Both are generous because a role
 /// comes with its policy and tags.
-const ANSWER_BYTES_MAX: usize = 128 * 1024;
+const RESPONSE_BYTES_MAX: usize = 128 * 1024;
 const NODES_MAX: u32 = 2_048;
-const STATUS_UNKNOWN: u16 = 404;
-const NEEDED: &str = "the access key of config/client must be allowed iam:GetUser and iam:GetRole";
+const STATUS_NOT_FOUND: u16 = 404;
+const PERMISSIONS_HINT: &str = "the access key of config/client must be allowed iam:GetUser and iam:GetRole";
 /// The signing time is rounded down to a multiple of this, in milliseconds, so that all decisions of one
 /// login build the same request, which is then sent only once. AWS accepts times that are off by up to five
 /// minutes.
@@ -51,25 +51,27 @@ impl Entry {
         let now_ms = now_ms - now_ms % TIME_STEP_MS;
         // The time step may have changed since an earlier decision of this login sent its request. If so, use
         // the response to that request.
-        let before = question(principal, config, now_ms.saturating_sub(TIME_STEP_MS))?;
-        let outcome = match responses.outcome(before) {
+        let earlier_request = build_request(principal, config, now_ms.saturating_sub(TIME_STEP_MS))?;
+        let outcome = match responses.outcome(earlier_request) {
             Ok(outcome) => outcome,
-            Err(_) => responses.outcome(question(principal, config, now_ms)?)?,
+            Err(_) => responses.outcome(build_request(principal, config, now_ms)?)?,
         };
         Ok(Self::read(outcome, principal)?)
     }
 
+    /// Parses IAM's response, and checks that it describes `principal`.
     fn read(outcome: &ExternalResult, principal: &Principal) -> Result<Self, Error> {
-        let response =
-            outcome.as_ref().map_err(|what| Error::Upstream(format!("the request to IAM failed: {what}")))?;
+        let response = outcome
+            .as_ref()
+            .map_err(|cause| Error::Upstream(format!("the request to IAM failed: {cause}")))?;
         match response.status {
             STATUS_OK => {}
-            STATUS_UNKNOWN => return Err(Error::invalid("IAM has no such user or role")),
+            STATUS_NOT_FOUND => return Err(Error::invalid("IAM has no such user or role")),
             status => {
                 let cause = match Refusal::read(response, NAMESPACE) {
                     Refusal::Temporary(code) => format!(" ({code}): try again in a moment"),
-                    Refusal::Cause(cause) => format!(": {cause}; {NEEDED}"),
-                    Refusal::Unknown => format!(": {NEEDED}"),
+                    Refusal::Cause(cause) => format!(": {cause}; {PERMISSIONS_HINT}"),
+                    Refusal::Unknown => format!(": {PERMISSIONS_HINT}"),
                 };
                 return Err(Error::Upstream(format!("IAM returned status {status}{cause}")));
             }
@@ -80,18 +82,18 @@ impl Entry {
         } else {
             ["GetRoleResponse", "GetRoleResult", "Role", "RoleId"]
         };
-        let form = Form { namespace: NAMESPACE, root, bytes_max: ANSWER_BYTES_MAX, nodes_max: NODES_MAX };
+        let form = Form { namespace: NAMESPACE, root, bytes_max: RESPONSE_BYTES_MAX, nodes_max: NODES_MAX };
         let found = form.read(response, |root| {
-            let entry = xml::only(xml::only(root, result)?, kind)?;
-            Some(Self { arn: xml::text(entry, "Arn")?, unique_id: xml::text(entry, id)? })
+            let entry = xml::only_child(xml::only_child(root, result)?, kind)?;
+            Some(Self { arn: xml::child_text(entry, "Arn")?, unique_id: xml::child_text(entry, id)? })
         });
         let found = found.ok_or_else(|| Error::Upstream("IAM returned an unexpected answer".to_owned()))?;
 
         // IAM looks in the account of the credentials that sign the request, where another
         // principal may have the same name (CVE-2025-11621).
-        let is_meant =
+        let is_same_principal =
             Principal::parse(&found.arn).is_ok_and(|other| other.canonical() == principal.canonical());
-        if is_meant {
+        if is_same_principal {
             Ok(found)
         } else {
             Err(Error::invalid(
@@ -102,16 +104,20 @@ impl Entry {
 }
 
 /// Builds the signed `GetUser` or `GetRole` request for a principal.
-fn question(principal: &Principal, config: &ClientConfig, now_ms: u64) -> Result<ExternalRequest, Error> {
+fn build_request(
+    principal: &Principal,
+    config: &ClientConfig,
+    now_ms: u64,
+) -> Result<ExternalRequest, Error> {
     let (action, field) = if principal.is_user() { ("GetUser", "UserName") } else { ("GetRole", "RoleName") };
     let mut form = Serializer::new(String::new());
     form.append_pair("Action", action).append_pair("Version", VERSION).append_pair(field, &principal.name);
     let form = form.finish();
 
-    let place = config.iam(&principal.partition)?;
-    let scope = Scope { service: SERVICE, region: place.region, host: &place.host };
+    let endpoint = config.iam_endpoint(&principal.partition)?;
+    let scope = Scope { service: SERVICE, region: endpoint.region, host: &endpoint.host };
     let headers = signature::headers(&config.key()?, scope, &form, now_ms);
     let headers = headers.ok_or_else(|| Error::invalid("a request cannot be signed for this time"))?;
     let task = Task::Query(Zeroizing::new(form.into_bytes()));
-    Ok(ExternalRequest { url: place.url, authorities: String::new(), headers, task })
+    Ok(ExternalRequest { url: endpoint.url, authorities: String::new(), headers, task })
 }

@@ -84,7 +84,7 @@ impl IdentityConfig {
         }
     }
 
-    /// Selects the metadata of a login by the settings.
+    /// Returns those entries of a login's `known` metadata that the settings select.
     pub fn metadata<'a>(
         &self,
         known: impl IntoIterator<Item = (&'a str, &'a str)>,

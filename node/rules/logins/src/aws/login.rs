@@ -23,7 +23,7 @@ use crate::named;
 use crate::outcome::LoginOutcome;
 
 /// Fields of logins of the type `ec2`.
-const EC2: [&str; 5] = ["pkcs7", "identity", "signature", "nonce", "ec2_login"];
+const EC2_FIELDS: [&str; 5] = ["pkcs7", "identity", "signature", "nonce", "ec2_login"];
 /// The metadata key for the ID of the token's role.
 pub const ROLE_ID: &str = "role_id";
 
@@ -33,7 +33,7 @@ pub fn login(
     request: &Request<'_>,
     payload: Payload<'_, AwsLogin>,
 ) -> Result<PlanOutcome, Error> {
-    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+    LoginOutcome::from_result(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
 }
 
 /// Plans the login. The first decision asks for STS's response.
@@ -49,24 +49,27 @@ fn authenticate(
     payload: Payload<'_, AwsLogin>,
 ) -> Result<AcceptedLogin, Halt> {
     check_type(payload.json())?;
-    let VerifiedCaller { caller, principal, config, config_revision } = proven(ctx, mount, request, payload)?;
+    let VerifiedCaller { caller, principal, config, config_revision } =
+        verify_caller(ctx, mount, request, payload)?;
 
-    let unknown = || Error::invalid("entry for the role not found");
+    let no_role = || Error::invalid("entry for the role not found");
     let name = payload.parse()?.role.filter(|name| !name.is_empty());
-    let name = method::subject(name.as_deref().unwrap_or(&principal.name)).map_err(|_| unknown())?;
-    let found = named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or_else(unknown)?;
+    let name = method::subject(name.as_deref().unwrap_or(&principal.name)).map_err(|_| no_role())?;
+    let found = named::load::<role::Role>(ctx, mount.uuid(), &name)?.ok_or_else(no_role)?;
     let role = &found.value;
 
     // Ask IAM for the principal's path only if the role's bindings depend on it.
     let mut holder =
         Holder { canonical: principal.canonical(), unique_id: caller.unique_id.clone(), full_arn: None };
-    if role.bound.has(&holder).is_none() {
+    if role.bound.admits(&holder).is_none() {
         let found = Entry::look_up(&principal, &config, request.responses(), ctx.agreed_ms)?;
         // If IAM returns another unique ID, the caller's principal was deleted, and the path belongs to a new
         // principal with the same name.
-        holder.full_arn = Some(found.arn).filter(|_| found.unique_id == caller.unique_id);
+        if found.unique_id == caller.unique_id {
+            holder.full_arn = Some(found.arn);
+        }
     }
-    if role.bound.has(&holder) != Some(true) {
+    if role.bound.admits(&holder) != Some(true) {
         return Err(Error::invalid("the IAM principal does not belong to the role").into());
     }
 
@@ -79,6 +82,7 @@ fn authenticate(
         IamAlias::CanonicalArn => &holder.canonical,
         IamAlias::FullArn => &caller.arn,
     };
+
     let alias_meta = identity.metadata([
         ("account_id", principal.account.as_str()),
         ("auth_type", AuthType::Iam.name()),
@@ -88,7 +92,7 @@ fn authenticate(
     ]);
     let mut meta = alias_meta.clone();
     meta.insert(ROLE_ID.to_owned(), role.role_id.clone());
-    let shown = match &principal.session {
+    let display_name = match &principal.session {
         Some(session) => format!("{}/{session}", principal.name),
         None => principal.name.clone(),
     };
@@ -100,9 +104,9 @@ fn authenticate(
             mount_accessor: mount.accessor().to_owned(),
             alias: alias.clone(),
             subject: name.clone(),
-            principal: holder.kept(),
+            principal: holder.to_stored(),
         },
-        display_name: &shown,
+        display_name: &display_name,
         meta,
         alias_meta,
         groups: None,
@@ -129,7 +133,7 @@ struct VerifiedCaller {
 }
 
 /// Checks the signed request, and asks STS which principal has signed it.
-fn proven(
+fn verify_caller(
     ctx: &Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
@@ -141,8 +145,8 @@ fn proven(
 
     // The request is built again at each decision, because the settings may have changed meanwhile. Only a
     // response to the request under the current settings counts.
-    let external = config.external(Signed::read(payload.json(), &config)?)?;
-    let caller = CallerIdentity::read(request.responses().outcome(external)?)?;
+    let sts_request = config.sts_request(Signed::read(payload.json(), &config)?)?;
+    let caller = CallerIdentity::read(request.responses().outcome(sts_request)?)?;
 
     let principal =
         Principal::parse(&caller.arn).ok().filter(|principal| principal.account == caller.account);
@@ -153,13 +157,15 @@ fn proven(
 
 /// Returns the role for a login that names none: the role with the principal's name. Returns `None` until STS
 /// has identified the principal.
-pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
-    proven(ctx, mount, request, Payload::new(request.body)).ok().map(|proven| proven.principal.name)
+pub fn default_role(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
+    verify_caller(ctx, mount, request, Payload::new(request.body))
+        .ok()
+        .map(|verified| verified.principal.name)
 }
 
 /// Checks that the body is a login with a signed request, and not one of the type `ec2`.
 fn check_type(body: &Map<String, Value>) -> Result<(), Error> {
-    if EC2.iter().any(|name| body.contains_key(*name)) {
+    if EC2_FIELDS.iter().any(|name| body.contains_key(*name)) {
         return Err(Error::invalid("logins of the type ec2 are not supported: sign a request for STS"));
     }
     if !AwsSignedRequest::FIELDS.iter().any(|field| body.contains_key(field.name)) {

@@ -2,11 +2,13 @@
 //! server forwards it to STS, and STS returns the principal that signed it. Only STS can check the
 //! signature.
 //!
-//! ```text
-//! login: signed (is it that request, and no other?) -> client (STS's URL) -> Halt::Blocked
-//!        sts (is the answer STS's?) -> arn (which principal?) -> role (is it allowed?) -> token
-//!        bound (that depends on its path) -> signature -> iam (which path?)
-//! ```
+//! A login takes these steps, each in its module:
+//!
+//! 1. `signed` checks that the request is `GetCallerIdentity` and nothing else.
+//! 2. `client` addresses the request to STS, and the server sends it.
+//! 3. `sts` parses the response, and `arn` the principal in it.
+//! 4. `bound` checks that the role allows the principal. If that depends on the principal's path, `iam` looks
+//!    the path up.
 //!
 //! Only logins of the type `iam` are supported. Settings that need lookups in EC2 are refused.
 
@@ -120,7 +122,7 @@ impl LoginMethod for Aws {
         mount: &Mount,
         request: &Request<'_>,
     ) -> Result<Option<String>, Error> {
-        Ok(named::in_field(request, "role").or_else(|| login::role_of(ctx, mount, request)))
+        Ok(named::name_in_field(request, "role").or_else(|| login::default_role(ctx, mount, request)))
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
@@ -138,22 +140,22 @@ impl LoginMethod for Aws {
         entry: &mut TokenEntry,
     ) -> Result<(), Error> {
         // Old releases of Vault keep these values in the token's metadata instead of `internal`.
-        let fact = |name: &str| {
-            internal.get(name).and_then(Value::as_str).or(entry.meta.get(name).map(String::as_str))
+        let value = |name: &str| {
+            let in_internal = internal.get(name).and_then(Value::as_str);
+            in_internal.or(entry.meta.get(name).map(String::as_str)).map(str::to_owned)
         };
-        let [canonical, unique_id, role_id] =
-            ["canonical_arn", "client_user_id", login::ROLE_ID].map(|name| fact(name).map(str::to_owned));
+        let role_id = value(login::ROLE_ID);
         let mut holder = Holder {
-            canonical: canonical.unwrap_or_default(),
-            unique_id: unique_id.unwrap_or_default(),
+            canonical: value("canonical_arn").unwrap_or_default(),
+            unique_id: value("client_user_id").unwrap_or_default(),
             full_arn: None,
         };
 
-        if let Some((role, _)) = named::of_login::<Role>(ctx, origin)? {
-            holder.full_arn = role.bound.assumed_path(&holder);
+        if let Some((role, _)) = named::load_for_login::<Role>(ctx, origin)? {
+            holder.full_arn = role.bound.stand_in_arn(&holder);
             entry.meta.insert(login::ROLE_ID.to_owned(), role_id.unwrap_or(role.role_id));
         }
-        origin.principal = holder.kept();
+        origin.principal = holder.to_stored();
         Ok(())
     }
 
@@ -165,12 +167,12 @@ impl LoginMethod for Aws {
         origin: &LoginOrigin,
         entry: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        let (role, unchanged) = named::role_for_renewal::<Role>(ctx, origin)?;
         // The role may have been deleted and created again under the same name.
         if entry.meta.get(login::ROLE_ID) != Some(&role.role_id) {
             return Err(named::role_is_gone());
         }
-        if role.bound.has(&Holder::of(&origin.principal)) != Some(true) {
+        if role.bound.admits(&Holder::from_stored(&origin.principal)) != Some(true) {
             return Err(Error::invalid("the role is no longer bound to this IAM principal, cannot renew"));
         }
         Ok(RenewalTerms { unchanged, params: role.params })

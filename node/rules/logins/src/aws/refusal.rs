@@ -6,7 +6,7 @@ use conclave_kernel::external_call::ExternalResponse;
 use super::xml::{self, Form};
 
 /// Maximum size of a response, in bytes. A real one has about 400.
-const ANSWER_BYTES_MAX: usize = 16 * 1024;
+const RESPONSE_BYTES_MAX: usize = 16 * 1024;
 const NODES_MAX: u32 = 64;
 /// Temporary errors. AWS returns them with status 400, though the same request can succeed a moment
 /// later.
@@ -37,8 +37,9 @@ impl Refusal {
     /// Parses an error response of the service with this XML namespace.
     pub fn read(response: &ExternalResponse, namespace: &'static str) -> Self {
         let form =
-            Form { namespace, root: "ErrorResponse", bytes_max: ANSWER_BYTES_MAX, nodes_max: NODES_MAX };
-        let Some(code) = form.read(response, |root| xml::text(xml::only(root, "Error")?, "Code")) else {
+            Form { namespace, root: "ErrorResponse", bytes_max: RESPONSE_BYTES_MAX, nodes_max: NODES_MAX };
+        let Some(code) = form.read(response, |root| xml::child_text(xml::only_child(root, "Error")?, "Code"))
+        else {
             return Self::Unknown;
         };
 

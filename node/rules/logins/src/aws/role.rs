@@ -27,6 +27,7 @@ const EC2_LISTS: [&str; 8] = [
     "bound_subnet_id",
     "bound_vpc_id",
 ];
+/// The other settings of Vault's `ec2` type.
 const EC2_OTHERS: [&str; 5] = [
     "allow_instance_migration",
     "disallow_reauthentication",
@@ -57,7 +58,7 @@ pub struct RoleRequest {
     auth_type: Option<OneOf<AuthType>>,
 }
 
-/// What only an import can set.
+/// The fields that only an import can set.
 #[derive(Request)]
 struct ImportedIds {
     #[api(with = optional_id)]
@@ -66,10 +67,13 @@ struct ImportedIds {
 }
 
 fn optional_id(body: &Map<String, Value>, name: &str) -> Result<Option<String>, Invalid> {
-    body.contains_key(name).then(|| lenient::required_id(body, name)).transpose()
+    if !body.contains_key(name) {
+        return Ok(None);
+    }
+    lenient::required_id(body, name).map(Some)
 }
 
-/// Always empty, but Vault's clients expect them.
+/// The settings of logins of the type `ec2`. They are always empty, but Vault's clients expect them.
 #[derive(Default, Response)]
 struct Ec2Settings {
     bound_account_id: Vec<String>,
@@ -153,7 +157,7 @@ fn plan_write(
     request: &Request<'_>,
     payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Halt> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let found = named::load::<Role>(ctx, mount.uuid(), name)?;
     let (role_fields, ..) = payload.split();
     let given = role_fields.parse()?;
@@ -185,7 +189,7 @@ fn plan_write(
     let warnings = role.params.warnings(mount);
     let mut txn = named::put(ctx, mount, name, revision, &role)?;
     txn.require(client::key(ctx.barrier, mount.uuid()), config_revision);
-    Ok(Plan { txn, reply: named::done(warnings) })
+    Ok(Plan { txn, reply: named::write_reply(warnings) })
 }
 
 /// Refuses the settings of the login type `ec2`, unless they have their default values.
@@ -224,7 +228,7 @@ pub fn import(
     let mut params = TokenParams::default();
     let mut old_names = OldNames::default();
     old_names.apply(&mut params, body, &OLD_NAMES)?;
-    let bound = Bound::imported(given.bound, ids.bound_iam_principal_id)?;
+    let bound = Bound::from_import(given.bound, ids.bound_iam_principal_id)?;
     let role = Role { version: Role::VERSION, role_id, bound, params, old_names };
     let txn = named::put(ctx, mount, &name, found.map_or(0, |found| found.revision), &role)?;
     Ok(Plan { txn, reply: Reply::no_content() })

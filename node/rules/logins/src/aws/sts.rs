@@ -9,19 +9,19 @@ use super::refusal::Refusal;
 use super::xml::{self, Form};
 
 /// Maximum size of a response, in bytes. A real one has about 500.
-const ANSWER_BYTES_MAX: usize = 16 * 1024;
+const RESPONSE_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of XML nodes. A real response has about 20.
 const NODES_MAX: u32 = 128;
 pub(super) const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 const FORM: Form = Form {
     namespace: NAMESPACE,
     root: "GetCallerIdentityResponse",
-    bytes_max: ANSWER_BYTES_MAX,
+    bytes_max: RESPONSE_BYTES_MAX,
     nodes_max: NODES_MAX,
 };
 pub(super) const STATUS_OK: u16 = 200;
 /// The lowest status that reports a server error.
-const STATUS_SERVER: u16 = 500;
+const STATUS_SERVER_ERROR: u16 = 500;
 
 /// The principal that signed the request, as STS names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl CallerIdentity {
     pub fn read(outcome: &ExternalResult) -> Result<Self, Error> {
         let response = outcome
             .as_ref()
-            .map_err(|what| Error::Upstream(format!("error making upstream request: {what}")))?;
+            .map_err(|cause| Error::Upstream(format!("error making upstream request: {cause}")))?;
         let status = response.status;
         if status != STATUS_OK {
             // Redirects are not followed: only the configured server may answer.
@@ -51,15 +51,19 @@ impl CallerIdentity {
                     Error::Upstream(format!("{message} ({code}): try again in a moment"))
                 }
                 Refusal::Cause(cause) => Error::Invalid(format!("{message}: {cause}")),
-                Refusal::Unknown if (400..STATUS_SERVER).contains(&status) => Error::Invalid(message),
+                Refusal::Unknown if (400..STATUS_SERVER_ERROR).contains(&status) => Error::Invalid(message),
                 Refusal::Unknown => Error::Upstream(message),
             });
         }
 
         let caller = FORM.read(response, |root| {
-            let result = xml::only(root, "GetCallerIdentityResult")?;
-            let field = |name| xml::text(result, name);
-            let (arn, user, account) = (field("Arn")?, field("UserId")?, field("Account")?);
+            let result = xml::only_child(root, "GetCallerIdentityResult")?;
+            let field = |name| xml::child_text(result, name);
+            let arn = field("Arn")?;
+            let user = field("UserId")?;
+            let account = field("Account")?;
+
+            // For an assumed role, the session name follows the unique ID after a colon.
             let unique_id = user.split(':').next().filter(|id| !id.is_empty())?;
             arn::is_account(&account).then(|| Self { arn, unique_id: unique_id.to_owned(), account })
         });

@@ -25,8 +25,9 @@ impl Form {
         read: impl FnOnce(Node<'_, '_>) -> Option<T>,
     ) -> Option<T> {
         let text = std::str::from_utf8(&response.body).ok().filter(|text| text.len() <= self.bytes_max)?;
-        let begun = text.strip_prefix('<')?;
-        if !(begun.starts_with(self.root) || begun.starts_with("?xml")) || !is_xml(&response.content_type) {
+        let first_tag = text.strip_prefix('<')?;
+        let has_expected_start = first_tag.starts_with(self.root) || first_tag.starts_with("?xml");
+        if !has_expected_start || !is_xml(&response.content_type) {
             return None;
         }
 
@@ -46,7 +47,7 @@ fn is_xml(content_type: &str) -> bool {
 }
 
 /// Returns the child element with this name in its parent's namespace, if there is exactly one.
-pub fn only<'a>(parent: Node<'a, 'a>, name: &str) -> Option<Node<'a, 'a>> {
+pub fn only_child<'a>(parent: Node<'a, 'a>, name: &str) -> Option<Node<'a, 'a>> {
     let namespace = parent.tag_name().namespace()?;
     let mut named = parent.children().filter(|child| child.has_tag_name((namespace, name)));
     let first = named.next()?;
@@ -54,8 +55,8 @@ pub fn only<'a>(parent: Node<'a, 'a>, name: &str) -> Option<Node<'a, 'a>> {
 }
 
 /// Returns the text of the only child element with this name, if that element contains only text.
-pub fn text(parent: Node<'_, '_>, name: &str) -> Option<String> {
-    let mut children = only(parent, name)?.children();
+pub fn child_text(parent: Node<'_, '_>, name: &str) -> Option<String> {
+    let mut children = only_child(parent, name)?.children();
     let text = children.next().filter(Node::is_text)?.text()?;
     (children.next().is_none() && !text.is_empty()).then(|| text.to_owned())
 }

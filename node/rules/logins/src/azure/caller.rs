@@ -1,4 +1,4 @@
-//! What a token proves about its caller.
+//! The caller of a login, as the claims of their token describe them.
 
 use std::collections::BTreeMap;
 
@@ -21,18 +21,18 @@ pub struct Caller {
     identity_id: ResourceId,
 }
 
-/// `/subscriptions/ID/resourcegroups/NAME/providers/NAMESPACE/TYPE/NAME`.
+/// The ID of a resource, in the form `/subscriptions/ID/resourcegroups/NAME/providers/NAMESPACE/TYPE/NAME`.
 #[derive(Default, Serialize, Deserialize)]
 pub struct ResourceId(String);
 
 impl Caller {
-    pub fn of(claims: &Claims) -> Result<Self, Error> {
+    pub fn from_claims(claims: &Claims) -> Result<Self, Error> {
         let text = |name: &str| claims.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
+        let object_id = text("oid").ok_or_else(|| Error::invalid("the token has no object ID (oid)"))?;
         let groups = claims.get("groups").and_then(Value::as_array).into_iter().flatten();
+
         Ok(Self {
-            object_id: text("oid")
-                .ok_or_else(|| Error::invalid("the token has no object ID (oid)"))?
-                .to_owned(),
+            object_id: object_id.to_owned(),
             app_id: text("appid").unwrap_or_default().to_owned(),
             groups: groups.filter_map(Value::as_str).filter(|id| !id.is_empty()).map(str::to_owned).collect(),
             resource_id: ResourceId(text("xms_az_rid").or(text("xms_mirid")).unwrap_or_default().to_owned()),
@@ -40,6 +40,7 @@ impl Caller {
         })
     }
 
+    /// Returns the resource IDs of the machine and of the managed identity, in that order.
     pub fn resources(&self) -> [&ResourceId; 2] {
         [&self.resource_id, &self.identity_id]
     }
@@ -55,10 +56,16 @@ impl Caller {
             ("vm_name", self.resource_id.machine("virtualMachines")),
             ("vmss_name", self.resource_id.scale_set()),
         ];
-        let known = |(name, value): (&str, Option<String>)| {
-            Some((name.to_owned(), value.filter(|value| !value.is_empty())?))
-        };
-        facts.into_iter().filter_map(known).collect()
+
+        let mut metadata = BTreeMap::new();
+        for (name, value) in facts {
+            if let Some(value) = value
+                && !value.is_empty()
+            {
+                metadata.insert(name.to_owned(), value);
+            }
+        }
+        metadata
     }
 }
 
@@ -79,7 +86,10 @@ impl ResourceId {
 
     /// Returns the resource's name, if it is a compute resource of the type `kind`.
     fn machine(&self, kind: &str) -> Option<String> {
-        self.segment(5, "providers").filter(|provider| provider.eq_ignore_ascii_case("Microsoft.Compute"))?;
+        let provider = self.segment(5, "providers")?;
+        if !provider.eq_ignore_ascii_case("Microsoft.Compute") {
+            return None;
+        }
         self.segment(7, kind)
     }
 
@@ -87,7 +97,9 @@ impl ResourceId {
     /// because a resource group can be called `subscriptions`.
     fn segment(&self, index: usize, label: &str) -> Option<String> {
         let mut rest = self.0.split('/').skip(index);
-        rest.next().filter(|found| found.eq_ignore_ascii_case(label))?;
+        if !rest.next()?.eq_ignore_ascii_case(label) {
+            return None;
+        }
         rest.next().map(str::to_owned)
     }
 }

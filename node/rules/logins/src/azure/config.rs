@@ -7,8 +7,8 @@ use conclave_keys::jose::document::WELL_KNOWN;
 use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 
-use crate::named::{self, Named};
-use crate::platform::{self, CONFIG, TEXT_BYTES_MAX};
+use crate::named::{self, CONFIG, Named};
+use crate::platform::{self, TEXT_BYTES_MAX};
 use crate::setting::update;
 
 #[derive(Request)]
@@ -65,7 +65,7 @@ impl Named for Config {
 impl Config {
     /// Returns the URL of the tenant's OpenID discovery document. Fails if the environment is unknown.
     pub fn discovery_url(&self) -> Result<String, Error> {
-        let of_environment = match self.environment.to_ascii_lowercase().as_str() {
+        let default_authority = match self.environment.to_ascii_lowercase().as_str() {
             "" | "azurepubliccloud" => "https://login.microsoftonline.com",
             "azureusgovernmentcloud" => "https://login.microsoftonline.us",
             "azurechinacloud" => "https://login.chinacloudapi.cn",
@@ -75,7 +75,7 @@ impl Config {
                 ));
             }
         };
-        let authority = if self.authority_host.is_empty() { of_environment } else { &self.authority_host };
+        let authority = if self.authority_host.is_empty() { default_authority } else { &self.authority_host };
         Ok(format!("{authority}/{}/{WELL_KNOWN}", self.tenant_id))
     }
 }
@@ -124,7 +124,7 @@ pub fn write(
         update(setting, text.map(|text| text.trim().to_owned()));
     }
 
-    config.authority_host = platform::endpoint("authority_host", &config.authority_host)?;
+    config.authority_host = platform::service_url("authority_host", &config.authority_host)?;
     // This call validates the environment.
     config.discovery_url()?;
 
@@ -132,7 +132,8 @@ pub fn write(
     // because they stand for all tenants.
     let tenant = &config.tenant_id;
     let is_plain = tenant.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
-    if !is_plain || !tenant.trim_matches('.').contains(['-', '.']) {
+    let names_one_tenant = tenant.trim_matches('.').contains(['-', '.']);
+    if !is_plain || !names_one_tenant {
         return Err(Error::invalid("tenant_id is required: the ID or the domain of one tenant"));
     }
     if config.resource.is_empty() {
@@ -140,7 +141,10 @@ pub fn write(
     }
 
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
-    Ok(Plan { txn, reply: named::done(platform::unused_credentials(payload.json(), &["client_secret"])) })
+    Ok(Plan {
+        txn,
+        reply: named::write_reply(platform::unused_credential_warnings(payload.json(), &["client_secret"])),
+    })
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {

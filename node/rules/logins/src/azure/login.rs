@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use super::caller::Caller;
 use super::config::Config;
 use super::role::Role;
-use crate::named;
+use crate::named::{self, CONFIG};
 use crate::outcome::LoginOutcome;
-use crate::platform::{self, Attempt, CONFIG, Claims};
+use crate::platform::{self, Attempt, Claims};
 
 pub fn login(
     ctx: &mut Context<'_>,
@@ -22,7 +22,7 @@ pub fn login(
     request: &Request<'_>,
     payload: Payload<'_, AzureLogin>,
 ) -> Result<PlanOutcome, Error> {
-    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+    LoginOutcome::from_result(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
 }
 
 /// Verifies the token, checks that the role allows its caller, and plans the login.
@@ -34,12 +34,13 @@ fn authenticate(
 ) -> Result<AcceptedLogin, Halt> {
     let AzureLogin { role, jwt } = payload.parse()?;
     let Attempt { role_name, role, token } =
-        Attempt::<Role>::of(ctx, mount, request, role, jwt, |role| &role.params)?;
+        Attempt::<Role>::load(ctx, mount, request, role, jwt, |role| &role.params)?;
     let config = named::load::<Config>(ctx, mount.uuid(), CONFIG)?;
     let config =
         config.ok_or_else(|| Error::invalid("write tenant_id and resource to this mount's config first"))?;
 
-    let mut caller = Caller::of(&verify(ctx, request, &config.value, &token)?)?;
+    let claims = verify(ctx, request, &config.value, &token)?;
+    let mut caller = Caller::from_claims(&claims)?;
     role.value.admit(&caller)?;
 
     let groups = caller.groups.clone();
@@ -81,11 +82,11 @@ fn authenticate(
 fn verify(ctx: &Context<'_>, request: &Request<'_>, config: &Config, token: &str) -> Result<Claims, Halt> {
     let library = platform::library(request);
     let url = config.discovery_url()?;
-    let document = library.object(&url).map_err(|cause| platform::unreadable(&url, cause))?;
+    let document = library.object(&url).map_err(|cause| platform::fetch_error(&url, cause))?;
+
     let text = |name: &str| document.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let (Some(issuer), Some(keys_url)) =
-        (text("issuer"), text("jwks_uri").filter(|url| platform::is_trustworthy(url)))
-    else {
+    let keys_url = text("jwks_uri").filter(|url| platform::is_trustworthy(url));
+    let Some((issuer, keys_url)) = text("issuer").zip(keys_url) else {
         return Err(Error::Upstream(format!("{url} lacks an issuer or an https URL of its keys")).into());
     };
 

@@ -21,8 +21,8 @@ use conclave_kernel::{Context, Error, Mount, Request};
 
 use self::config::Config;
 use self::role::Role;
-use crate::platform::CONFIG;
-use crate::{named, objects, rows};
+use crate::named::{self, CONFIG};
+use crate::{objects, rows};
 
 pub struct Azure;
 
@@ -85,7 +85,7 @@ impl LoginMethod for Azure {
     }
 
     fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
-        Ok(named::in_field(request, "role"))
+        Ok(named::name_in_field(request, "role"))
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
@@ -102,7 +102,7 @@ impl LoginMethod for Azure {
         origin: &LoginOrigin,
         _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        let (role, unchanged) = named::role_for_renewal::<Role>(ctx, origin)?;
         // Only imported tokens have no principal.
         if origin.principal.is_empty() {
             role.admit_imported(&origin.alias)?;

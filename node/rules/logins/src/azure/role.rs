@@ -92,7 +92,7 @@ pub fn write(
     request: &Request<'_>,
     payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, Role::default)?;
     let (role_fields, ..) = payload.split();
     let given = role_fields.parse()?;
@@ -100,11 +100,11 @@ pub fn write(
     role.version = Role::VERSION;
     role.old_names.apply(&mut role.params, payload.json(), &OldNames::ALL)?;
     platform::refuse_unchecked(payload.json(), LOCATIONS, RESOURCE_GROUPS)?;
-    platform::update(&mut role.principals, given.bound_service_principal_ids, PRINCIPALS)?;
-    platform::update(&mut role.groups, given.bound_group_ids, GROUPS)?;
-    platform::update(&mut role.subscriptions, given.bound_subscription_ids, SUBSCRIPTIONS)?;
-    platform::update(&mut role.resource_groups, given.bound_resource_groups, RESOURCE_GROUPS)?;
-    platform::update(&mut role.scale_sets, given.bound_scale_sets, SCALE_SETS)?;
+    platform::update_bindings(&mut role.principals, given.bound_service_principal_ids, PRINCIPALS)?;
+    platform::update_bindings(&mut role.groups, given.bound_group_ids, GROUPS)?;
+    platform::update_bindings(&mut role.subscriptions, given.bound_subscription_ids, SUBSCRIPTIONS)?;
+    platform::update_bindings(&mut role.resource_groups, given.bound_resource_groups, RESOURCE_GROUPS)?;
+    platform::update_bindings(&mut role.scale_sets, given.bound_scale_sets, SCALE_SETS)?;
 
     // Resource groups and scale sets are not enough as bindings, because any subscription of the tenant can
     // have one with the same name.
@@ -122,7 +122,7 @@ impl Role {
     /// must meet all of them.
     pub fn admit(&self, caller: &Caller) -> Result<(), Error> {
         let [machine, identity] = caller.resources();
-        self.admit_at(caller, identity).or_else(|_| self.admit_at(caller, machine))
+        self.admit_resource(caller, identity).or_else(|_| self.admit_resource(caller, machine))
     }
 
     /// Checks the renewal of an imported token against the bound principals, because only the token's object
@@ -134,7 +134,8 @@ impl Role {
         Err(Error::invalid(format!("the token shows none of the role's {PRINCIPALS}")))
     }
 
-    fn admit_at(&self, caller: &Caller, resource: &ResourceId) -> Result<(), Error> {
+    /// Checks the role's bindings against the caller and one of the caller's resources.
+    fn admit_resource(&self, caller: &Caller, resource: &ResourceId) -> Result<(), Error> {
         let verdicts = [
             (PRINCIPALS, allows(&self.principals, [&caller.object_id])),
             (GROUPS, allows(&self.groups, &caller.groups)),

@@ -40,10 +40,10 @@ pub struct ConfigResponse {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Settings {
     version: u32,
-    /// Tokens can be renewed without the key of their login.
+    /// Whether tokens can be renewed without the key of their login.
     #[serde(default)]
     pub disable_binding: bool,
-    /// An alias gets the metadata of its login's token.
+    /// Whether an alias gets the metadata of its login's token.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_alias_metadata: bool,
     /// Stored only so that reads return it. A node has one OCSP cache for all mounts.
@@ -84,8 +84,8 @@ pub const OBJECT: ObjectType = ObjectType {
 
 impl Settings {
     pub fn add_crl(&mut self, name: &str) {
-        if let Err(at) = self.crls.binary_search_by(|known| known.as_str().cmp(name)) {
-            self.crls.insert(at, name.to_owned());
+        if let Err(position) = self.crls.binary_search_by(|known| known.as_str().cmp(name)) {
+            self.crls.insert(position, name.to_owned());
         }
     }
 

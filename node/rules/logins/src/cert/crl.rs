@@ -61,23 +61,23 @@ struct Crl {
 }
 
 impl Crl {
-    fn has(&self, certificate: &Certificate) -> bool {
-        (self.issuer.is_empty() || self.issuer == certificate.issuer)
-            && self.serials.contains(&format!(" {} ", certificate.serial))
+    fn revokes(&self, certificate: &Certificate) -> bool {
+        let covers_issuer = self.issuer.is_empty() || self.issuer == certificate.issuer;
+        covers_issuer && self.serials.contains(&format!(" {} ", certificate.serial))
     }
 }
 
 /// All CRLs of a mount.
-pub struct Revoked(Vec<Crl>);
+pub struct RevocationLists(Vec<Crl>);
 
-impl Revoked {
+impl RevocationLists {
     pub fn load(ctx: &Context<'_>, mount_uuid: &str, settings: &Settings) -> Result<Self, Error> {
-        let one = |name: &String| find(ctx, mount_uuid, name)?.ok_or_else(stored::unknown);
-        settings.crls.iter().map(one).collect::<Result<_, _>>().map(Self)
+        let load = |name: &String| find(ctx, mount_uuid, name)?.ok_or_else(stored::unknown);
+        settings.crls.iter().map(load).collect::<Result<_, _>>().map(Self)
     }
 
-    pub fn has(&self, certificate: &Certificate) -> bool {
-        self.0.iter().any(|crl| crl.has(certificate))
+    pub fn revokes(&self, certificate: &Certificate) -> bool {
+        self.0.iter().any(|crl| crl.revokes(certificate))
     }
 }
 
@@ -98,6 +98,7 @@ fn find(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Crl>, 
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(present) = difference.load_present::<Crl>(ctx)?.map(|found| found.value) else { return Ok(()) };
     difference.count(Outcome::Kept, NAME, 1);
+
     match difference.load_restored::<Crl>(ctx)?.map(|found| found.value) {
         // Either CRL may be the newer one, so keep the serial numbers of both.
         Some(restored) if !difference.is_present_newer && restored.issuer == present.issuer => {
@@ -126,7 +127,7 @@ pub fn read(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<CrlResponse>, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let crl = find(ctx, mount.uuid(), name)?.ok_or_else(|| no_such_crl(name))?;
     let serials = crl.serials.split_whitespace().map(|serial| (serial.to_owned(), Map::new())).collect();
     Ok(Reply::of(&CrlResponse { cdp: None, serials }))
@@ -143,13 +144,13 @@ pub fn write(
     request: &Request<'_>,
     payload: Payload<'_, CrlRequest>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     put(ctx, mount, name, &parse(payload)?)
 }
 
 /// Deletes a CRL. It is an error if there is no such CRL.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let mut settings = config::load(ctx, mount.uuid())?;
     let position = settings.crls.iter().position(|known| known == name).ok_or_else(|| no_such_crl(name))?;
     settings.crls.remove(position);

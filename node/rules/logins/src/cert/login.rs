@@ -15,7 +15,7 @@ use conclave_schema::Payload;
 use super::parsed::Certificate;
 use super::role::{self, Role};
 use super::trust::PeerChain;
-use super::{config, trial};
+use super::{config, role_search};
 use crate::named;
 use crate::outcome::LoginOutcome;
 
@@ -25,7 +25,7 @@ pub fn login(
     request: &Request<'_>,
     payload: Payload<'_, CertLogin>,
 ) -> Result<PlanOutcome, Error> {
-    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+    LoginOutcome::from_result(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
 }
 
 /// Plans the login.
@@ -41,19 +41,22 @@ fn authenticate(
     payload: Payload<'_, CertLogin>,
 ) -> Result<AcceptedLogin, Halt> {
     let settings = config::load(ctx, mount.uuid())?;
-    let shown = PeerChain::read(request.certificates, ctx.agreed_ms)?;
+    let chain = PeerChain::read(request.certificates, ctx.agreed_ms)?;
+
     let name = payload.parse()?.name.filter(|name| !name.is_empty());
     // With an invalid role name, the login finds no role.
     let name = name.map(|name| method::subject(&name).unwrap_or_default());
-    let taken = trial::role(ctx, mount.uuid(), &shown, &settings, name.as_deref(), request.responses())?;
-    let leaf = &shown.leaf;
-    let role = &taken.role;
+    let matched =
+        role_search::find_role(ctx, mount.uuid(), &chain, &settings, name.as_deref(), request.responses())?;
+
+    let leaf = &chain.leaf;
+    let role = &matched.role;
     if leaf.common_name.is_empty() {
         return Err(Error::invalid("missing name in alias: the certificate has no common name").into());
     }
 
     let mut warnings = body_warnings(payload.json(), &[CertLogin::FIELDS]);
-    warnings.extend(taken.warning());
+    warnings.extend(matched.warning());
     let meta = metadata(leaf, &role.value);
     let accepted = Accepted {
         origin: LoginOrigin {
@@ -79,22 +82,24 @@ fn authenticate(
     plan.token.entry.certificate_key.clone_from(&leaf.key_fingerprint);
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &role.value.name), role.revision);
     settings.require(ctx, &mut plan.txn, mount.uuid());
-    plan.token.entry.certificate_status.clone_from(&taken.status_names);
+    plan.token.entry.certificate_status.clone_from(&matched.status_names);
     plan.token.entry.maker = Maker::default().through(&colon_hex(&leaf.serial_bytes));
 
     // This comes last, so that a login that fails for another reason causes no OCSP request.
-    plan.txn.append(taken.settled()?);
+    plan.txn.append(matched.into_guard()?);
     Ok(plan)
 }
 
 /// Returns the role for a login that names none, found in the same way as by the login itself.
-pub fn role_of(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
+pub fn default_role(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Option<String> {
     let settings = config::load(ctx, mount.uuid()).ok()?;
-    let shown = PeerChain::read(request.certificates, ctx.agreed_ms).ok()?;
-    let taken = trial::role(ctx, mount.uuid(), &shown, &settings, None, request.responses()).ok()?;
-    Some(taken.role.value.name)
+    let chain = PeerChain::read(request.certificates, ctx.agreed_ms).ok()?;
+    let matched =
+        role_search::find_role(ctx, mount.uuid(), &chain, &settings, None, request.responses()).ok()?;
+    Some(matched.role.value.name)
 }
 
+/// Formats bytes as in `0a:1b:2c`.
 pub fn colon_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
 }

@@ -10,10 +10,10 @@ mod ocsp;
 mod parsed;
 mod renewal;
 mod role;
+mod role_search;
 mod status;
 #[cfg(test)]
 mod tests;
-mod trial;
 mod trust;
 
 use bytes::Bytes;
@@ -113,9 +113,10 @@ impl LoginMethod for Cert {
 
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
         named::each(ctx, mount, |name, role: Role| {
-            let trusted = parsed::all_of_pem(&role.certificate).unwrap_or_default();
+            let trusted = parsed::parse_pem(&role.certificate).unwrap_or_default();
             let successors = status::successors(ctx, &trusted)?;
-            let trusted_until_ms = trusted.iter().chain(&successors).map(parsed::Certificate::ends_ms).max();
+            let trusted_until_ms =
+                trusted.iter().chain(&successors).map(parsed::Certificate::expires_ms).max();
             visit(LoginSubject { trusted_until_ms, ..LoginSubject::new(name, role.params) })
         })
     }
@@ -126,7 +127,7 @@ impl LoginMethod for Cert {
         mount: &Mount,
         request: &Request<'_>,
     ) -> Result<Option<String>, Error> {
-        Ok(named::in_field(request, "name").or_else(|| login::role_of(ctx, mount, request)))
+        Ok(named::name_in_field(request, "name").or_else(|| login::default_role(ctx, mount, request)))
     }
 
     fn check_renewal(
@@ -137,7 +138,7 @@ impl LoginMethod for Cert {
         certificates: Option<&[Bytes]>,
         responses: &ExternalResponses,
     ) -> Result<Vec<Precondition>, Halt> {
-        renewal::may_renew(ctx, origin, entry, certificates, responses)
+        renewal::check(ctx, origin, entry, certificates, responses)
     }
 
     fn adopt_token(
@@ -158,7 +159,7 @@ impl LoginMethod for Cert {
         origin: &LoginOrigin,
         entry: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        let (role, unchanged) = named::role_for_renewal::<Role>(ctx, origin)?;
         if policies_of(&role.params)? != entry.policies {
             return Err(Error::invalid("policies have changed, not renewing"));
         }

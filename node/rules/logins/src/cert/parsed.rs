@@ -41,9 +41,9 @@ pub struct Certificate {
     /// The serial number in decimal.
     pub serial: String,
     pub serial_bytes: Vec<u8>,
-    /// The IDs by which [`certificate_status`] knows the certificate (`fingerprint`), and its subject and key
-    /// (`scope`).
+    /// The ID by which [`certificate_status`] knows the certificate.
     pub fingerprint: String,
+    /// The ID by which [`certificate_status`] knows the certificate's subject and key.
     pub scope: String,
     /// The name constraints in DER; empty if there are none.
     pub name_constraints: Vec<u8>,
@@ -140,8 +140,8 @@ impl Certificate {
                 }
                 ParsedExtension::NameConstraints(_) => self.name_constraints = extension.value.to_vec(),
                 ParsedExtension::AuthorityInfoAccess(access) => {
-                    let responders = access.iter().filter_map(|one| match &one.access_location {
-                        GeneralName::URI(url) if one.access_method == OID_PKIX_ACCESS_DESCRIPTOR_OCSP => {
+                    let responders = access.iter().filter_map(|entry| match &entry.access_location {
+                        GeneralName::URI(url) if entry.access_method == OID_PKIX_ACCESS_DESCRIPTOR_OCSP => {
                             Some((*url).to_owned())
                         }
                         _ => None,
@@ -151,7 +151,7 @@ impl Certificate {
                 _ => {}
             }
 
-            let text = text_of(extension.value).unwrap_or_default();
+            let text = extension_text(extension.value).unwrap_or_default();
             if self.extensions.insert(extension.oid.to_id_string(), text).is_some() {
                 return None;
             }
@@ -169,12 +169,8 @@ impl Certificate {
             let (rest, _) = Any::from_der(whole).ok()?;
             let (signature, algorithm) = Any::from_der(rest).ok()?;
             let signature = Any::from_der(signature).ok()?.1.data.strip_prefix(&[0])?;
-            Some(conclave_tls::is_signed_by(
-                signer,
-                algorithm.data,
-                &whole[..whole.len() - rest.len()],
-                signature,
-            ))
+            let content = &whole[..whole.len() - rest.len()];
+            Some(conclave_tls::is_signed_by(signer, algorithm.data, content, signature))
         };
         verify() == Some(true)
     }
@@ -187,13 +183,13 @@ impl Certificate {
     }
 
     /// Returns the expiry time in Unix milliseconds.
-    pub fn ends_ms(&self) -> u64 {
+    pub fn expires_ms(&self) -> u64 {
         u64::try_from(self.not_after_ms).unwrap_or(0)
     }
 }
 
 /// Parses all certificates in a PEM text. Returns `None` if any of them cannot be parsed.
-pub fn all_of_pem(text: &str) -> Option<Vec<Certificate>> {
+pub fn parse_pem(text: &str) -> Option<Vec<Certificate>> {
     let ders = conclave_tls::certificates(text.as_bytes()).ok()?;
     ders.iter().map(|der| Certificate::parse(der)).collect()
 }
@@ -214,26 +210,28 @@ fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
 }
 
 /// Returns the value of an extension, if it is a string.
-fn text_of(value: &[u8]) -> Option<String> {
+fn extension_text(value: &[u8]) -> Option<String> {
     let (tag, rest) = value.split_first()?;
     let (first, rest) = rest.split_first()?;
 
     // DER requires the shortest form of the length, and the string must fill the rest of the value.
-    let text = match *first {
-        length @ 0..=SHORT_LENGTH_MAX => (usize::from(length) == rest.len()).then_some(rest)?,
+    let (length, text, is_shortest) = match *first {
+        length @ 0..=SHORT_LENGTH_MAX => (usize::from(length), rest, true),
+        // The length is in the next byte.
         0x81 => {
-            let (length, rest) = rest.split_first()?;
-            (*length > SHORT_LENGTH_MAX && usize::from(*length) == rest.len()).then_some(rest)?
+            let (length, text) = rest.split_first()?;
+            (usize::from(*length), text, *length > SHORT_LENGTH_MAX)
         }
+        // The length is in the next two bytes.
         0x82 => {
-            let (length, rest) = rest.split_at_checked(2)?;
-            let length = usize::from(u16::from_be_bytes([length[0], length[1]]));
-            (length > usize::from(u8::MAX) && length == rest.len()).then_some(rest)?
+            let (length, text) = rest.split_first_chunk()?;
+            let length = u16::from_be_bytes(*length);
+            (usize::from(length), text, length > u16::from(u8::MAX))
         }
         _ => return None,
     };
 
-    if !TEXT_TAGS.contains(tag) {
+    if !is_shortest || length != text.len() || !TEXT_TAGS.contains(tag) {
         return None;
     }
     std::str::from_utf8(text).ok().map(str::to_owned)

@@ -15,7 +15,7 @@ use x509_parser::num_bigint::BigUint;
 use super::login::colon_hex;
 use super::parsed::Certificate;
 use super::trust::PeerChain;
-use super::{config, status, trial};
+use super::{config, role_search, status};
 
 /// Stands in for the key's fingerprint in an imported token whose certificate the other server did not keep.
 const UNKNOWN_KEY: &str = "unknown";
@@ -24,20 +24,24 @@ const SERIAL_DIGITS_MAX: usize = 128;
 /// Adds the data that renewals need to an imported token. OpenBao keeps the login's certificate, but Vault
 /// keeps only its serial number and key identifiers.
 pub fn adopt(internal: &Map<String, Value>, entry: &mut TokenEntry) {
-    let der = internal.get("certificate").and_then(Value::as_str).and_then(|text| BASE64.decode(text).ok());
     let serial = entry.meta.get("serial_number").filter(|digits| digits.len() <= SERIAL_DIGITS_MAX);
+    // As at a login, the maker names the certificate by its serial number.
     if let Some(serial) = serial.and_then(|digits| digits.parse::<BigUint>().ok()) {
         entry.maker = entry.maker.through(&colon_hex(&serial.to_bytes_be()));
     }
 
-    (entry.certificate_status, entry.certificate_key) = match der.and_then(|der| Certificate::parse(&der)) {
-        Some(leaf) => (status::names(&leaf, None), leaf.key_fingerprint),
-        None => (Vec::new(), UNKNOWN_KEY.to_owned()),
-    };
+    let der = internal.get("certificate").and_then(Value::as_str).and_then(|text| BASE64.decode(text).ok());
+    if let Some(leaf) = der.and_then(|der| Certificate::parse(&der)) {
+        entry.certificate_status = status::names(&leaf, None);
+        entry.certificate_key = leaf.key_fingerprint;
+    } else {
+        entry.certificate_status = Vec::new();
+        entry.certificate_key = UNKNOWN_KEY.to_owned();
+    }
 }
 
 /// Whether `leaf` has the key with which the token's login was made.
-fn is_of_login(leaf: &Certificate, entry: &TokenEntry) -> bool {
+fn has_login_key(leaf: &Certificate, entry: &TokenEntry) -> bool {
     if entry.certificate_key != UNKNOWN_KEY {
         return leaf.key_fingerprint == entry.certificate_key;
     }
@@ -49,12 +53,12 @@ fn is_of_login(leaf: &Certificate, entry: &TokenEntry) -> bool {
         && (!leaf.subject_key_id.is_empty() || has("serial_number", &leaf.serial))
 }
 
-/// Checks that the client may renew the token.
+/// Checks that the client may renew the token, and returns the preconditions of that decision.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the token cannot be renewed with these certificates. [`Halt::Blocked`]: an OCSP
 /// responder must be asked first.
-pub fn may_renew(
+pub fn check(
     ctx: &Context<'_>,
     origin: &LoginOrigin,
     entry: &TokenEntry,
@@ -66,15 +70,15 @@ pub fn may_renew(
     status::check(ctx, &mut guard, &entry.certificate_status)?;
 
     if !settings.disable_binding {
-        let shown = PeerChain::read(certificates, ctx.agreed_ms)?;
+        let chain = PeerChain::read(certificates, ctx.agreed_ms)?;
         let name = Some(origin.subject.as_str());
-        let taken = trial::role(ctx, &origin.mount_uuid, &shown, &settings, name, responses)?;
-        let leaf = &shown.leaf;
-        if !is_of_login(leaf, entry) || leaf.common_name != origin.alias {
+        let matched = role_search::find_role(ctx, &origin.mount_uuid, &chain, &settings, name, responses)?;
+        let leaf = &chain.leaf;
+        if !has_login_key(leaf, entry) || leaf.common_name != origin.alias {
             let message = "client identity during renewal not matching client identity used during login";
             return Err(Error::invalid(message).into());
         }
-        guard.append(taken.settled()?);
+        guard.append(matched.into_guard()?);
     }
 
     settings.require(ctx, &mut guard, &origin.mount_uuid);

@@ -96,7 +96,7 @@ pub struct RoleResponse {
     allowed_email_sans: Option<Vec<String>>,
     allowed_uri_sans: Option<Vec<String>>,
     allowed_organizational_units: Option<Vec<String>>,
-    // A role that does not use it reads the same at every release.
+    // This field is left out if it is empty, so that a role without it reads the same at every release.
     #[api(omit_empty)]
     allowed_organizations: Vec<String>,
     required_extensions: Option<Vec<String>>,
@@ -218,6 +218,7 @@ impl Role {
         update(&mut self.organizations, given.allowed_organizations);
         update(&mut self.required_extensions, given.required_extensions);
         update(&mut self.metadata_extensions, given.allowed_metadata_extensions);
+
         self.version = if self.organizations.is_empty() { Self::VERSION } else { VERSION_WITH_ORGANIZATIONS };
         if !self.required_extensions.iter().all(|required| required.contains(':')) {
             return Err(Error::invalid(
@@ -226,6 +227,7 @@ impl Role {
         }
 
         self.old_names.apply(&mut self.params, payload.json(), &OLD_NAMES)?;
+
         // `lease` is an even older name of `ttl`. It may exceed `token_max_ttl`, which limits each token anyway.
         let is_given = |name: &str| payload.json().get(name).is_some_and(|value| !value.is_null());
         if is_given("lease")
@@ -244,7 +246,7 @@ impl Role {
     /// [`Error::Invalid`]: the role has no certificates, or they cannot be parsed.
     pub fn certificates(&self) -> Result<Vec<Certificate>, Error> {
         let failed = || Error::invalid("failed to parse certificate");
-        let parsed = parsed::all_of_pem(&self.certificate).ok_or_else(failed)?;
+        let parsed = parsed::parse_pem(&self.certificate).ok_or_else(failed)?;
         if parsed.is_empty() {
             return Err(failed());
         }
@@ -309,10 +311,13 @@ pub fn merge(ctx: &mut Context<'_>, _: &mut Txn, difference: &mut Difference<'_>
         .and_then(|found| found.value.certificates().ok())
         .unwrap_or_default();
 
-    let is_dropped = |one: &Certificate| present.iter().all(|other| other.scope != one.scope);
+    let is_dropped = |earlier: &Certificate| present.iter().all(|current| current.scope != earlier.scope);
     if difference.is_present_newer && restored.certificates().unwrap_or_default().iter().any(is_dropped) {
         let path = format!("{}certs/{}", difference.mount.map_or("", Mount::path), restored.name);
-        difference.warnings.push(format!("{path} trusts a certificate again that it has dropped since the backup. If that has leaked, change or delete the role again."));
+        difference.warnings.push(format!(
+            "{path} trusts a certificate again that it has dropped since the backup. If that has leaked, change or \
+             delete the role again."
+        ));
     }
     Ok(())
 }
@@ -324,7 +329,7 @@ pub fn write(
     request: &Request<'_>,
     payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, || Role::new(name))?;
     role.apply(payload)?;
     if role.display_name.is_empty() {
@@ -334,7 +339,7 @@ pub fn write(
 
     let txn = named::put(ctx, mount, name, revision, &role)?;
     let warnings = role.warnings(mount);
-    Ok(Plan { txn, reply: named::done(warnings) })
+    Ok(Plan { txn, reply: named::write_reply(warnings) })
 }
 
 #[cfg(test)]

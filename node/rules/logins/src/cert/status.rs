@@ -6,12 +6,13 @@ use conclave_proto::log::Txn;
 
 use super::parsed::Certificate;
 
-pub fn revoked() -> Error {
+pub fn revoked_error() -> Error {
     Error::invalid(
         "this cluster has revoked the certificate, its issuer, or the access of its holder: get a new certificate",
     )
 }
 
+/// Whether this cluster has revoked the certificate. `guard` gets the preconditions of the answer.
 pub fn is_revoked(ctx: &Context<'_>, guard: &mut Txn, certificate: &Certificate) -> Result<bool, Error> {
     Ok(status::revoked_ms(ctx, guard, &certificate.fingerprint)?.is_some())
 }
@@ -33,7 +34,7 @@ pub fn is_withdrawn(ctx: &Context<'_>, guard: &mut Txn, trusted: &Certificate) -
 /// Returns the names under which a revocation of a login's certificate would be recorded: the serial number,
 /// and the fingerprints of the certificate and of its issuer. The token keeps them.
 pub fn names(leaf: &Certificate, issuer: Option<&Certificate>) -> Vec<String> {
-    let fingerprints = std::iter::once(leaf).chain(issuer).map(|one| one.fingerprint.clone());
+    let fingerprints = std::iter::once(leaf).chain(issuer).map(|certificate| certificate.fingerprint.clone());
     std::iter::once(hex::encode(&leaf.serial_bytes)).chain(fingerprints).collect()
 }
 
@@ -48,7 +49,7 @@ pub fn check(ctx: &Context<'_>, guard: &mut Txn, names: &[String]) -> Result<(),
     for fingerprint in fingerprints {
         is_revoked |= status::revoked_ms(ctx, guard, fingerprint)?.is_some();
     }
-    if is_revoked { Err(revoked()) } else { Ok(()) }
+    if is_revoked { Err(revoked_error()) } else { Ok(()) }
 }
 
 /// Whether the issuer was made in this cluster. If so, no OCSP responder knows more about its certificates
@@ -62,13 +63,16 @@ pub fn is_own(ctx: &Context<'_>, issuer: &Certificate) -> Result<bool, Error> {
 /// must also have the same name constraints.
 pub fn successors(ctx: &Context<'_>, authorities: &[Certificate]) -> Result<Vec<Certificate>, Error> {
     let mut successors = Vec::new();
-    for trusted in authorities.iter().filter(|one| one.is_ca) {
+    for trusted in authorities.iter().filter(|authority| authority.is_ca) {
         // Most renewals have the same parent, so remember the last one whose signature was verified.
         let mut verified = None;
         for known in status::issuers(ctx, &trusted.scope)? {
             if verified.as_ref() == Some(&known.renewed_by) || trusted.is_signed_by(&known.renewed_by) {
-                let successor = Certificate::parse(&known.certificate);
-                successors.extend(successor.filter(|one| one.name_constraints == trusted.name_constraints));
+                if let Some(successor) = Certificate::parse(&known.certificate)
+                    && successor.name_constraints == trusted.name_constraints
+                {
+                    successors.push(successor);
+                }
                 verified = Some(known.renewed_by);
             }
         }
@@ -76,7 +80,7 @@ pub fn successors(ctx: &Context<'_>, authorities: &[Certificate]) -> Result<Vec<
 
     // Prefer the renewal that expires last: a token remembers its issuer, and a revocation is kept only until
     // that issuer expires.
-    successors.sort_by_key(|one| std::cmp::Reverse(one.ends_ms()));
+    successors.sort_by_key(|successor| std::cmp::Reverse(successor.expires_ms()));
     Ok(successors)
 }
 
@@ -118,7 +122,7 @@ mod tests {
             let mut planned = Txn { preconditions: renew(&mut world).unwrap().0, ..Txn::default() };
             planned.delete(vec![0]);
             revoke(&mut world, &chain[ended]);
-            assert_eq!(world.show(&chain), Err(revoked().to_string()));
+            assert_eq!(world.show(&chain), Err(revoked_error().to_string()));
             assert!(renew(&mut world).is_err() && world.state.apply(&planned).is_err());
         }
     }
@@ -159,6 +163,6 @@ mod tests {
             assert_eq!(world.show(&chain).is_ok(), is_accepted);
         }
         revoke(&mut world, &renewed.0);
-        assert_eq!(world.show(&chain), Err(revoked().to_string()));
+        assert_eq!(world.show(&chain), Err(revoked_error().to_string()));
     }
 }

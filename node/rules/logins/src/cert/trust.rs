@@ -13,7 +13,7 @@ use super::parsed::Certificate;
 use super::role::Role;
 
 /// Maximum number of certificates that a client can present.
-const SHOWN_MAX: usize = 8;
+const CHAIN_LENGTH_MAX: usize = 8;
 
 /// The certificates that a client presented. The TLS handshake has proven that the client has the key of
 /// `leaf`.
@@ -29,14 +29,16 @@ impl PeerChain {
     /// # Errors
     /// [`Error::Invalid`]: there is no usable certificate.
     pub fn read(certificates: Option<&[Bytes]>, now_ms: u64) -> Result<Self, Error> {
-        let shown = certificates.ok_or_else(|| Error::invalid("tls connection required"))?;
+        let presented = certificates.ok_or_else(|| Error::invalid("tls connection required"))?;
         let (leaf, others) =
-            shown.split_first().ok_or_else(|| Error::invalid("client certificate must be supplied"))?;
-        if shown.len() > SHOWN_MAX {
-            return Err(Error::invalid(format!("a client can present at most {SHOWN_MAX} certificates")));
+            presented.split_first().ok_or_else(|| Error::invalid("client certificate must be supplied"))?;
+        if presented.len() > CHAIN_LENGTH_MAX {
+            return Err(Error::invalid(format!(
+                "a client can present at most {CHAIN_LENGTH_MAX} certificates"
+            )));
         }
 
-        let leaf = Certificate::parse(leaf).ok_or_else(untrusted)?;
+        let leaf = Certificate::parse(leaf).ok_or_else(untrusted_error)?;
         if !leaf.is_valid_at(now_ms) {
             return Err(Error::invalid(
                 "failed to verify client's certificate: it has expired or is not yet valid",
@@ -51,14 +53,15 @@ impl PeerChain {
 
     /// Whether one of these authorities is the named issuer of a presented certificate. If not, no
     /// signature needs to be checked.
-    pub fn names_one_of(&self, authorities: &[Certificate]) -> bool {
-        let mut shown = std::iter::once(&self.leaf).chain(&self.others);
-        shown.any(|one| authorities.iter().any(|authority| authority.subject == one.issuer))
+    pub fn names_any_as_issuer(&self, authorities: &[Certificate]) -> bool {
+        let mut presented = std::iter::once(&self.leaf).chain(&self.others);
+        presented
+            .any(|certificate| authorities.iter().any(|authority| authority.subject == certificate.issuer))
     }
 
     /// Returns the issuer of the client's certificate, if a valid chain leads through `others` to one of
-    /// `authorities`. If a genuine chain is invalid, the reason is stored in `fault`, unless that already has
-    /// one.
+    /// `authorities`. If a chain leads there but is invalid, the reason is stored in `fault`, unless `fault`
+    /// already has a reason.
     pub fn issuer(
         &self,
         authorities: &[Certificate],
@@ -69,28 +72,37 @@ impl PeerChain {
             CertificateDer::from(certificate.der.as_slice())
         }
 
-        let trusted: Vec<_> = authorities.iter().filter(|one| one.is_ca).map(der).collect();
+        let trusted: Vec<_> = authorities.iter().filter(|authority| authority.is_ca).map(der).collect();
         let intermediates: Vec<_> = others.iter().copied().map(der).collect();
         let now = UnixTime::since_unix_epoch(Duration::from_millis(self.now_ms));
-        let issuer = find_issuer(&self.leaf.der, &intermediates, &trusted, Usage::Client, now);
-        let issuer =
-            issuer.inspect_err(|error| *fault = fault.take().or_else(|| explain_to_holder(error))).ok()?;
-        authorities.iter().chain(others.iter().copied()).find(|one| one.der == issuer).cloned()
+
+        match find_issuer(&self.leaf.der, &intermediates, &trusted, Usage::Client, now) {
+            Ok(issuer) => {
+                let mut candidates = authorities.iter().chain(others.iter().copied());
+                candidates.find(|candidate| candidate.der == issuer).cloned()
+            }
+            Err(error) => {
+                if fault.is_none() {
+                    *fault = explain_to_holder(&error);
+                }
+                None
+            }
+        }
     }
 
     /// Whether the client's certificate is identical to this one, and not another one with the same
     /// names or serial number (CVE-2024-2048).
-    pub fn is(&self, pinned: &Certificate) -> bool {
+    pub fn is_leaf(&self, pinned: &Certificate) -> bool {
         self.leaf.is_for_clients && bool::from(self.leaf.der.ct_eq(&pinned.der))
     }
 
     /// Whether the certificate satisfies the role's restrictions on names and extensions.
     pub fn satisfies(&self, role: &Role) -> bool {
         let leaf = &self.leaf;
-        let names = || [&leaf.common_name].into_iter();
-        let any_name = names().chain(&leaf.dns_names).chain(&leaf.emails);
+        let common_name = || [&leaf.common_name].into_iter();
+        let any_name = common_name().chain(&leaf.dns_names).chain(&leaf.emails);
         allows(&role.allowed_names, any_name)
-            && allows(&role.common_names, names())
+            && allows(&role.common_names, common_name())
             && allows(&role.dns_names, leaf.dns_names.iter())
             && allows(&role.emails, leaf.emails.iter())
             && allows(&role.uris, leaf.uris.iter())
@@ -110,6 +122,6 @@ fn allows<'n>(patterns: &[String], mut names: impl Iterator<Item = &'n String>) 
 }
 
 /// Returns the error for a certificate that no role trusts.
-pub fn untrusted() -> Error {
+pub fn untrusted_error() -> Error {
     Error::invalid("invalid certificate or no client certificate supplied")
 }

@@ -1,4 +1,4 @@
-//! What a token proves about its caller.
+//! The caller of a login, as the claims of their token describe them.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ impl Caller {
     /// Reads the caller from a token that a service account has signed with its own key. The account can
     /// write any claim, so only its name counts (CVE-2020-16251). The name's characters are restricted
     /// because it becomes part of a URL.
-    pub fn of_account(claims: &Claims) -> Result<Self, Error> {
+    pub fn from_account_token(claims: &Claims) -> Result<Self, Error> {
         let subject = claims.get("sub").and_then(Value::as_str).unwrap_or_default();
         let is_plain = subject.len() <= ACCOUNT_BYTES_MAX
             && subject.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"@.-_".contains(&byte));
@@ -52,8 +52,8 @@ impl Caller {
     }
 
     /// Reads the caller from a token that Google has signed.
-    pub fn of_google(claims: &Claims) -> Result<Self, Error> {
-        let mut caller = Self::of_account(claims)?;
+    pub fn from_google_token(claims: &Claims) -> Result<Self, Error> {
+        let mut caller = Self::from_account_token(claims)?;
         if let Some(email) = claims.get("email").and_then(Value::as_str) {
             if !email.ends_with(DOMAIN) || claims.get("email_verified") != Some(&Value::Bool(true)) {
                 return Err(Error::invalid("the token is not that of a service account"));
@@ -71,7 +71,7 @@ impl Caller {
 
     /// Rebuilds the caller from a token's metadata, as the reverse of [`Caller::metadata`]. Imported tokens
     /// need this for renewals, which Vault also checks by the metadata.
-    pub fn of_metadata(metadata: &BTreeMap<String, String>) -> Self {
+    pub fn from_metadata(metadata: &BTreeMap<String, String>) -> Self {
         let text = |name: &str| metadata.get(name).cloned().unwrap_or_default();
         let instance = metadata.contains_key("zone").then(|| Instance {
             instance_id: text("instance_id"),
@@ -97,14 +97,17 @@ impl Caller {
             // The default account of instances has the project's number in its name.
             "developer" => {
                 let instance = self.instance.as_ref()?;
-                return (name == format!("{}-compute", instance.project_number))
-                    .then(|| instance.project_id.clone());
+                let is_default_account = name == format!("{}-compute", instance.project_number);
+                return is_default_account.then(|| instance.project_id.clone());
             }
             _ => domain.strip_suffix(".iam")?,
         };
 
         // In an email address, the project `example.com:shop` is written as `shop.example.com`.
-        Some(project.split_once('.').map_or_else(|| project.to_owned(), |(id, of)| format!("{of}:{id}")))
+        match project.split_once('.') {
+            Some((id, domain)) => Some(format!("{domain}:{id}")),
+            None => Some(project.to_owned()),
+        }
     }
 
     /// Returns the known facts about the caller as metadata, with the keys that Vault uses.

@@ -8,8 +8,8 @@ use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 
-use crate::named::{self, Named};
-use crate::platform::{self, CONFIG};
+use crate::named::{self, CONFIG, Named};
+use crate::platform;
 
 const API: &str = "https://www.googleapis.com";
 const IAM_METADATA: &[&str] = &["project_id", "role", "service_account_id", "service_account_email"];
@@ -97,8 +97,8 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Config, u64), Error> {
         version: Config::VERSION,
         endpoints: BTreeMap::new(),
         alias_by_instance: false,
-        iam_metadata: owned(IAM_METADATA),
-        gce_metadata: owned(GCE_METADATA),
+        iam_metadata: to_strings(IAM_METADATA),
+        gce_metadata: to_strings(GCE_METADATA),
     };
     named::load_or(ctx, mount.uuid(), CONFIG, default)
 }
@@ -151,35 +151,41 @@ pub fn write(
         if !["api", "iam", "crm", "compute"].contains(&service.as_str()) {
             return Err(Error::invalid("the keys of custom_endpoint are api, iam, crm and compute"));
         }
-        match platform::endpoint("custom_endpoint", &url)? {
-            url if url.is_empty() => config.endpoints.remove(&service),
-            url => config.endpoints.insert(service, url),
-        };
+        let url = platform::service_url("custom_endpoint", &url)?;
+        if url.is_empty() {
+            config.endpoints.remove(&service);
+        } else {
+            config.endpoints.insert(service, url);
+        }
     }
 
-    choose(&mut config.iam_metadata, given.iam_metadata, "iam_metadata", IAM_METADATA)?;
-    choose(&mut config.gce_metadata, given.gce_metadata, "gce_metadata", GCE_METADATA)?;
+    select_metadata(&mut config.iam_metadata, given.iam_metadata, "iam_metadata", IAM_METADATA)?;
+    select_metadata(&mut config.gce_metadata, given.gce_metadata, "gce_metadata", GCE_METADATA)?;
 
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
-    Ok(Plan { txn, reply: named::done(platform::unused_credentials(payload.json(), &["credentials"])) })
+    Ok(Plan {
+        txn,
+        reply: named::write_reply(platform::unused_credential_warnings(payload.json(), &["credentials"])),
+    })
 }
 
 /// Replaces `chosen` with the fields of `all` that the request names. The name `default` selects all of them.
-fn choose(
+fn select_metadata(
     chosen: &mut Vec<String>,
     given: Option<Vec<String>>,
     name: &str,
     all: &[&str],
 ) -> Result<(), Error> {
     let Some(given) = given else { return Ok(()) };
-    if given.iter().any(|one| one != "default" && !all.contains(&one.as_str())) {
+    if given.iter().any(|entry| entry != "default" && !all.contains(&entry.as_str())) {
         return Err(Error::invalid(format!("{name} takes default, or some of {}", all.join(", "))));
     }
-    *chosen = owned(all);
-    chosen.retain(|field| given.iter().any(|one| one == field || one == "default"));
+
+    *chosen = to_strings(all);
+    chosen.retain(|field| given.iter().any(|entry| entry == field || entry == "default"));
     Ok(())
 }
 
-fn owned(names: &[&str]) -> Vec<String> {
+fn to_strings(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }

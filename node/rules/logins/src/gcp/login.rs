@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use super::caller::Caller;
 use super::config::{self, Config};
 use super::role::{JWT_LIFETIME_S_MAX, Role, RoleType};
-use crate::named;
+use crate::named::{self, CONFIG};
 use crate::outcome::LoginOutcome;
-use crate::platform::{self, Attempt, CONFIG, Claims};
+use crate::platform::{self, Attempt, Claims};
 
-const GOOGLE: &str = "https://accounts.google.com";
+const GOOGLE_ISSUER: &str = "https://accounts.google.com";
 /// How far the caller's clock may be ahead, in seconds.
 const CLOCK_SKEW_S: u64 = 60;
 
@@ -27,7 +27,7 @@ pub fn login(
     request: &Request<'_>,
     payload: Payload<'_, GcpLogin>,
 ) -> Result<PlanOutcome, Error> {
-    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+    LoginOutcome::from_result(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
 }
 
 /// Verifies the token, checks that the role allows its caller, and plans the login.
@@ -38,20 +38,23 @@ fn authenticate(
     payload: Payload<'_, GcpLogin>,
 ) -> Result<AcceptedLogin, Halt> {
     let GcpLogin { role, jwt } = payload.parse()?;
-    let attempt = Attempt::<Role>::of(ctx, mount, request, role, jwt, |role| &role.params)?;
+    let attempt = Attempt::<Role>::load(ctx, mount, request, role, jwt, |role| &role.params)?;
     let (config, config_revision) = config::load(ctx, mount)?;
-    let caller = prove(ctx, request, &config, &attempt)?;
+    let caller = verify_caller(ctx, request, &config, &attempt)?;
     let Attempt { role_name, role, .. } = attempt;
 
+    // A role of the type `iam` treats an instance's token as one of the instance's service account.
     let is_gce = role.value.role_type == RoleType::Gce;
-    let instance = caller.instance.as_ref().filter(|_| is_gce);
+    let instance = if is_gce { caller.instance.as_ref() } else { None };
     let alias = match instance {
         Some(instance) if config.alias_by_instance => format!("gce-{}", instance.instance_id),
         _ => role.value.role_id.clone(),
     };
+
+    let selected = if is_gce { &config.gce_metadata } else { &config.iam_metadata };
     let mut meta = caller.metadata();
     meta.insert("role".to_owned(), role_name.clone());
-    meta.retain(|name, _| if is_gce { &config.gce_metadata } else { &config.iam_metadata }.contains(name));
+    meta.retain(|name, _| selected.contains(name));
 
     let accepted = Accepted {
         origin: LoginOrigin {
@@ -80,7 +83,7 @@ fn authenticate(
 }
 
 /// Verifies the token, checks that the role allows the caller, and returns the caller.
-fn prove(
+fn verify_caller(
     ctx: &Context<'_>,
     request: &Request<'_>,
     config: &Config,
@@ -93,17 +96,17 @@ fn prove(
     // The unverified issuer only selects the keys to verify with: Google's, or those of a service account.
     let unproven = Compact::parse(token).map_err(Error::invalid)?.unproven_claims();
     let issuer = unproven.get("iss").and_then(Value::as_str).unwrap_or_default();
-    let is_from_google = issuer == GOOGLE || GOOGLE.strip_prefix("https://") == Some(issuer);
+    let is_from_google = issuer == GOOGLE_ISSUER || GOOGLE_ISSUER.strip_prefix("https://") == Some(issuer);
     let (claims, caller) = if is_from_google {
         let keys_url = format!("{}/oauth2/v3/certs", config.api());
-        let claims = platform::verify(ctx, library, token, &keys_url, (GOOGLE, &[]))?;
-        let caller = Caller::of_google(&claims)?;
+        let claims = platform::verify(ctx, library, token, &keys_url, (GOOGLE_ISSUER, &[]))?;
+        let caller = Caller::from_google_token(&claims)?;
         role.admit(&caller)?;
         (claims, caller)
     } else {
         // Check the bindings first, so that a stranger cannot make the server fetch the keys of an account
         // that the role does not allow.
-        let caller = Caller::of_account(&unproven)?;
+        let caller = Caller::from_account_token(&unproven)?;
         role.admit(&caller)?;
         let keys_url = format!("{}/service_accounts/v1/metadata/jwk/{}", config.api(), caller.account());
         (platform::verify(ctx, library, token, &keys_url, ("", &[]))?, caller)

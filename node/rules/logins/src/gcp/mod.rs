@@ -93,7 +93,7 @@ impl LoginMethod for Gcp {
     }
 
     fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
-        Ok(named::in_field(request, "role"))
+        Ok(named::name_in_field(request, "role"))
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
@@ -107,7 +107,7 @@ impl LoginMethod for Gcp {
         origin: &mut LoginOrigin,
         entry: &mut TokenEntry,
     ) -> Result<(), Error> {
-        origin.principal = json!(caller::Caller::of_metadata(&entry.meta)).to_string();
+        origin.principal = json!(caller::Caller::from_metadata(&entry.meta)).to_string();
         Ok(())
     }
 
@@ -118,7 +118,7 @@ impl LoginMethod for Gcp {
         origin: &LoginOrigin,
         _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        let (role, unchanged) = named::role_for_renewal::<Role>(ctx, origin)?;
         role.admit(&serde_json::from_str(&origin.principal).map_err(|_| stored::unknown())?)?;
         Ok(RenewalTerms { unchanged, params: role.params })
     }

@@ -21,7 +21,9 @@ const ACCOUNTS: &str = "bound_service_accounts";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleType {
+    /// Service accounts log in.
     Iam,
+    /// Instances of Compute Engine log in.
     Gce,
 }
 
@@ -106,7 +108,7 @@ pub struct Role {
     zones: Vec<String>,
     regions: Vec<String>,
     pub jwt_lifetime_s_max: u64,
-    /// A role of the type `iam` accepts an instance's token as proof of the instance's service account.
+    /// Whether a role of the type `iam` accepts an instance's token as proof of the instance's service account.
     allow_gce_inference: bool,
     pub params: TokenParams,
     old_names: OldNames,
@@ -148,7 +150,7 @@ pub fn write(
     request: &Request<'_>,
     payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let (role_fields, ..) = payload.split();
     let given = role_fields.parse()?;
     let role_type = match given.role_type {
@@ -178,10 +180,10 @@ pub fn edit_accounts(
     request: &Request<'_>,
     payload: Payload<'_, AccountsRequest>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let found = named::load::<Role>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
     let AccountsRequest { add, remove } = payload.parse()?;
-    platform::check(&remove, "remove")?;
+    platform::check_bindings(&remove, "remove")?;
 
     let mut role = found.value;
     // Roles of the type `gce` are refused, because removing their last account would allow all accounts.
@@ -190,11 +192,11 @@ pub fn edit_accounts(
     }
 
     role.accounts.extend(add);
-    role.accounts.retain(|account| !remove.iter().any(|one| one.eq_ignore_ascii_case(account)));
+    role.accounts.retain(|account| !remove.iter().any(|removed| removed.eq_ignore_ascii_case(account)));
     role.accounts.sort();
     role.accounts.dedup();
 
-    platform::check(&role.accounts, ACCOUNTS)?;
+    platform::check_bindings(&role.accounts, ACCOUNTS)?;
     role.check()?;
     Ok(Plan { txn: named::put(ctx, mount, name, found.revision, &role)?, reply: role.reply() })
 }
@@ -255,6 +257,7 @@ impl Role {
         Ok(())
     }
 
+    /// Checks that the bindings suit the role's type, and that they do not admit everybody.
     fn check(&self) -> Result<(), Error> {
         let is_iam = self.role_type == RoleType::Iam;
         let problem = if is_iam && self.accounts.is_empty() {
@@ -290,40 +293,39 @@ impl Role {
 
     /// Checks the caller against the role's bindings.
     pub fn admit(&self, caller: &Caller) -> Result<(), Error> {
-        let refusal = |message: &str| Err(Error::invalid(message));
+        let refuse = |message: &str| Err(Error::invalid(message));
 
         // An `iam` role binds the project of the service account, and a `gce` role that of the instance.
         let project = match (self.role_type, &caller.instance) {
             (RoleType::Iam, Some(_)) if !self.allow_gce_inference => {
-                return refusal(
+                return refuse(
                     "the token is that of an instance, and the role has allow_gce_inference=false",
                 );
             }
             (RoleType::Iam, _) => caller.account_project(),
             (RoleType::Gce, None) => {
-                return refusal(
-                    "a role of the type gce needs an instance's identity token, with format=full",
-                );
+                return refuse("a role of the type gce needs an instance's identity token, with format=full");
             }
             (RoleType::Gce, Some(instance)) => {
                 let region = instance.zone.rsplit_once('-').map(|(region, _)| region.to_owned());
                 // As in Vault, the regions are ignored if the role has zones.
-                let is_in_place = match self.zones.is_empty() {
-                    true => allows(&self.regions, &region),
-                    false => allows(&self.zones, [&instance.zone]),
+                let is_in_place = if self.zones.is_empty() {
+                    allows(&self.regions, &region)
+                } else {
+                    allows(&self.zones, [&instance.zone])
                 };
                 if !is_in_place {
-                    return refusal("the instance is not in the role's bound_zones or bound_regions");
+                    return refuse("the instance is not in the role's bound_zones or bound_regions");
                 }
                 Some(instance.project_id.clone())
             }
         };
 
         if !allows(&self.projects, &project) {
-            return refusal("the token does not show a project among the role's bound_projects");
+            return refuse("the token does not show a project among the role's bound_projects");
         }
         if !allows(&self.accounts, [&caller.email, &caller.unique_id]) {
-            return refusal("the service account is not among the role's bound_service_accounts");
+            return refuse("the service account is not among the role's bound_service_accounts");
         }
         Ok(())
     }
@@ -337,7 +339,7 @@ fn update_list(
 ) -> Result<(), Error> {
     match (given, old_given) {
         (Some(_), Some(_)) => Err(Error::invalid(format!("only one of {name} and {old_name} can be given"))),
-        (given, None) => platform::update(list, given, name),
-        (None, given) => platform::update(list, given, old_name),
+        (given, None) => platform::update_bindings(list, given, name),
+        (None, given) => platform::update_bindings(list, given, old_name),
     }
 }

@@ -5,7 +5,7 @@ use conclave_kernel::external_call::{ExternalRequest, ExternalResponses, Halt, T
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-const PUBLIC: &str = "https://api.github.com/";
+const PUBLIC_API_URL: &str = "https://api.github.com/";
 /// The largest page size that GitHub allows.
 const PAGE_SIZE: usize = 100;
 const PAGES_MAX: usize = 20;
@@ -33,20 +33,21 @@ pub struct Api<'a> {
 }
 
 impl Api<'_> {
+    /// Reads the JSON document at `path`, which is relative to the API's URL.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Halt> {
-        let url = format!("{}{path}", if self.base_url.is_empty() { PUBLIC } else { self.base_url });
+        let url = format!("{}{path}", if self.base_url.is_empty() { PUBLIC_API_URL } else { self.base_url });
         let request =
             ExternalRequest::new(&url, "", Task::Get).with_header("accept", "application/vnd.github+json");
+
         let failed = |cause: &str| Error::Upstream(format!("{url} cannot be read: {cause}"));
         let response = self.responses.outcome(request.with_bearer_token(self.token))?;
         let response = response.as_ref().map_err(|cause| failed(cause))?;
 
+        if response.status == 200 {
+            return Ok(serde_json::from_slice(&response.body).map_err(|_| failed("the answer is malformed"))?);
+        }
+
         let error = match response.status {
-            200 => {
-                return Ok(
-                    serde_json::from_slice(&response.body).map_err(|_| failed("the answer is malformed"))?
-                );
-            }
             // GitHub reports its rate limit with status 403 as well as 429.
             403 | 429 if String::from_utf8_lossy(&response.body).contains("rate limit") => {
                 failed("GitHub's rate limit is reached")

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::api::{Account, Api};
 use crate::mapping::Rules;
-use crate::named::{self, Named, Shown};
-use crate::platform::{self, CONFIG, TEXT_BYTES_MAX};
+use crate::named::{self, CONFIG, Named, Shown};
+use crate::platform::{self, TEXT_BYTES_MAX};
 
 /// The body of a write to the settings.
 type ConfigBody = (ConfigRequest, TokenRequest, OldTtls);
@@ -105,7 +105,7 @@ fn plan_write(
     let given = config_fields.parse()?;
     config.version = Config::VERSION;
 
-    let before = (config.organization.to_lowercase(), config.base_url.clone());
+    let target_before = (config.organization.to_lowercase(), config.base_url.clone());
     config.organization = given.organization.unwrap_or(config.organization);
     let is_plain =
         config.organization.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
@@ -114,15 +114,16 @@ fn plan_write(
             Error::invalid("organization is a required parameter: its name, as in GitHub's URLs").into()
         );
     }
+
     if let Some(url) = given.base_url {
-        config.base_url = if url.is_empty() { url } else { platform::endpoint("base_url", &url)? + "/" };
+        config.base_url = if url.is_empty() { url } else { platform::service_url("base_url", &url)? + "/" };
     }
     config.old_names.apply(&mut config.params, payload.json(), &["policies", "ttl", "max_ttl"])?;
 
     // Without a given ID, ask GitHub for it, unless the organization and the server are unchanged.
     match given.organization_id.filter(|id| *id != 0) {
         Some(id) => config.organization_id = id,
-        None if before == (config.organization.to_lowercase(), config.base_url.clone()) => {}
+        None if target_before == (config.organization.to_lowercase(), config.base_url.clone()) => {}
         None => {
             let api = Api { base_url: &config.base_url, token: "", responses: request.responses() };
             config.organization_id = api.get::<Account>(&format!("orgs/{}", config.organization))?.id;
@@ -130,5 +131,5 @@ fn plan_write(
     }
 
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;
-    Ok(Plan { txn, reply: named::done(config.params.warnings(mount)) })
+    Ok(Plan { txn, reply: named::write_reply(config.params.warnings(mount)) })
 }

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::api::{Account, Api, Team};
 use super::config::Config;
 use crate::mapping::{self, Member};
-use crate::outcome::LoginOutcome;
+use crate::outcome::{LoginOutcome, check_client_address};
 use crate::platform::TEXT_BYTES_MAX;
 
 const USER_ID: &str = "user_id";
@@ -29,7 +29,7 @@ pub fn login(
     request: &Request<'_>,
     payload: Payload<'_, GithubLogin>,
 ) -> Result<PlanOutcome, Error> {
-    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+    LoginOutcome::from_result(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
 }
 
 /// Asks GitHub for the token's user and teams, and plans the login.
@@ -39,11 +39,11 @@ fn authenticate(
     request: &Request<'_>,
     payload: Payload<'_, GithubLogin>,
 ) -> Result<AcceptedLogin, Halt> {
-    let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
-    config.rules().expect_from(request)?;
+    let (config, unchanged) = mapping::load_config::<Config>(ctx, mount.uuid())?;
+    check_client_address(&config.params, request)?;
 
     let token = payload.parse()?.token.unwrap_or_default();
-    let mut member = member(&config, &token, request.responses())?;
+    let mut member = fetch_member(&config, &token, request.responses())?;
     refuse_namesake(ctx, mount, &member)?;
 
     member.warnings.extend(body_warnings(payload.json(), &[GithubLogin::FIELDS]));
@@ -57,8 +57,8 @@ fn authenticate(
 fn refuse_namesake(ctx: &Context<'_>, mount: &Mount, member: &Member) -> Result<(), Error> {
     let mut entity = identity::entity_by_alias(ctx, mount.accessor(), &member.alias)?;
     let alias = entity.as_mut().and_then(|entity| entity.value.alias_mut(mount.accessor(), &member.alias));
-    if alias.and_then(|alias| alias.metadata.get(USER_ID)).is_some_and(|id| *id != member.alias_meta[USER_ID])
-    {
+    let earlier_user_id = alias.and_then(|alias| alias.metadata.get(USER_ID));
+    if earlier_user_id.is_some_and(|id| *id != member.alias_meta[USER_ID]) {
         return Err(Error::invalid(
             "another GitHub account has logged in with this name before: ask an operator to delete its alias, and its \
              entry in map/users",
@@ -69,7 +69,7 @@ fn refuse_namesake(ctx: &Context<'_>, mount: &Mount, member: &Member) -> Result<
 
 /// Asks GitHub for the token's user, who must be a member of the organization. The groups are the user's
 /// teams in that organization, each by its name and by its slug.
-pub fn member(config: &Config, token: &str, responses: &ExternalResponses) -> Result<Member, Halt> {
+pub fn fetch_member(config: &Config, token: &str, responses: &ExternalResponses) -> Result<Member, Halt> {
     if !(1..=TEXT_BYTES_MAX).contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Error::invalid("the GitHub token is missing or malformed").into());
     }
@@ -77,26 +77,36 @@ pub fn member(config: &Config, token: &str, responses: &ExternalResponses) -> Re
     let api = Api { base_url: &config.base_url, token, responses };
     let user: Account = api.get("user")?;
     let is_ours = |organization: &Account| organization.id == config.organization_id;
-    let organization = api.list::<Account>("user/orgs")?.into_iter().find(is_ours).ok_or_else(|| {
-if token.starts_with("github_pat_") {
-return Error::invalid("GitHub shows no organizations to a fine-grained token: use a classic one with the scope read:org");
-}
-        Error::invalid(
-            "user is not part of required org, or the token does not show it: it needs the scope read:org, and \
-             must be authorized for the organization's single sign-on",
-        )
-    })?;
+    let organization = api.list::<Account>("user/orgs")?.into_iter().find(is_ours);
+    let organization = organization.ok_or_else(|| not_a_member(token))?;
     let teams = api.list::<Team>("user/teams")?.into_iter().filter(|team| is_ours(&team.organization));
 
-    let is_renamed = !organization.login.eq_ignore_ascii_case(&config.organization);
-    let warning = format!("the organization is now called {:?}: write that to config", organization.login);
+    let mut warnings = Vec::new();
+    if !organization.login.eq_ignore_ascii_case(&config.organization) {
+        warnings
+            .push(format!("the organization is now called {:?}: write that to config", organization.login));
+    }
+
     Ok(Member {
         alias: user.login.clone(),
         alias_meta: [(USER_ID.to_owned(), user.id.to_string())].into(),
         username: user.login,
         groups: teams.flat_map(|team| [team.name, team.slug]).collect(),
         meta: [("org".to_owned(), organization.login)].into(),
-        warnings: Vec::from_iter(is_renamed.then_some(warning)),
+        warnings,
         ..Member::default()
     })
+}
+
+/// Returns the error for a token to which GitHub does not show the mount's organization.
+fn not_a_member(token: &str) -> Error {
+    if token.starts_with("github_pat_") {
+        return Error::invalid(
+            "GitHub shows no organizations to a fine-grained token: use a classic one with the scope read:org",
+        );
+    }
+    Error::invalid(
+        "user is not part of required org, or the token does not show it: it needs the scope read:org, and \
+         must be authorized for the organization's single sign-on",
+    )
 }

@@ -24,9 +24,8 @@ use serde_json::{Map, Value};
 
 use self::config::Config;
 use crate::mapping::{self, Group, MAPPINGS, Mapping, User};
-use crate::named::{self, Shown};
+use crate::named::{self, CONFIG, Shown};
 use crate::objects;
-use crate::platform::CONFIG;
 
 pub struct Github;
 
@@ -90,7 +89,7 @@ fn list_and_text(body: &Map<String, Value>, name: &str) -> Result<(Vec<String>, 
 }
 
 /// Returns the name of the user or team in the path, in its stored spelling.
-fn name(request: &Request<'_>) -> String {
+fn name_in_path(request: &Request<'_>) -> String {
     request.param("name").to_lowercase()
 }
 
@@ -108,7 +107,7 @@ fn read<const IS_GROUP: bool>(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<MappingResponse>, Error> {
-    Mapping::<IS_GROUP>::read(ctx, mount, &name(request), show)
+    Mapping::<IS_GROUP>::read(ctx, mount, &name_in_path(request), show)
 }
 
 fn delete<const IS_GROUP: bool>(
@@ -116,7 +115,7 @@ fn delete<const IS_GROUP: bool>(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    named::delete::<Mapping<IS_GROUP>>(ctx, mount, &name(request))
+    named::delete::<Mapping<IS_GROUP>>(ctx, mount, &name_in_path(request))
 }
 
 fn write<const IS_GROUP: bool>(
@@ -126,7 +125,7 @@ fn write<const IS_GROUP: bool>(
     payload: Payload<'_, MappingRequest>,
 ) -> Result<Plan, Error> {
     let (policies, written) = payload.parse()?.value;
-    let mut mapping = Mapping::<IS_GROUP>::new(name(request), &policies)?;
+    let mut mapping = Mapping::<IS_GROUP>::new(name_in_path(request), &policies)?;
     mapping.written = written;
     mapping.write(ctx, mount)
 }
@@ -222,9 +221,9 @@ impl LoginMethod for Github {
         entry: &TokenEntry,
         responses: &ExternalResponses,
     ) -> Result<Option<Vec<String>>, Halt> {
-        let (config, _) = mapping::config::<Config>(ctx, &origin.mount_uuid)?;
-        let member = login::member(&config, &entry.login_secret, responses)?;
-        Ok(Some(config.rules().confirm(ctx, txn, origin, entry, &member)?))
+        let (config, _) = mapping::load_config::<Config>(ctx, &origin.mount_uuid)?;
+        let member = login::fetch_member(&config, &entry.login_secret, responses)?;
+        Ok(Some(config.rules().check_renewal(ctx, txn, origin, entry, &member)?))
     }
 
     fn adopt_token(

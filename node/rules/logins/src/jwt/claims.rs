@@ -11,10 +11,24 @@ use serde_json::Value;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "lowercase")]
 pub enum Comparison {
+    /// The values must be equal.
     #[default]
     String,
     /// `*` matches any text.
     Glob,
+}
+
+impl Comparison {
+    fn matches(self, expected: &Value, found: &Value) -> bool {
+        match (self, expected, found) {
+            (Self::Glob, Value::String(pattern), Value::String(text)) => matches_glob(pattern, text),
+            (Self::Glob, ..) => false,
+            (Self::String, Value::Number(expected), Value::Number(found)) => {
+                expected == found || expected.as_i64().is_some_and(|whole| found.as_i64() == Some(whole))
+            }
+            (Self::String, ..) => expected == found,
+        }
+    }
 }
 
 /// Returns the claim `name`, which is a JSON pointer (RFC 6901) if it begins with a slash. A single audience
@@ -29,7 +43,7 @@ pub fn find(claims: &Value, name: &str) -> Option<Value> {
 }
 
 /// Returns the values of a claim, with a single value as a list of one. Returns `None` for an object or null.
-pub fn listed(value: &Value) -> Option<&[Value]> {
+pub fn as_list(value: &Value) -> Option<&[Value]> {
     match value {
         Value::Array(list) => Some(list),
         Value::String(_) | Value::Bool(_) | Value::Number(_) => Some(std::slice::from_ref(value)),
@@ -48,17 +62,10 @@ pub fn check_bound(
 ) -> Result<(), String> {
     for (name, expected) in bound {
         let found = find(claims, name).ok_or_else(|| format!("claim {name:?} is missing"))?;
-        let found = listed(&found).ok_or("received claim is not a string, bool, int or list")?;
-        let expected = listed(expected).ok_or("bound claim is not a string, bool, int or list")?;
-        let matches = |expected: &Value, found: &Value| match (comparison, expected, found) {
-            (Comparison::Glob, Value::String(pattern), Value::String(text)) => matches_glob(pattern, text),
-            (Comparison::Glob, ..) => false,
-            (Comparison::String, Value::Number(expected), Value::Number(found)) => {
-                expected == found || expected.as_i64().is_some_and(|whole| found.as_i64() == Some(whole))
-            }
-            (Comparison::String, ..) => expected == found,
-        };
-        if !expected.iter().any(|expected| found.iter().any(|found| matches(expected, found))) {
+        let found = as_list(&found).ok_or("received claim is not a string, bool, int or list")?;
+        let expected = as_list(expected).ok_or("bound claim is not a string, bool, int or list")?;
+
+        if !expected.iter().any(|expected| found.iter().any(|found| comparison.matches(expected, found))) {
             return Err(format!("claim {name:?} does not match any associated bound claim values"));
         }
     }
@@ -88,7 +95,7 @@ pub fn metadata(
 
 /// Whether the token says that the provider left a claim out because it would be too long (OpenID
 /// Connect Core 1.0, 5.6.2).
-pub fn is_elsewhere(claim: &str, claims: &Value) -> bool {
+pub fn is_distributed(claim: &str, claims: &Value) -> bool {
     claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
         || (claim == "groups" && claims.get("hasgroups") == Some(&Value::Bool(true)))
 }

@@ -1,12 +1,19 @@
-//! Posts a form to the provider, with the credentials of the mount's client.
+//! The mount's OAuth client, and the forms that it posts to the provider with its credentials.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_kernel::external_call::{ExternalRequest, Task};
+use serde::{Deserialize, Serialize};
 use url::form_urlencoded::{Serializer, byte_serialize};
 use zeroize::Zeroizing;
 
-use super::config::Client;
+/// The client that this server is registered as at a provider.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Client {
+    pub id: String,
+    /// Empty for a public client.
+    pub secret: String,
+}
 
 impl Client {
     /// Builds a POST of the form `pairs` with the client's credentials. A public client sends only its ID.

@@ -16,6 +16,7 @@ use conclave_schema::{Choice, Invalid, OneOf, Payload, Request, Response, lenien
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::client::Client;
 use super::provider::{self, Provider};
 use super::provider_config::ProviderConfig;
 use super::role::CallbackMode;
@@ -171,14 +172,6 @@ impl JwksPair {
     }
 }
 
-/// The client that this server is registered as at a provider.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Client {
-    pub id: String,
-    /// Empty for a public client.
-    pub secret: String,
-}
-
 /// Returns the storage format that introduced the settings in `body`, or `None` if all releases know them.
 pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
     // This is called for every write below an auth mount, so it parses single fields instead of a whole
@@ -187,17 +180,18 @@ pub fn since_format(body: &Map<String, Value>) -> Option<u32> {
     if is_public_client || jwks_pairs(body, "jwks_pairs").is_ok_and(|pairs| !pairs.is_empty()) {
         return Some(format::IMPORTED_LOGINS);
     }
-    if body
-        .get("provider_config")
-        .and_then(lenient::object_of)
-        .is_some_and(|config| config.contains_key("provider"))
-        || body.get("callback_mode").is_some_and(|mode| mode == CallbackMode::Device.name())
-    {
+
+    let provider_config = body.get("provider_config").and_then(lenient::object_of);
+    let names_provider = provider_config.is_some_and(|config| config.contains_key("provider"));
+    let uses_device_flow = body.get("callback_mode").is_some_and(|mode| mode == CallbackMode::Device.name());
+    if names_provider || uses_device_flow {
         return Some(PROVIDERS_SINCE_FORMAT);
     }
-    body.get("oidc_response_mode")
-        .is_some_and(|mode| mode == ResponseMode::FormPost.name())
-        .then_some(FORM_POST_SINCE_FORMAT)
+
+    if body.get("oidc_response_mode").is_some_and(|mode| mode == ResponseMode::FormPost.name()) {
+        return Some(FORM_POST_SINCE_FORMAT);
+    }
+    None
 }
 
 pub fn key(barrier: &Barrier, mount_uuid: &str) -> Vec<u8> {
@@ -243,15 +237,16 @@ pub const OBJECT: ObjectType = ObjectType {
         if let Some(present) = earlier.present::<Config>(ctx)? {
             // The present secret must not be sent to another provider.
             let provider = |config: &Config| config.show().oidc_discovery_url;
-            if config.client.is_some()
-                && (present.client.is_none() || provider(&config) != provider(&present))
-            {
+            let has_same_provider = present.client.is_some() && provider(&config) == provider(&present);
+            if config.client.is_some() && !has_same_provider {
                 return Err(Error::invalid(
                     "that version has another provider: write it again, with its oidc_client_secret",
                 ));
             }
 
-            config.client = config.client.and(present.client);
+            if config.client.is_some() {
+                config.client = present.client;
+            }
             config.provider.keep_key(&present.provider);
             if !config.provider.is_usable() {
                 return Err(Error::invalid("that version needs its gsuite_service_account: write it again"));
@@ -273,7 +268,7 @@ pub fn read(
 
 fn plan_read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan<ConfigResponse>, Halt> {
     let config = load(ctx, mount)?.ok_or(Error::NotFound)?.value;
-    let checked = match &config.signer {
+    let discovery = match &config.signer {
         Signer::Discovered { url, ca_pem } => {
             let library =
                 Library { responses: request.responses(), authorities: ca_pem, bearer: "", anew: false };
@@ -282,12 +277,12 @@ fn plan_read(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<
         _ => Ok(()),
     };
 
-    let (status, warnings) = match checked {
+    let (status, warnings) = match discovery {
         Ok(()) => ("valid", Vec::new()),
         Err(FetchError::Halt(halt)) => return Err(halt),
         Err(FetchError::Bad(message)) => {
-            let before = "failed to construct JWK validator: keyset configuration error";
-            ("invalid", vec![format!("{before}: {message}")])
+            let prefix = "failed to construct JWK validator: keyset configuration error";
+            ("invalid", vec![format!("{prefix}: {message}")])
         }
     };
 
@@ -315,8 +310,8 @@ fn plan_write(
     let found = load(ctx, mount)?;
     let mut warnings = Vec::new();
     let given = payload.parse()?;
-    let skip = given.skip_jwks_validation;
-    let config = Config::of(given, found.as_ref().map(|found| &found.value), &mut warnings)?;
+    let skips_validation = given.skip_jwks_validation;
+    let config = Config::from_request(given, found.as_ref().map(|found| &found.value), &mut warnings)?;
     let ignored_before = found.as_ref().and_then(|found| found.value.ignored_ca());
     let ca_warning = IgnoredCa::check_request(request.is_import, config.ignored_ca(), ignored_before)?;
 
@@ -324,10 +319,10 @@ fn plan_write(
         Ok(()) => {}
         Err(FetchError::Halt(halt)) => return Err(halt),
         Err(FetchError::Bad(cause)) => {
-            let what =
+            let source =
                 if matches!(config.signer, Signer::Discovered { .. }) { "oidc discovery" } else { "jwks" };
-            let message = format!("error checking {what} URL: {cause}");
-            if !skip {
+            let message = format!("error checking {source} URL: {cause}");
+            if !skips_validation {
                 return Err(Error::Invalid(message).into());
             }
             warnings.push(message);
@@ -348,7 +343,7 @@ pub fn trust_issuer(ctx: &mut Context<'_>, mount: &Mount, url: &str) -> Result<P
         bound_issuer: url.to_owned(),
         ..ConfigRequest::default()
     };
-    put(ctx, mount, 0, &Config::of(given, None, &mut Vec::new())?, Vec::new())
+    put(ctx, mount, 0, &Config::from_request(given, None, &mut Vec::new())?, Vec::new())
 }
 
 fn put(
@@ -362,7 +357,7 @@ fn put(
     let key = key(ctx.barrier, mount.uuid());
     txn.require(key.clone(), revision);
     stored::put(ctx, &mut txn, &key, mount.uuid(), config, 0)?;
-    Ok(Plan { txn, reply: named::done(warnings) })
+    Ok(Plan { txn, reply: named::write_reply(warnings) })
 }
 
 impl Config {
@@ -371,7 +366,7 @@ impl Config {
         if let Signer::Discovered { ca_pem, .. } = &self.signer { ca_pem } else { "" }
     }
 
-    /// Describes the first CA that is named for a URL without TLS.
+    /// Describes the first CA setting that has no effect because its URL does not use TLS.
     pub fn ignored_ca(&self) -> Option<IgnoredCa> {
         match &self.signer {
             Signer::Given { .. } => None,
@@ -388,10 +383,15 @@ impl Config {
     }
 
     /// Validates a request, and converts it into settings. Only `namespace_in_state` is kept from `before`.
-    fn of(given: ConfigRequest, before: Option<&Self>, warnings: &mut Vec<String>) -> Result<Self, Error> {
+    fn from_request(
+        given: ConfigRequest,
+        before: Option<&Self>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, Error> {
         let client = Client { id: given.oidc_client_id.clone(), secret: given.oidc_client_secret.clone() };
-        let client = Some(client).filter(|client| !client.id.is_empty() || !client.secret.is_empty());
-        let signer = Signer::of(&given, client.as_ref(), warnings)?;
+        let has_client = !client.id.is_empty() || !client.secret.is_empty();
+        let client = has_client.then_some(client);
+        let signer = Signer::from_request(&given, client.as_ref(), warnings)?;
 
         if !given.override_allowed_server_names.is_empty() {
             return Err(Error::invalid("override_allowed_server_names is not supported"));
@@ -412,7 +412,7 @@ impl Config {
         Ok(Self {
             version: VERSION,
             signer,
-            algorithms: algorithms(&given.jwt_supported_algs)?,
+            algorithms: parse_algorithms(&given.jwt_supported_algs)?,
             bound_issuer: given.bound_issuer,
             default_role,
             client,
@@ -454,13 +454,17 @@ impl Config {
 impl Signer {
     /// Validates the request's source of keys, of which there must be exactly one, and that `client` suits
     /// it.
-    fn of(given: &ConfigRequest, client: Option<&Client>, warnings: &mut Vec<String>) -> Result<Self, Error> {
-        let discovered = given.oidc_discovery_url.clone();
-        let published = given.jwks_url.clone();
-        let pems = given.jwt_validation_pubkeys.clone();
-        let pairs = given.jwks_pairs.clone();
-        let ways = [!discovered.is_empty(), !published.is_empty(), !pems.is_empty(), !pairs.is_empty()];
-        if ways.into_iter().filter(|is_given| *is_given).count() != 1 {
+    fn from_request(
+        given: &ConfigRequest,
+        client: Option<&Client>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, Error> {
+        let has_discovery = !given.oidc_discovery_url.is_empty();
+        let has_jwks_url = !given.jwks_url.is_empty();
+        let has_pems = !given.jwt_validation_pubkeys.is_empty();
+        let has_pairs = !given.jwks_pairs.is_empty();
+        let sources = [has_discovery, has_jwks_url, has_pems, has_pairs];
+        if sources.into_iter().filter(|is_given| *is_given).count() != 1 {
             return Err(Error::invalid(
                 "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or 'oidc_discovery_url' must be set",
             ));
@@ -478,53 +482,61 @@ impl Signer {
             ));
         }
 
+        if has_discovery {
+            Self::from_discovery_url(&given.oidc_discovery_url, &given.oidc_discovery_ca_pem, warnings)
+        } else if client.is_some() {
+            Err(Error::invalid("'oidc_discovery_url' must be set for OIDC"))
+        } else if has_pairs {
+            Ok(Self::Pairs { pairs: given.jwks_pairs.clone() })
+        } else if has_jwks_url {
+            Self::from_jwks_url(&given.jwks_url, &given.jwks_ca_pem)
+        } else {
+            Self::from_pems(&given.jwt_validation_pubkeys)
+        }
+    }
+
+    fn from_discovery_url(url: &str, ca_pem: &str, warnings: &mut Vec<String>) -> Result<Self, Error> {
         // An operator may give the discovery document's URL instead of the issuer's.
-        if !discovered.is_empty() {
-            let url = match discovered.split_once(WELL_KNOWN) {
-                Some((url, _)) => {
-                    warnings.push(format!("modifying provided `OIDCDiscoveryURL` to {url:?}"));
-                    url.to_owned()
-                }
-                None => discovered,
-            };
-            if !holds_authorities(&given.oidc_discovery_ca_pem) {
-                return Err(Error::invalid(
-                    "error checking oidc discovery URL: oidc_discovery_ca_pem must be certificates in PEM",
-                ));
+        let url = match url.split_once(WELL_KNOWN) {
+            Some((url, _)) => {
+                warnings.push(format!("modifying provided `OIDCDiscoveryURL` to {url:?}"));
+                url
             }
-            if !is_url(&url) {
-                return Err(Error::invalid("error checking oidc discovery URL"));
-            }
-            return Ok(Self::Discovered { url, ca_pem: given.oidc_discovery_ca_pem.clone() });
-        }
+            None => url,
+        };
 
-        if client.is_some() {
-            return Err(Error::invalid("'oidc_discovery_url' must be set for OIDC"));
+        if !holds_authorities(ca_pem) {
+            return Err(Error::invalid(
+                "error checking oidc discovery URL: oidc_discovery_ca_pem must be certificates in PEM",
+            ));
         }
-        if !pairs.is_empty() {
-            return Ok(Self::Pairs { pairs });
+        if !is_url(url) {
+            return Err(Error::invalid("error checking oidc discovery URL"));
         }
+        Ok(Self::Discovered { url: url.to_owned(), ca_pem: ca_pem.to_owned() })
+    }
 
-        if !published.is_empty() {
-            if !holds_authorities(&given.jwks_ca_pem) {
-                return Err(Error::invalid("error checking jwks_ca_pem"));
-            }
-            if !is_url(&published) {
-                return Err(Error::invalid("error checking jwks URL"));
-            }
-            return Ok(Self::Published { url: published, ca_pem: given.jwks_ca_pem.clone() });
+    fn from_jwks_url(url: &str, ca_pem: &str) -> Result<Self, Error> {
+        if !holds_authorities(ca_pem) {
+            return Err(Error::invalid("error checking jwks_ca_pem"));
         }
+        if !is_url(url) {
+            return Err(Error::invalid("error checking jwks URL"));
+        }
+        Ok(Self::Published { url: url.to_owned(), ca_pem: ca_pem.to_owned() })
+    }
 
+    fn from_pems(pems: &[String]) -> Result<Self, Error> {
         if pems.len() > KEYS_MAX || pems.iter().any(|pem| pem.len() > PEM_BYTES_MAX) {
             return Err(Error::invalid(format!(
                 "jwt_validation_pubkeys has at most {KEYS_MAX} keys of {PEM_BYTES_MAX} bytes"
             )));
         }
-        for pem in &pems {
+        for pem in pems {
             Key::of_pem(pem)
                 .map_err(|message| Error::invalid(format!("error parsing public key: {message}")))?;
         }
-        Ok(Self::Given { pems })
+        Ok(Self::Given { pems: pems.to_vec() })
     }
 }
 
@@ -541,8 +553,8 @@ fn jwks_pairs(body: &Map<String, Value>, name: &str) -> Result<Vec<JwksPair>, In
     }
 }
 
-fn algorithms(named: &[String]) -> Result<Vec<Algorithm>, Error> {
-    let known: Option<Vec<Algorithm>> = named.iter().map(|name| Algorithm::named(name)).collect();
+fn parse_algorithms(names: &[String]) -> Result<Vec<Algorithm>, Error> {
+    let known: Option<Vec<Algorithm>> = names.iter().map(|name| Algorithm::named(name)).collect();
     known.ok_or_else(|| {
         let all: Vec<&str> = Algorithm::ALL.iter().map(|algorithm| algorithm.name()).collect();
         Error::invalid(format!("invalid jwt_supported_algs: supported algorithms are {}", all.join(", ")))

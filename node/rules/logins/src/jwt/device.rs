@@ -11,7 +11,7 @@ use conclave_kernel::external_call::{ExternalResult, Halt, is_url};
 use conclave_kernel::{Error, Request, strict_json};
 use serde_json::Value;
 
-use super::config::Client;
+use super::client::Client;
 use super::provider::Provider;
 use super::role::Role;
 
@@ -34,7 +34,7 @@ pub struct Authorization {
     pub device_code: String,
     pub lifetime_s: u64,
     /// The response for the client. Its `state` is not set yet.
-    pub shown: OidcAuthUrl,
+    pub response: OidcAuthUrl,
 }
 
 /// Asks the provider for a device code, and for the page at which the user approves the login.
@@ -49,12 +49,13 @@ pub fn authorize(
     let url = provider.device_url.as_deref();
     let url =
         url.ok_or_else(|| Error::invalid(failed("the provider has no device_authorization_endpoint")))?;
+
     // Send the client secret in the form where possible, because several providers accept it nowhere else in
     // this flow.
     let post = client.post(url, authorities, &[("scope", &role.scope())], provider.secret_in_header);
-    let answer = answer(request.responses().outcome(post)?, &[&client.secret])?;
+    let response = parse_response(request.responses().outcome(post)?, &[&client.secret])?;
 
-    let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
+    let text = |name: &str| response[name].as_str().filter(|text| !text.is_empty());
     // Google's field names have "url" in place of "uri".
     let complete = text("verification_uri_complete").or(text("verification_url_complete"));
     let page = complete.or(text("verification_uri")).or(text("verification_url")).filter(|url| is_url(url));
@@ -62,23 +63,27 @@ pub fn authorize(
     let (page, device_code) =
         page.zip(device_code).ok_or_else(|| Error::Upstream(failed("the answer is malformed")))?;
 
-    let seconds = |name: &str| answer[name].as_u64().filter(|seconds| *seconds > 0);
-    let interval_s = Some(role.poll_interval_s).filter(|seconds| *seconds > 0).or(seconds("interval"));
-    let shown = OidcAuthUrl {
+    let seconds = |name: &str| response[name].as_u64().filter(|seconds| *seconds > 0);
+    let interval_s = if role.poll_interval_s > 0 {
+        role.poll_interval_s
+    } else {
+        seconds("interval").unwrap_or(INTERVAL_S)
+    };
+    let client_response = OidcAuthUrl {
         auth_url: page.to_owned(),
         state: None,
-        poll_interval: Some(interval_s.unwrap_or(INTERVAL_S).to_string()),
+        poll_interval: Some(interval_s.to_string()),
         // Return the code even if the link contains it, so that users can compare it with the page as a
         // defence against phishing (RFC 8628, 3.3.1).
         user_code: Some(text("user_code").map(str::to_owned)),
     };
     let lifetime_s = seconds("expires_in").map_or(LIFETIME_S_MAX, |seconds| seconds.min(LIFETIME_S_MAX));
-    Ok(Authorization { device_code: device_code.to_owned(), lifetime_s, shown })
+    Ok(Authorization { device_code: device_code.to_owned(), lifetime_s, response: client_response })
 }
 
 /// Polls the provider for the user's tokens. Until the user has approved the login, this fails with an error
 /// that `is_pending` recognizes.
-pub fn tokens(
+pub fn poll_tokens(
     client: &Client,
     authorities: &str,
     provider: &Provider,
@@ -89,7 +94,7 @@ pub fn tokens(
     let pairs =
         [("grant_type", "urn:ietf:params:oauth:grant-type:device_code"), ("device_code", device_code)];
     let post = client.post(url, authorities, &pairs, provider.secret_in_header);
-    Ok(answer(request.responses().outcome(post)?, &[&client.secret, device_code])?)
+    Ok(parse_response(request.responses().outcome(post)?, &[&client.secret, device_code])?)
 }
 
 /// Returns a colon and the first line of the provider's error description, or an empty string. Clients
@@ -97,7 +102,7 @@ pub fn tokens(
 fn description(answer: &Value, secrets: &[&str]) -> String {
     let line = answer["error_description"].as_str().and_then(|text| text.lines().next()).unwrap_or_default();
     // Escaping leaves letters and digits unchanged, so look for the longest run of them in each secret.
-    let is_separator = |sign: char| !sign.is_ascii_alphanumeric();
+    let is_separator = |character: char| !character.is_ascii_alphanumeric();
     let mut longest_parts =
         secrets.iter().filter_map(|secret| secret.split(is_separator).max_by_key(|part| part.len()));
     let quotes_secret =
@@ -106,15 +111,14 @@ fn description(answer: &Value, secrets: &[&str]) -> String {
     if line.is_empty() || quotes_secret {
         return String::new();
     }
-    format!(
-        ": {}",
-        String::from_iter(line.chars().filter(|sign| !sign.is_control()).take(DESCRIPTION_CHARS_MAX))
-    )
+    let printable: String =
+        line.chars().filter(|character| !character.is_control()).take(DESCRIPTION_CHARS_MAX).collect();
+    format!(": {printable}")
 }
 
 /// Parses the provider's response, and turns an OAuth error code into an error that reveals none of
 /// `secrets`.
-fn answer(outcome: &ExternalResult, secrets: &[&str]) -> Result<Value, Error> {
+fn parse_response(outcome: &ExternalResult, secrets: &[&str]) -> Result<Value, Error> {
     let failed = |cause: &str| Error::Upstream(format!("the provider cannot be used: {cause}"));
     let response = outcome.as_ref().map_err(|cause| failed(cause))?;
     let answer = strict_json::object(&response.body).map_or(Value::Null, Value::Object);

@@ -1,7 +1,7 @@
 //! Exchanges an authorization code or a device code at the provider for an ID token, and collects the user's claims
 //! from the token and the UserInfo endpoint.
 
-use conclave_kernel::external_call::{ExternalRequest, Halt, Task};
+use conclave_kernel::external_call::{ExternalRequest, ExternalResult, Halt, Task};
 use conclave_kernel::{Context, Error, Request, strict_json as json};
 use conclave_keys::jose::document::{FetchError, body};
 use conclave_keys::jose::{Expected, Unverified, audiences, verify_by};
@@ -9,11 +9,11 @@ use serde_json::{Map, Value};
 
 use super::config::Config;
 use super::device;
+use super::flow::{Flow, LoginState, login_failed};
 use super::identity::Proof;
-use super::login::now_s;
-use super::oidc::{Flow, LoginState, failed};
 use super::provider::Provider;
 use super::role::Role;
+use crate::platform::now_s;
 
 /// Begins the error message for a token that is refused; user interfaces look for it.
 const UNVERIFIED: &str = "Token verification failed. ";
@@ -32,25 +32,25 @@ pub fn claims(
     config: &Config,
     role: &Role,
     request: &Request<'_>,
-    sent: &LoginState,
+    state: &LoginState,
     code: &str,
 ) -> Result<Proof, Halt> {
     let refuse = |cause: FetchError| match cause {
         FetchError::Halt(halt) => halt,
-        FetchError::Bad(message) => failed(&format!("Error exchanging oidc code: {message:?}.")).into(),
+        FetchError::Bad(message) => login_failed(&format!("Error exchanging oidc code: {message:?}.")).into(),
     };
     let provider = Provider::discover(&flow.library(request, false), flow.issuer).map_err(refuse)?;
     let url = provider.token_url.clone();
     let url = url.ok_or_else(|| refuse(FetchError::Bad("the provider has no token_endpoint".to_owned())))?;
 
-    let answer = if sent.is_device() {
-        device::tokens(flow.client, flow.authorities, &provider, &url, code, request)?
+    let answer = if state.is_device() {
+        device::poll_tokens(flow.client, flow.authorities, &provider, &url, code, request)?
     } else {
         let pairs = [
             ("grant_type", "authorization_code"),
             ("code", code),
-            ("redirect_uri", &sent.redirect_uri),
-            ("code_verifier", &sent.verifier),
+            ("redirect_uri", &state.redirect_uri),
+            ("code_verifier", &state.verifier),
         ];
         let exchange = flow.client.post(&url, flow.authorities, &pairs, !provider.secret_in_body);
         let outcome = request.responses().outcome(exchange)?;
@@ -61,26 +61,30 @@ pub fn claims(
     };
 
     let text = |name: &str| answer.get(name).and_then(Value::as_str);
-    let token = text("id_token").ok_or_else(|| unverified("No id_token found in response."))?;
+    let token = text("id_token").ok_or_else(|| verification_error("No id_token found in response."))?;
     let mut claims = verify(ctx, flow, config, role, request, &provider, token)?;
-    check(ctx, flow, role, sent, &claims)?;
+    check_claims(ctx, flow, role, state, &claims)?;
 
-    if let (Some(url), Some(access)) = (provider.user_url, text("access_token")) {
-        complete(&mut claims, request.responses().outcome(about_user(flow, &url, access))?);
+    if let Some(url) = provider.user_url
+        && let Some(access_token) = text("access_token")
+    {
+        let user_info = request.responses().outcome(user_info_request(flow, &url, access_token))?;
+        add_user_info(&mut claims, user_info);
     }
+
     claims.remove("nonce");
     let access_token = text("access_token").unwrap_or_default().to_owned().into();
     Ok(Proof { claims: claims.into(), access_token, is_from_provider: true })
 }
 
-fn unverified(message: &str) -> Error {
+fn verification_error(message: &str) -> Error {
     Error::invalid(format!("{UNVERIFIED}{message}"))
 }
 
 /// Builds the request to the provider's UserInfo endpoint.
-fn about_user(flow: &Flow<'_>, url: &str, access: &str) -> ExternalRequest {
+fn user_info_request(flow: &Flow<'_>, url: &str, access_token: &str) -> ExternalRequest {
     ExternalRequest::new(url, flow.authorities, Task::Get)
-        .with_bearer_token(access)
+        .with_bearer_token(access_token)
         .with_header("accept", "application/json")
 }
 
@@ -100,8 +104,10 @@ fn verify(
         keys.map_err(|cause| cause.refuse(&format!("{UNVERIFIED}fetching keys: ")))
     };
     let (algorithm, claims) = verify_by(token, keys)?.map_err(|error| match error {
-        Unverified::Malformed(message) => unverified(message),
-        Unverified::UnknownKey | Unverified::Signature => unverified("failed to verify id token signature"),
+        Unverified::Malformed(message) => verification_error(message),
+        Unverified::UnknownKey | Unverified::Signature => {
+            verification_error("failed to verify id token signature")
+        }
     })?;
 
     let expected = Expected {
@@ -113,44 +119,47 @@ fn verify(
         needs_time: true,
         now_s: now_s(ctx),
     };
-    expected.check(algorithm, &claims).map_err(unverified)?;
+    expected.check(algorithm, &claims).map_err(verification_error)?;
     Ok(claims)
 }
 
 /// Checks that the ID token belongs to this flow and client, and that the role allows its user
 /// (OpenID Connect Core 1.0, 3.1.3.7).
-fn check(
+fn check_claims(
     ctx: &Context<'_>,
     flow: &Flow<'_>,
     role: &Role,
-    sent: &LoginState,
+    state: &LoginState,
     claims: &Map<String, Value>,
 ) -> Result<(), Error> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     // The device flow needs no nonce, because its device code never leaves the cluster in clear text, except
     // to the provider.
-    if !sent.is_device() && text("nonce") != Some(sent.nonce.as_str()) {
-        return Err(failed("invalid ID token nonce."));
+    if !state.is_device() && text("nonce") != Some(state.nonce.as_str()) {
+        return Err(login_failed("invalid ID token nonce."));
     }
 
-    let named = audiences(claims).unwrap_or_default();
-    if (named.len() > 1 || claims.contains_key("azp")) && text("azp") != Some(flow.client.id.as_str()) {
-        return Err(unverified("the token was issued for another client (azp)"));
+    let token_audiences = audiences(claims).unwrap_or_default();
+    let needs_azp = token_audiences.len() > 1 || claims.contains_key("azp");
+    if needs_azp && text("azp") != Some(flow.client.id.as_str()) {
+        return Err(verification_error("the token was issued for another client (azp)"));
     }
 
     let bound = role.bound_audiences.as_deref().unwrap_or_default();
-    if !bound.is_empty() && !bound.iter().any(|one| named.contains(&one.as_str())) {
-        return Err(unverified("invalid id_token audiences"));
+    if !bound.is_empty() && !bound.iter().any(|audience| token_audiences.contains(&audience.as_str())) {
+        return Err(verification_error("invalid id_token audiences"));
     }
     if !role.bound_subject.is_empty() && text("sub") != Some(role.bound_subject.as_str()) {
-        return Err(failed("sub claim does not match bound subject"));
+        return Err(login_failed("sub claim does not match bound subject"));
     }
 
     if role.max_age_s > 0 {
-        let at_s = claims.get("auth_time").and_then(Value::as_u64);
+        let auth_time_s = claims.get("auth_time").and_then(Value::as_u64);
         let now_s = u64::try_from(now_s(ctx)).unwrap_or_default();
-        if at_s.is_none_or(|at_s| now_s.saturating_sub(at_s) > role.max_age_s + AUTH_TIME_SKEW_S) {
-            return Err(unverified("the user logged in too long ago (auth_time)"));
+        if auth_time_s
+            .is_none_or(|auth_time_s| now_s.saturating_sub(auth_time_s) > role.max_age_s + AUTH_TIME_SKEW_S)
+        {
+            return Err(verification_error("the user logged in too long ago (auth_time)"));
         }
     }
     Ok(())
@@ -158,13 +167,14 @@ fn check(
 
 /// Adds claims from the UserInfo endpoint that the token does not have, if they are about the same
 /// user. It is no error if there are none.
-fn complete(claims: &mut Map<String, Value>, outcome: &conclave_kernel::external_call::ExternalResult) {
-    let said = body(outcome).ok().and_then(json::object);
-    let Some(said) = said.filter(|said| said.get("sub").is_some() && said.get("sub") == claims.get("sub"))
-    else {
+fn add_user_info(claims: &mut Map<String, Value>, outcome: &ExternalResult) {
+    let Some(user_info) = body(outcome).ok().and_then(json::object) else { return };
+    let is_same_user = user_info.contains_key("sub") && user_info.get("sub") == claims.get("sub");
+    if !is_same_user {
         return;
-    };
-    for (name, value) in said {
+    }
+
+    for (name, value) in user_info {
         claims.entry(name).or_insert(value);
     }
 }

@@ -1,6 +1,6 @@
-//! The checks, beyond Vault's fields, in the role of a project's service in GitHub Actions. A stranger can
-//! take a name that was given up at GitHub, so the IDs of the repository and of its owner become bound
-//! claims, at the latest with the first login.
+//! Further checks for the role of a project's service in GitHub Actions, which Vault's fields cannot express.
+//! A stranger can take a name that was given up at GitHub, so the IDs of the repository and of its owner become
+//! bound claims, at the latest with the first login.
 
 use std::collections::BTreeMap;
 
@@ -40,8 +40,9 @@ impl GithubActions {
             if is_id && !bound.contains_key(name) {
                 bound.insert(name.to_owned(), sent.as_str().into());
             }
+
             match bound.get(name).and_then(Value::as_str) {
-                Some(own) if own.eq_ignore_ascii_case(&sent) => claims[name] = own.into(),
+                Some(expected) if expected.eq_ignore_ascii_case(&sent) => claims[name] = expected.into(),
                 Some(_) if is_id && bound.get("repository") == claims.get("repository") => {
                     return Err(Error::invalid(format!(
                         "claim {name:?} does not match: this is another repository of the same name. If it is yours, \

@@ -2,7 +2,6 @@
 
 use conclave_access::login::AcceptedLogin;
 use conclave_access::method;
-use conclave_access::params::is_within;
 use conclave_access::token::Method;
 use conclave_api::auth::JwtLogin;
 use conclave_faults::{Bug, planted};
@@ -18,10 +17,10 @@ use super::config::{self, Config, Signer};
 use super::role::{self, Role, RoleType};
 use super::{identity, provider};
 use crate::named;
-use crate::outcome::LoginOutcome;
+use crate::outcome::{LoginOutcome, check_client_address};
+use crate::platform::now_s;
 use crate::setting::trimmed;
 
-const MS_PER_S: u64 = 1_000;
 /// Begins the error message for a token that is refused.
 const INVALID: &str = "error validating token: ";
 const UNVERIFIED: &str = "error verifying token signature: ";
@@ -32,7 +31,7 @@ pub fn login(
     request: &Request<'_>,
     payload: Payload<'_, JwtLogin>,
 ) -> Result<PlanOutcome, Error> {
-    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+    LoginOutcome::from_result(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
 }
 
 /// Plans the login.
@@ -49,27 +48,28 @@ fn authenticate(
     let method = Method::of(mount).ok_or(Error::NotFound)?;
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
     let given = payload.parse()?;
-    let (name, mut role) = role_of(ctx, mount, &config.value, given.role)?;
+    let (name, mut role) = load_role(ctx, mount, &config.value, given.role)?;
     if role.value.role_type == RoleType::Oidc {
         return Err(Error::invalid("role with oidc role_type is not allowed").into());
     }
     let token = given.jwt.ok_or_else(|| Error::invalid("missing token"))?;
-    expect_from(&role.value, request)?;
+    check_client_address(&role.value.params, request)?;
 
     let (algorithm, claims) = verify(&config.value, request.responses(), &token)?;
-    let audiences_bound = role.value.bound_audiences.as_deref().unwrap_or_default();
+    let bound_audiences = role.value.bound_audiences.as_deref().unwrap_or_default();
     let expected = Expected {
         algorithms: &config.value.algorithms,
         issuer: &config.value.bound_issuer,
         subject: &role.value.bound_subject,
-        audiences: audiences_bound,
+        audiences: bound_audiences,
         leeways: role.value.leeways,
         needs_time: true,
         now_s: now_s(ctx),
     };
     expected.check(algorithm, &claims).map_err(|message| Error::invalid(format!("{INVALID}{message}")))?;
+
     // A token with an audience may be meant for another service, so the role must name that audience.
-    if audiences_bound.is_empty() && audiences(&claims).is_none_or(|named| !named.is_empty()) {
+    if bound_audiences.is_empty() && audiences(&claims).is_none_or(|audiences| !audiences.is_empty()) {
         let message = "audience claim found in JWT but no audiences bound to the role";
         return Err(Error::invalid(message).into());
     }
@@ -80,16 +80,18 @@ fn authenticate(
         (Some(checks), Some(bound)) => checks.prepare(bound, &mut claims)?,
         _ => false,
     };
+
     let proof = identity::Proof { claims, access_token, is_from_provider: false };
-    let known = identity::known(ctx, &config.value, (&name, &role.value), request, proof, Error::Invalid)?;
+    let user = identity::identify(ctx, &config.value, (&name, &role.value), request, proof, Error::Invalid)?;
 
     let warnings = body_warnings(payload.json(), &[JwtLogin::FIELDS]);
-    let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), known, warnings)?;
+    let mut plan = identity::plan(ctx, mount, method, request, (&name, &role.value), user, warnings)?;
     if !planted::is(Bug::SignerUnguarded) {
         plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
     }
     plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &name), role.revision);
-    // This login has bound the role to the IDs of its GitHub repository.
+
+    // Store the IDs of the GitHub repository that this login has bound the role to.
     if has_new_ids {
         plan.txn.append(named::put(ctx, mount, &name, role.revision, &role.value)?);
     }
@@ -97,50 +99,41 @@ fn authenticate(
 }
 
 /// Loads the role that the request names, or else the mount's default role.
-pub fn role_of(
+pub fn load_role(
     ctx: &Context<'_>,
     mount: &Mount,
     config: &Config,
-    named: Option<String>,
+    requested: Option<String>,
 ) -> Result<(String, Stored<Role>), Error> {
-    let named = named.filter(|name| !name.is_empty());
-    let named = named.unwrap_or_else(|| config.default_role.clone());
-    if named.is_empty() {
+    let requested = requested.filter(|name| !name.is_empty());
+    let name = requested.unwrap_or_else(|| config.default_role.clone());
+    if name.is_empty() {
         return Err(Error::invalid("missing role"));
     }
 
-    let name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
+    let name = method::subject(&name).map_err(|_| Error::invalid("no role has such a name"))?;
     match named::load::<role::Role>(ctx, mount.uuid(), &name)? {
         Some(role) => Ok((name, role)),
         None => Err(Error::invalid(format!("role {name:?} could not be found"))),
     }
 }
 
-/// Checks that the role allows the caller's address, before any other server is asked.
-pub fn expect_from(role: &Role, request: &Request<'_>) -> Result<(), Error> {
-    let bound = &role.params.bound_cidrs;
-    if bound.is_empty() || is_within(bound, request.from) { Ok(()) } else { Err(Error::Denied) }
-}
-
-pub fn now_s(ctx: &Context<'_>) -> i64 {
-    i64::try_from(ctx.agreed_ms / MS_PER_S).unwrap_or(i64::MAX)
-}
-
 /// Verifies a token with the keys of the mount's issuer.
 fn verify(config: &Config, responses: &ExternalResponses, token: &str) -> Result<Verified, Halt> {
-    let before = format!("{INVALID}{UNVERIFIED}");
-    let refuse = |cause: FetchError| cause.refuse(&format!("{before}fetching keys: "));
+    let prefix = format!("{INVALID}{UNVERIFIED}");
+    let fetch_error = |cause: FetchError| cause.refuse(&format!("{prefix}fetching keys: "));
     let wrong_signature = match &config.signer {
         Signer::Given { .. } => "no known key successfully validated the token signature",
         _ => "failed to verify id token signature",
     };
-    let refused = |unverified| {
+    let token_error = |unverified| {
         let message = match unverified {
             Unverified::Malformed(message) => message,
             Unverified::UnknownKey | Unverified::Signature => wrong_signature,
         };
-        Halt::Refused(Error::invalid(format!("{before}{message}")))
+        Halt::Refused(Error::invalid(format!("{prefix}{message}")))
     };
 
-    verify_by(token, |anew| provider::keys(config, responses, anew).map_err(refuse))?.map_err(refused)
+    verify_by(token, |anew| provider::keys(config, responses, anew).map_err(fetch_error))?
+        .map_err(token_error)
 }

@@ -6,6 +6,7 @@ mod client;
 mod config;
 mod device;
 mod exchange;
+mod flow;
 pub mod github_actions;
 mod identity;
 mod login;
@@ -54,7 +55,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         CALLBACK,
         "Complete a login after the provider has sent the user back.",
-        &[on(Read, &oidc::callback), with_payload(Write, &oidc::posted)],
+        &[on(Read, &oidc::callback), with_payload(Write, &oidc::receive_form)],
     )
     .allow_unknown_fields()
     .parameters(&[CallbackQuery::FIELDS])
@@ -140,11 +141,11 @@ impl LoginMethod for Jwt {
         mount: &Mount,
         request: &Request<'_>,
     ) -> Result<Option<String>, Error> {
-        match (request.path, named::in_field(request, "role")) {
+        match (request.path, named::name_in_field(request, "role")) {
             // These requests use the role in their `state`, whatever role they name.
             (CALLBACK | oidc::POLL, _) => Ok(oidc::role_in_state(ctx, mount, request)),
             (_, None) => Ok(config::load(ctx, mount)?.map(|config| config.value.default_role)),
-            (_, named) => Ok(named),
+            (_, name) => Ok(name),
         }
     }
 
@@ -159,7 +160,7 @@ impl LoginMethod for Jwt {
         origin: &LoginOrigin,
         _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        let (role, unchanged) = named::role_for_renewal::<Role>(ctx, origin)?;
         Ok(RenewalTerms { unchanged, params: role.params })
     }
 }

@@ -14,44 +14,39 @@ use conclave_access::login::AcceptedLogin;
 use conclave_access::token::Method;
 use conclave_api::auth::readers::exact_text;
 use conclave_api::auth::{OidcAuthUrl, OidcAuthUrlRequest, OidcPoll};
-use conclave_kernel::crypto::{Carried, Kind};
 use conclave_kernel::external_call::{Halt, URL_BYTES_MAX};
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, stored};
-use conclave_keys::jose::document::{FetchError, Library};
+use conclave_keys::jose::document::FetchError;
 use conclave_schema::input::bounded;
 use conclave_schema::{Choice, Invalid, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use url::Url;
-use zeroize::Zeroizing;
 
-use super::config::{self, Client, Config, ResponseMode, Signer};
-use super::login::{expect_from, role_of};
+use super::config::{self, Config, ResponseMode};
+use super::flow::{Flow, LoginState, STATE_VERSION, login_failed};
+use super::login::load_role;
 use super::provider::Provider;
 use super::role::{self, Role};
 use super::{device, exchange, identity};
 use crate::named;
-use crate::outcome::LoginOutcome;
+use crate::outcome::{LoginOutcome, check_client_address};
 
 pub const POLL: &str = "oidc/poll";
-/// Version of the format of `LoginState`.
-const VERSION: u32 = 1;
 /// How long a user may take to log in at the provider, in milliseconds.
-const STATE_MS: u64 = 10 * 60 * 1_000;
-/// Random bytes of a state, a nonce or a verifier.
+const STATE_TTL_MS: u64 = 10 * 60 * 1_000;
+/// The number of random bytes in a nonce or a PKCE verifier.
 const RANDOM_BYTES: usize = 32;
 /// Longest nonce of a client, in bytes.
 const CLIENT_NONCE_BYTES_MAX: usize = 256;
-/// Longest code of a provider, in bytes.
+/// Longest authorization code or device code, in bytes.
 const CODE_BYTES_MAX: usize = 4_096;
 /// Longest accepted `state`, in bytes.
 const STATE_BYTES_MAX: usize = 8 * 1024;
-/// Begins the error message for a login that failed.
-const FAILED: &str = "login failed: ";
 
 /// Error codes that a provider may return (RFC 6749, 4.1.2.1).
-const REFUSALS: [&str; 7] = [
+const PROVIDER_ERRORS: [&str; 7] = [
     "invalid_request",
     "unauthorized_client",
     "access_denied",
@@ -61,7 +56,7 @@ const REFUSALS: [&str; 7] = [
     "temporarily_unavailable",
 ];
 
-/// What the provider sends back, in a query or a form.
+/// The parameters that the provider sends back, in a query or a form.
 #[derive(Request)]
 pub struct Callback {
     /// The state that the provider has sent back.
@@ -89,72 +84,6 @@ pub struct PostedCode {
     state: String,
 }
 
-/// A login that was started with `oidc/auth_url`. Its encrypted form is the `state` parameter, so
-/// that clients without a token store nothing in the cluster.
-#[derive(Serialize, Deserialize)]
-pub struct LoginState {
-    version: u32,
-    mount_uuid: String,
-    /// When the state expires, in Unix milliseconds of the cluster's time.
-    until_ms: u64,
-    role: String,
-    pub redirect_uri: String,
-    pub nonce: String,
-    pub verifier: String,
-    client_nonce: String,
-    /// The provider's device code. Empty unless the login uses the device flow.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    device_code: String,
-}
-
-/// The provider of a mount, and the client that the mount is registered as.
-pub struct Flow<'a> {
-    pub client: &'a Client,
-    pub issuer: &'a str,
-    pub authorities: &'a str,
-}
-
-impl<'a> Flow<'a> {
-    fn of(config: &'a Config) -> Result<Self, Error> {
-        match (&config.client, &config.signer) {
-            (Some(client), Signer::Discovered { url, ca_pem }) => {
-                Ok(Self { client, issuer: url, authorities: ca_pem })
-            }
-            _ => Err(Error::invalid("OIDC login is not configured for this mount")),
-        }
-    }
-
-    pub fn library<'l>(&'l self, request: &Request<'l>, anew: bool) -> Library<'l> {
-        Library { responses: request.responses(), authorities: self.authorities, bearer: "", anew }
-    }
-}
-
-impl LoginState {
-    pub fn is_device(&self) -> bool {
-        !self.device_code.is_empty()
-    }
-
-    /// Encrypts the state into the text of the `state` parameter.
-    fn seal(&self, ctx: &mut Context<'_>) -> String {
-        let payload = Zeroizing::new(serde_json::to_vec(self).expect("text and numbers always become JSON"));
-        URL_SAFE_NO_PAD.encode(ctx.barrier.seal_carried(Carried::OidcState, &payload, ctx.rng))
-    }
-
-    /// Decrypts a state of this mount, unless it has expired.
-    fn open(ctx: &Context<'_>, mount: &Mount, state: &str) -> Option<Self> {
-        let sealed = URL_SAFE_NO_PAD.decode(state).ok()?;
-        let payload = ctx.barrier.open_carried(Carried::OidcState, &sealed)?;
-        let sent: Self = serde_json::from_slice(&payload).ok()?;
-        let holds = sent.version == VERSION && sent.mount_uuid == mount.uuid() && ctx.now_ms < sent.until_ms;
-        holds.then_some(sent)
-    }
-
-    /// Returns the key of the record that marks this state as used.
-    fn key(&self, ctx: &Context<'_>) -> Vec<u8> {
-        ctx.barrier.key(Kind::OidcState, [self.mount_uuid.as_str(), &self.nonce])
-    }
-}
-
 /// Marks a state as used.
 #[derive(Serialize, Deserialize)]
 struct UsedState {}
@@ -177,33 +106,33 @@ fn begin_login(
     payload: Payload<'_, OidcAuthUrlRequest>,
 ) -> Result<Plan<OidcAuthUrl>, Halt> {
     let config = config::load(ctx, mount)?.ok_or_else(|| Error::invalid("could not load configuration"))?;
-    let flow = Flow::of(&config.value)?;
+    let flow = Flow::from_config(&config.value)?;
     let given = payload.parse()?;
-    let (role_name, role) = role_of(ctx, mount, &config.value, given.role)?;
+    let (role_name, role) = load_role(ctx, mount, &config.value, given.role)?;
     let client_nonce = bounded(given.client_nonce, "client_nonce", CLIENT_NONCE_BYTES_MAX)?;
     let redirect_uri = bounded(given.redirect_uri, "redirect_uri", URL_BYTES_MAX)?;
 
-    let sent = LoginState {
-        version: VERSION,
+    let state = LoginState {
+        version: STATE_VERSION,
         mount_uuid: mount.uuid().to_owned(),
-        until_ms: ctx.now_ms.saturating_add(STATE_MS),
+        until_ms: ctx.now_ms.saturating_add(STATE_TTL_MS),
         role: role_name,
         redirect_uri,
-        nonce: random(ctx),
-        verifier: random(ctx),
+        nonce: random_text(ctx),
+        verifier: random_text(ctx),
         client_nonce,
         device_code: String::new(),
     };
     if role.value.is_device {
-        return begin_at_device(ctx, &flow, &role.value, request, sent);
+        return begin_device_flow(ctx, &flow, &role.value, request, state);
     }
 
-    if sent.redirect_uri.is_empty() {
+    if state.redirect_uri.is_empty() {
         return Err(Error::invalid("missing redirect_uri").into());
     }
-    let nowhere = || -> Plan<OidcAuthUrl> { Reply::of(&OidcAuthUrl::default()).into() };
-    if !is_allowed(&sent.redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
-        return Ok(nowhere());
+    let empty_url = || -> Plan<OidcAuthUrl> { Reply::of(&OidcAuthUrl::default()).into() };
+    if !is_allowed(&state.redirect_uri, role.value.redirect_uris.as_deref().unwrap_or_default()) {
+        return Ok(empty_url());
     }
 
     let provider = match Provider::discover(&flow.library(request, false), flow.issuer) {
@@ -211,17 +140,17 @@ fn begin_login(
         Err(FetchError::Halt(halt)) => return Err(halt),
         // The cause is not secret, and the user has no other way to learn it.
         Err(FetchError::Bad(cause)) => {
-            let mut answer = nowhere();
-            answer.reply.warnings.push(format!("the provider cannot be used: {cause}"));
-            return Ok(answer);
+            let mut plan = empty_url();
+            plan.reply.warnings.push(format!("the provider cannot be used: {cause}"));
+            return Ok(plan);
         }
     };
     let Some(mut url) = provider.authorization_url.and_then(|url| Url::parse(&url).ok()) else {
-        return Ok(nowhere());
+        return Ok(empty_url());
     };
 
-    let state = sent.seal(ctx);
-    complete(&mut url, &flow, &role.value, &state, &sent);
+    let sealed_state = state.seal(ctx);
+    add_parameters(&mut url, &flow, &role.value, &sealed_state, &state);
     if config.value.is_form_post() {
         url.query_pairs_mut().append_pair("response_mode", ResponseMode::FormPost.name());
     }
@@ -230,31 +159,32 @@ fn begin_login(
 
 /// Starts the device flow: gets a device code from the provider, and returns the page for the user together
 /// with the encrypted state.
-fn begin_at_device(
+fn begin_device_flow(
     ctx: &mut Context<'_>,
     flow: &Flow<'_>,
     role: &Role,
     request: &Request<'_>,
-    sent: LoginState,
+    state: LoginState,
 ) -> Result<Plan<OidcAuthUrl>, Halt> {
-    if sent.client_nonce.is_empty() {
+    if state.client_nonce.is_empty() {
         return Err(Error::invalid("missing client_nonce").into());
     }
-    expect_from(role, request)?;
+    check_client_address(&role.params, request)?;
 
     let provider = Provider::discover(&flow.library(request, false), flow.issuer);
     let provider = provider.map_err(|cause| cause.refuse("the provider cannot be used: "))?;
-    let device::Authorization { device_code, lifetime_s, mut shown } =
+    let device::Authorization { device_code, lifetime_s, mut response } =
         device::authorize(flow.client, flow.authorities, &provider, role, request)?;
 
     let until_ms = ctx.now_ms.saturating_add(lifetime_s * 1_000);
-    shown.state = Some(LoginState { device_code, until_ms, redirect_uri: String::new(), ..sent }.seal(ctx));
-    Ok(Reply::of(&shown).into())
+    response.state =
+        Some(LoginState { device_code, until_ms, redirect_uri: String::new(), ..state }.seal(ctx));
+    Ok(Reply::of(&response).into())
 }
 
 /// Adds the parameters of the authorization request, including the PKCE challenge, to the provider's URL.
-fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &LoginState) {
-    let challenge = URL_SAFE_NO_PAD.encode(Sha256::digest(sent.verifier.as_bytes()));
+fn add_parameters(url: &mut Url, flow: &Flow<'_>, role: &Role, sealed_state: &str, state: &LoginState) {
+    let challenge = URL_SAFE_NO_PAD.encode(Sha256::digest(state.verifier.as_bytes()));
     let mut query = url.query_pairs_mut();
     query
         .append_pair("client_id", &flow.client.id)
@@ -264,14 +194,14 @@ fn complete(url: &mut Url, flow: &Flow<'_>, role: &Role, state: &str, sent: &Log
         query.append_pair("max_age", &role.max_age_s.to_string());
     }
     query
-        .append_pair("nonce", &sent.nonce)
-        .append_pair("redirect_uri", &sent.redirect_uri)
+        .append_pair("nonce", &state.nonce)
+        .append_pair("redirect_uri", &state.redirect_uri)
         .append_pair("response_type", "code")
         .append_pair("scope", &role.scope())
-        .append_pair("state", state);
+        .append_pair("state", sealed_state);
 }
 
-fn random(ctx: &mut Context<'_>) -> String {
+fn random_text(ctx: &mut Context<'_>) -> String {
     let mut bytes = [0; RANDOM_BYTES];
     ctx.rng.fill_bytes(&mut bytes);
     URL_SAFE_NO_PAD.encode(bytes)
@@ -285,11 +215,13 @@ fn is_allowed(uri: &str, allowed: &[String]) -> bool {
         url.set_port(None).ok()?;
         Some(url)
     };
+
     let Ok(url) = Url::parse(uri) else { return false };
     if !matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")) {
-        return allowed.iter().any(|one| one == uri);
+        return allowed.iter().any(|entry| entry == uri);
     }
-    without_port(uri).is_some_and(|url| allowed.iter().any(|one| without_port(one).as_ref() == Some(&url)))
+    without_port(uri)
+        .is_some_and(|url| allowed.iter().any(|entry| without_port(entry).as_ref() == Some(&url)))
 }
 
 /// Completes a login in a browser, after the provider has redirected the user.
@@ -320,22 +252,22 @@ fn redeem_state(
     completion: Completion<'_>,
 ) -> Result<LoginOutcome, Error> {
     let method = Method::of(mount).ok_or(Error::NotFound)?;
-    let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
-    let sent =
-        sent(ctx, mount, request, completion).ok_or_else(|| failed("Expired or missing OAuth state."))?;
-    let key = sent.key(ctx);
+    let config = config::load(ctx, mount)?.ok_or_else(|| login_failed("Could not load configuration"))?;
+    let state = open_state(ctx, mount, request, completion)
+        .ok_or_else(|| login_failed("Expired or missing OAuth state."))?;
+    let key = state.used_key(ctx);
     if stored::load::<UsedState>(ctx.view, ctx.barrier, &key, ctx.now_ms)?.is_some() {
-        return Err(failed("Expired or missing OAuth state."));
+        return Err(login_failed("Expired or missing OAuth state."));
     }
 
-    match finish(ctx, mount, method, request, completion, &config, &sent) {
+    match authenticate(ctx, mount, method, request, completion, &config, &state) {
         Ok(mut login) => {
             let spent = &mut login.token.spent;
             spent.require(key.clone(), 0);
-            stored::put(ctx, spent, &key, mount.uuid(), &UsedState {}, sent.until_ms)?;
+            stored::put(ctx, spent, &key, mount.uuid(), &UsedState {}, state.until_ms)?;
             Ok(LoginOutcome::Accepted(login))
         }
-        halted => LoginOutcome::of(halted),
+        halted => LoginOutcome::from_result(halted),
     }
 }
 
@@ -348,24 +280,24 @@ fn redeem_state(
 /// # Errors
 /// [`Error::Unsupported`]: the mount has another response mode. [`Error::Invalid`]: the state is unknown or
 /// expired, or the form has an error instead of a code.
-pub fn posted(
+pub fn receive_form(
     ctx: &mut Context<'_>,
     mount: &Mount,
     _: &Request<'_>,
     payload: Payload<'_, Callback>,
 ) -> Result<Reply<PostedCode>, Error> {
-    let config = config::load(ctx, mount)?.ok_or_else(|| failed("Could not load configuration"))?;
+    let config = config::load(ctx, mount)?.ok_or_else(|| login_failed("Could not load configuration"))?;
     if !config.value.is_form_post() {
         return Err(Error::Unsupported);
     }
 
     let given = payload.parse()?;
     let state = bounded(given.state, "state", STATE_BYTES_MAX)?;
-    LoginState::open(ctx, mount, &state).ok_or_else(|| failed("Expired or missing OAuth state."))?;
-    expect_no_refusal(&given.error)?;
+    LoginState::open(ctx, mount, &state).ok_or_else(|| login_failed("Expired or missing OAuth state."))?;
+    check_provider_error(&given.error)?;
     let code = bounded(given.code, "code", CODE_BYTES_MAX)?;
     if code.is_empty() {
-        return Err(failed("No code or id_token received."));
+        return Err(login_failed("No code or id_token received."));
     }
 
     let warning = "the login is not complete yet: send code and state to this path with GET".to_owned();
@@ -374,14 +306,14 @@ pub fn posted(
 
 /// Fails if the provider has sent an error code. The error message repeats the code only if it is a known
 /// one.
-fn expect_no_refusal(error: &str) -> Result<(), Error> {
+fn check_provider_error(error: &str) -> Result<(), Error> {
     let refusal = error.trim().to_ascii_lowercase();
     if refusal.is_empty() {
         return Ok(());
     }
-    let known = REFUSALS.iter().find(|known| **known == refusal);
+    let known = PROVIDER_ERRORS.iter().find(|known| **known == refusal);
     let unknown = "An unknown error occurred during OIDC authentication. Check server logs for details";
-    Err(failed(known.copied().unwrap_or(unknown)))
+    Err(login_failed(known.copied().unwrap_or(unknown)))
 }
 
 /// The kind of request that completes a login.
@@ -408,7 +340,7 @@ impl Completion<'_> {
 
 /// Decrypts the login state in a request. Returns `None` if the state is invalid or expired, or belongs to
 /// the other flow: polls are only for the device flow, and callbacks only for the browser's.
-fn sent(
+fn open_state(
     ctx: &Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
@@ -419,7 +351,7 @@ fn sent(
         return None;
     }
     let is_poll = matches!(completion, Completion::Poll(_));
-    LoginState::open(ctx, mount, &state).filter(|sent| sent.is_device() == is_poll)
+    LoginState::open(ctx, mount, &state).filter(|state| state.is_device() == is_poll)
 }
 
 /// Returns the name of the role in the request's `state`.
@@ -427,51 +359,49 @@ pub fn role_in_state(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) ->
     let is_poll = request.path.trim_end_matches('/') == POLL;
     let completion =
         if is_poll { Completion::Poll(Payload::new(request.body)) } else { Completion::Redirect };
-    sent(ctx, mount, request, completion).map(|sent| sent.role)
+    open_state(ctx, mount, request, completion).map(|state| state.role)
 }
 
 /// Checks a callback or poll against its login state, exchanges the code for the user's claims, and plans the
 /// login.
-fn finish(
+fn authenticate(
     ctx: &mut Context<'_>,
     mount: &Mount,
     method: Method,
     request: &Request<'_>,
     completion: Completion<'_>,
     config: &Stored<Config>,
-    sent: &LoginState,
+    state: &LoginState,
 ) -> Result<AcceptedLogin, Halt> {
-    let flow = Flow::of(&config.value)?;
-    let role = named::load::<role::Role>(ctx, mount.uuid(), &sent.role)?
-        .ok_or_else(|| failed("Role could not be found"))?;
-    if sent.is_device() != role.value.is_device {
-        return Err(failed("The role's callback_mode has changed.").into());
+    let flow = Flow::from_config(&config.value)?;
+    let role = named::load::<role::Role>(ctx, mount.uuid(), &state.role)?
+        .ok_or_else(|| login_failed("Role could not be found"))?;
+    if state.is_device() != role.value.is_device {
+        return Err(login_failed("The role's callback_mode has changed.").into());
     }
 
     let CallbackQuery { callback, client_nonce } = completion.parse(request)?;
-    expect_no_refusal(&callback.error)?;
-    let is_same = sent.client_nonce.as_bytes().ct_eq(client_nonce.as_bytes());
-    if !sent.client_nonce.is_empty() && !bool::from(is_same) {
+    check_provider_error(&callback.error)?;
+    let has_same_nonce = state.client_nonce.as_bytes().ct_eq(client_nonce.as_bytes());
+    if !state.client_nonce.is_empty() && !bool::from(has_same_nonce) {
         return Err(Error::invalid("invalid client_nonce").into());
     }
-    expect_from(&role.value, request)?;
+    check_client_address(&role.value.params, request)?;
 
-    let code = if sent.is_device() { &sent.device_code } else { &callback.code };
+    let code = if state.is_device() { &state.device_code } else { &callback.code };
     if code.is_empty() || code.len() > CODE_BYTES_MAX {
-        return Err(failed("No code or id_token received.").into());
+        return Err(login_failed("No code or id_token received.").into());
     }
-    let proof = exchange::claims(ctx, &flow, &config.value, &role.value, request, sent, code)?;
-    let role_named = (sent.role.as_str(), &role.value);
-    let known = identity::known(ctx, &config.value, role_named, request, proof, |message| failed(&message))?;
 
-    let mut plan = identity::plan(ctx, mount, method, request, role_named, known, Vec::new())?;
+    let proof = exchange::claims(ctx, &flow, &config.value, &role.value, request, state, code)?;
+    let named_role = (state.role.as_str(), &role.value);
+    let user =
+        identity::identify(ctx, &config.value, named_role, request, proof, |message| login_failed(&message))?;
+
+    let mut plan = identity::plan(ctx, mount, method, request, named_role, user, Vec::new())?;
     plan.txn.require(config::key(ctx.barrier, mount.uuid()), config.revision);
-    plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &sent.role), role.revision);
+    plan.txn.require(named::key::<role::Role>(ctx, mount.uuid(), &state.role), role.revision);
     Ok(plan)
-}
-
-pub fn failed(message: &str) -> Error {
-    Error::invalid(format!("{FAILED}{message}"))
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! OpenID Connect providers and other trusted issuers: their discovery documents and keys.
 
 use conclave_kernel::external_call::{ExternalResponses, is_url};
+use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
+use conclave_keys::jose::{Key, KeySet};
 use serde_json::Value;
 
 use super::config::{Config, Signer};
-use conclave_keys::jose::document::{FetchError, Library, WELL_KNOWN};
-use conclave_keys::jose::{Key, KeySet};
 
 /// The contents of a provider's discovery document.
 pub struct Provider {
@@ -15,9 +15,9 @@ pub struct Provider {
     pub token_url: Option<String>,
     pub device_url: Option<String>,
     pub user_url: Option<String>,
-    /// The provider accepts the client secret only in the body (`client_secret_post`).
+    /// Whether the provider accepts the client secret only in the body (`client_secret_post`).
     pub secret_in_body: bool,
-    /// The provider accepts the client secret only in a header (`client_secret_basic`).
+    /// Whether the provider accepts the client secret only in a header (`client_secret_basic`).
     pub secret_in_header: bool,
 }
 
@@ -51,7 +51,8 @@ impl Provider {
             url("jwks_uri")?.ok_or_else(|| FetchError::Bad("the provider has no jwks_uri".to_owned()))?;
 
         let methods = document.get("token_endpoint_auth_methods_supported").and_then(Value::as_array);
-        let takes = |method: &str| methods.is_some_and(|methods| methods.iter().any(|one| one == method));
+        let supports =
+            |method: &str| methods.is_some_and(|methods| methods.iter().any(|entry| entry == method));
         Ok(Self {
             issuer: issuer.to_owned(),
             keys_url,
@@ -60,8 +61,8 @@ impl Provider {
             // An unusable URL for the device flow must not break the other kinds of login.
             device_url: url("device_authorization_endpoint").unwrap_or_default(),
             user_url: url("userinfo_endpoint")?,
-            secret_in_body: takes("client_secret_post") && !takes("client_secret_basic"),
-            secret_in_header: takes("client_secret_basic") && !takes("client_secret_post"),
+            secret_in_body: supports("client_secret_post") && !supports("client_secret_basic"),
+            secret_in_header: supports("client_secret_basic") && !supports("client_secret_post"),
         })
     }
 }
@@ -69,6 +70,7 @@ impl Provider {
 /// Returns the keys of the issuer that a mount trusts. With `anew`, cached keys are not used.
 pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Result<KeySet, FetchError> {
     let library = |authorities| Library { responses, authorities, bearer: "", anew };
+
     match &config.signer {
         Signer::Given { pems } => {
             let keys: Result<Vec<Key>, &str> = pems.iter().map(|pem| Key::of_pem(pem)).collect();
@@ -86,6 +88,7 @@ pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Resul
                     Err(halt) => return Err(halt),
                 }
             }
+
             sets.into_iter().reduce(KeySet::union).ok_or_else(|| FetchError::Bad(failures.join("; ")))
         }
         Signer::Discovered { url, ca_pem } => {

@@ -13,7 +13,7 @@ use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::claims::{Comparison, listed};
+use super::claims::{Comparison, as_list};
 use super::github_actions::{GithubActions, keep_ids};
 use crate::named::{self, Named, Shown};
 use crate::setting;
@@ -27,7 +27,7 @@ const RESERVED_METADATA: &str = "role";
 
 /// Unsupported fields, each with the values that match this server's behaviour. Other values are refused,
 /// unless they are empty.
-const FIXED: [(&str, &[&str]); 3] = [
+const UNSUPPORTED_FIELDS: [(&str, &[&str]); 3] = [
     ("oauth2_metadata", &[]),
     ("oidc_disable_confirmation", &["false"]),
     ("token_policies_template_claims", &["false"]),
@@ -39,7 +39,7 @@ const FIXED: [(&str, &[&str]); 3] = [
 pub enum RoleType {
     /// At the OpenID Connect provider.
     Oidc,
-    /// With a token.
+    /// With a token of a trusted issuer.
     Jwt,
 }
 
@@ -197,6 +197,7 @@ impl Shown for Role {
 
     fn show(&self) -> RoleResponse {
         let callback_mode = if self.is_device { CallbackMode::Device } else { CallbackMode::Client };
+
         RoleResponse {
             token: self.old_names.show(&self.params),
             allowed_redirect_uris: self.redirect_uris.clone(),
@@ -232,7 +233,7 @@ pub fn write(
     request: &Request<'_>,
     payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let (role, revision) = named::load_or(ctx, mount.uuid(), name, Role::new)?;
     update(ctx, mount, name, (revision, role), payload)
 }
@@ -258,8 +259,8 @@ pub fn update(
         warnings.push(message.to_owned());
     }
 
-    let mut reply = named::done(warnings);
-    // These warnings are added after `done`, because they must not change the status 204.
+    let mut reply = named::write_reply(warnings);
+    // These warnings are added after `write_reply`, because they must not change the status 204.
     reply.warnings.extend(reset_warnings(&before, &role, payload.json()));
     Ok(Plan { txn, reply })
 }
@@ -368,7 +369,8 @@ impl Role {
         };
         self.poll_interval_s = given.poll_interval.unwrap_or(self.poll_interval_s);
 
-        // Vault clears the claims. Clients that send `null` for every unset field would open the role to all users.
+        // Vault treats `null` as removing the bound claims. It is refused here, because a client that sends `null`
+        // for every unset field would open the role to all users.
         let has_bound_claims = self.bound_claims.as_ref().is_some_and(|claims| !claims.is_empty());
         if has_bound_claims && body.get("bound_claims").is_some_and(Value::is_null) {
             return Err(Error::invalid(
@@ -377,9 +379,14 @@ impl Role {
             ));
         }
         self.apply_claims(given.claims)?;
-        FIXED.iter().try_for_each(|(name, values)| fixed(body, name, values))
+
+        for (name, values) in UNSUPPORTED_FIELDS {
+            check_unsupported(body, name, values)?;
+        }
+        Ok(())
     }
 
+    /// Sets the bound claims, their comparison, and the mappings of claims to metadata.
     fn apply_claims(&mut self, given: ClaimsRequest<'_>) -> Result<(), Error> {
         self.comparison = match given.bound_claims_type {
             None if self.github_actions.is_some() => self.comparison,
@@ -394,7 +401,8 @@ impl Role {
             if bound.len() > ENTRIES_MAX {
                 return Err(Error::invalid(format!("bound_claims has at most {ENTRIES_MAX} entries")));
             }
-            let is_text = |value: &Value| listed(value).is_some_and(|list| list.iter().all(Value::is_string));
+            let is_text =
+                |value: &Value| as_list(value).is_some_and(|list| list.iter().all(Value::is_string));
             if self.comparison == Comparison::Glob && !bound.values().all(is_text) {
                 return Err(Error::invalid("claim is not a string or list of strings"));
             }
@@ -450,7 +458,9 @@ impl Role {
     /// Copies the GitHub Actions checks from another version of this role. If both versions are for the same
     /// repository, also copies the repository's IDs that this version lacks.
     pub fn keep_github_checks(&mut self, known: &Self) {
-        if let (Some(checks), Some(claims)) = (&known.github_actions, &known.bound_claims) {
+        if let Some(checks) = &known.github_actions
+            && let Some(claims) = &known.bound_claims
+        {
             self.github_actions = Some(checks.clone());
             keep_ids(self.bound_claims.get_or_insert_default(), claims);
         }
@@ -464,7 +474,7 @@ impl Role {
 }
 
 /// Checks that an unsupported field is empty, or has one of the accepted values.
-fn fixed(body: &Map<String, Value>, name: &str, values: &[&str]) -> Result<(), Error> {
+fn check_unsupported(body: &Map<String, Value>, name: &str, values: &[&str]) -> Result<(), Error> {
     let is_accepted = match body.get(name) {
         None | Some(Value::Null | Value::Bool(false)) => true,
         Some(Value::Array(list)) => list.is_empty(),

@@ -38,11 +38,14 @@ pub fn read(
 
 /// Returns the issuer whose tokens the mount accepts, if its settings name one.
 pub fn issuer(ctx: &Context<'_>, mount: &Mount) -> Result<Option<String>, Error> {
-    Ok(config::load(ctx, mount)?.and_then(|found| match &found.value.signer {
-        _ if !found.value.bound_issuer.is_empty() => Some(found.value.bound_issuer.clone()),
-        Signer::Discovered { url, .. } => Some(url.clone()),
-        _ => None,
-    }))
+    let Some(config) = config::load(ctx, mount)?.map(|found| found.value) else { return Ok(None) };
+    if !config.bound_issuer.is_empty() {
+        return Ok(Some(config.bound_issuer));
+    }
+    match config.signer {
+        Signer::Discovered { url, .. } => Ok(Some(url)),
+        _ => Ok(None),
+    }
 }
 
 /// Puts back an earlier version of a role, and keeps the present GitHub checks and repository IDs.
@@ -51,7 +54,11 @@ pub(super) fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<P
     if let Some(present) = earlier.present::<Role>(ctx)? {
         role.keep_github_checks(&present);
     }
-    let warnings = Vec::from_iter(lacks_ids(&role).then(|| unbound(earlier.mount, earlier.path)));
+
+    let mut warnings = Vec::new();
+    if lacks_ids(&role) {
+        warnings.push(missing_ids_warning(earlier.mount, earlier.path));
+    }
     Ok(PutBack { warnings, ..earlier.put(ctx, &role)? })
 }
 
@@ -76,18 +83,19 @@ pub(super) fn merge(
     }
 
     if lacks_ids(&role) && !known.as_ref().is_some_and(lacks_ids) {
-        let warning = unbound(difference.mount, &difference.path(ctx)?);
+        let warning = missing_ids_warning(difference.mount, &difference.path(ctx)?);
         difference.warnings.push(warning);
     }
     Ok(())
 }
 
+/// Whether the role is for GitHub Actions, and is not yet bound to the IDs of its repository.
 fn lacks_ids(role: &Role) -> bool {
     role.github_actions.is_some() && !role.bound_claims.as_ref().is_some_and(has_ids)
 }
 
 /// Returns the warning for a role that does not know the IDs of its repository.
-fn unbound(mount: Option<&Mount>, path: &str) -> String {
+fn missing_ids_warning(mount: Option<&Mount>, path: &str) -> String {
     format!(
         "{}role/{} does not know the IDs of its repository, and takes them from its next login: check that the \
          repository of that name is still yours",

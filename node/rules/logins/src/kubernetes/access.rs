@@ -20,24 +20,23 @@ impl Access {
     /// # Errors
     /// [`Halt::Blocked`]: a file of the pod must be read first. [`Error::Invalid`]: there are no
     /// certificate authorities for the cluster.
-    pub fn of(config: &Config, responses: &ExternalResponses) -> Result<Self, Halt> {
+    pub fn resolve(config: &Config, responses: &ExternalResponses) -> Result<Self, Halt> {
         let reviewer = Zeroizing::new(config.reviewer_token.clone());
         let is_complete = !config.ca_cert.is_empty() && !reviewer.is_empty();
         if is_complete || config.disable_local_ca_jwt {
             return Ok(Self { authorities: config.ca_cert.clone(), reviewer });
         }
 
-        let own = read(responses, PodFile::Authorities)?;
         // An empty file is refused, because an empty string would select the system's certificate
         // authorities.
-        let own = own.and_then(|own| {
-            let is_usable = !own.is_empty() && holds_authorities(&own);
-            is_usable
-                .then_some(own)
-                .ok_or_else(|| "ca.crt of its service account holds no certificates".to_owned())
-        });
-        let authorities = match (config.ca_cert.as_str(), &own) {
-            ("", Ok(own)) => own.as_str().to_owned(),
+        let pod_authorities = match read_pod_file(responses, PodFile::Authorities)? {
+            Ok(pem) if pem.is_empty() || !holds_authorities(&pem) => {
+                Err("ca.crt of its service account holds no certificates".to_owned())
+            }
+            content => content,
+        };
+        let authorities = match (config.ca_cert.as_str(), &pod_authorities) {
+            ("", Ok(pem)) => pem.as_str().to_owned(),
             ("", Err(why)) => {
                 let message =
                     format!("kubernetes_ca_cert must be set, since the node has none from a pod: {why}");
@@ -48,20 +47,23 @@ impl Access {
 
         // The pod's token must be sent only to the API server of the pod's own cluster, and to no
         // other server that a mount may name.
-        let is_own =
-            config.api_server().starts_with("https://") && own.is_ok_and(|own| is_among(&authorities, &own));
-        if !reviewer.is_empty() || !is_own {
+        let is_own_cluster = config.api_server().starts_with("https://")
+            && pod_authorities.is_ok_and(|pem| is_subset(&authorities, &pem));
+        if !reviewer.is_empty() || !is_own_cluster {
             return Ok(Self { authorities, reviewer });
         }
 
         // If the pod has no token either, each login's token authorizes its own review.
-        let reviewer = read(responses, PodFile::Token)?.unwrap_or_default();
+        let reviewer = read_pod_file(responses, PodFile::Token)?.unwrap_or_default();
         Ok(Self { authorities, reviewer })
     }
 }
 
 /// Returns the trimmed content of a file of the pod, or the reason why it cannot be read.
-fn read(responses: &ExternalResponses, file: PodFile) -> Result<Result<Zeroizing<String>, String>, Halt> {
+fn read_pod_file(
+    responses: &ExternalResponses,
+    file: PodFile,
+) -> Result<Result<Zeroizing<String>, String>, Halt> {
     let content = responses.outcome(ExternalRequest::pod_file(file))?.as_ref();
     Ok(content.map_err(Clone::clone).map(|response| {
         let text = std::str::from_utf8(&response.body).unwrap_or_default();
@@ -71,7 +73,7 @@ fn read(responses: &ExternalResponses, file: PodFile) -> Result<Result<Zeroizing
 
 /// Whether `some` has certificates, and all of them are in `all`. This uses the same parser as the TLS
 /// connection, because another parser could miss a certificate that the connection then trusts.
-fn is_among(some: &str, all: &str) -> bool {
+fn is_subset(some: &str, all: &str) -> bool {
     let [some, all] = [some, all].map(|pem| conclave_tls::certificates(pem.as_bytes()).unwrap_or_default());
-    !some.is_empty() && some.iter().all(|one| all.contains(one))
+    !some.is_empty() && some.iter().all(|certificate| all.contains(certificate))
 }

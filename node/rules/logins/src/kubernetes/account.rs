@@ -1,9 +1,8 @@
 //! Reads a service account from the claims of its token: a bound token of a pod, or a legacy token
 //! from a Kubernetes secret.
 
-use serde_json::{Map, Value};
-
 use conclave_keys::jose::audiences;
+use serde_json::{Map, Value};
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Account {
@@ -17,15 +16,15 @@ pub struct Account {
 
 impl Account {
     /// Reads the account from a token's claims. Returns `None` if a claim has an unexpected type.
-    pub fn of(claims: &Map<String, Value>) -> Option<Self> {
+    pub fn from_claims(claims: &Map<String, Value>) -> Option<Self> {
         // Legacy tokens have one top-level claim for each field.
-        let old = |name: &str| text(claims, &format!("kubernetes.io/serviceaccount/{name}"));
+        let legacy = |name: &str| text(claims, &format!("kubernetes.io/serviceaccount/{name}"));
         let audiences = audiences(claims)?.into_iter().map(str::to_owned).collect();
         let mut account = Self {
-            name: old("service-account.name")?,
-            namespace: old("namespace")?,
-            uid: old("service-account.uid")?,
-            secret_name: old("secret.name")?,
+            name: legacy("service-account.name")?,
+            namespace: legacy("namespace")?,
+            uid: legacy("service-account.uid")?,
+            secret_name: legacy("secret.name")?,
             audiences,
         };
 
@@ -36,8 +35,9 @@ impl Account {
                 account.namespace = text(given, "namespace")?;
                 match given.get("serviceaccount") {
                     None | Some(Value::Null) => {}
-                    Some(Value::Object(own)) => {
-                        (account.name, account.uid) = (text(own, "name")?, text(own, "uid")?);
+                    Some(Value::Object(service_account)) => {
+                        account.name = text(service_account, "name")?;
+                        account.uid = text(service_account, "uid")?;
                     }
                     Some(_) => return None,
                 }

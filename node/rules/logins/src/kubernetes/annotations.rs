@@ -31,11 +31,12 @@ pub fn read(
         return Err(Error::Denied.into());
     }
 
-    let access = Access::of(config, responses)?;
+    let access = Access::resolve(config, responses)?;
     let url = format!("{}/api/v1/namespaces/{namespace}/serviceaccounts/{name}", config.api_server());
     let bearer = if access.reviewer.is_empty() { token } else { access.reviewer.as_str() };
-    let outcome = responses
-        .outcome(ExternalRequest::new(&url, &access.authorities, Task::Get).with_bearer_token(bearer))?;
+    let request = ExternalRequest::new(&url, &access.authorities, Task::Get).with_bearer_token(bearer);
+    let outcome = responses.outcome(request)?;
+
     let found = outcome.as_ref().ok().filter(|response| response.is_success());
     let Some(found) = found.and_then(|response| object(&response.body)).map(Value::Object) else {
         let message = "the service account cannot be read for use_annotations_as_alias_metadata: let the reviewer get serviceaccounts";

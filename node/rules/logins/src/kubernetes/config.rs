@@ -15,7 +15,6 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use super::access::Access;
-use super::keys;
 use crate::objects::{self, keep};
 
 /// Version of the record's format. Every field that was added later has a default.
@@ -89,15 +88,15 @@ pub struct Config {
     /// Where the cluster publishes its keys.
     #[serde(default)]
     pub jwks_url: String,
-    /// A token with a valid signature is accepted until it expires, without a review by the
+    /// Whether a token with a valid signature is accepted until it expires, without a review by the
     /// cluster.
     #[serde(default)]
     pub disable_token_review: bool,
     pub issuer: String,
     pub checks_issuer: bool,
-    /// Do not take missing settings from the pod that the node runs in.
+    /// If set, missing settings are not taken from the pod that the node runs in.
     pub disable_local_ca_jwt: bool,
-    /// Annotations of a service account become metadata of its alias.
+    /// Whether the annotations of a service account become metadata of its alias.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_annotations: bool,
 }
@@ -117,9 +116,12 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
 /// A restore keeps the present reviewer's token and keys, if the API server is the same.
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
-        config.host == present.host
-            && (keep(&mut config.reviewer_token, present.reviewer_token)
-                | keep(&mut config.pem_keys, present.pem_keys))
+        if config.host != present.host {
+            return false;
+        }
+        let kept_token = keep(&mut config.reviewer_token, present.reviewer_token);
+        let kept_keys = keep(&mut config.pem_keys, present.pem_keys);
+        kept_token || kept_keys
     })
 });
 
@@ -153,6 +155,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Rep
 }
 
 fn show(config: &Config) -> ConfigResponse {
+    // The response has these two settings only if one of them is in use.
     let has_either = config.disable_token_review || !config.jwks_url.is_empty();
     ConfigResponse {
         disable_iss_validation: !config.checks_issuer,
@@ -186,7 +189,7 @@ fn plan_write(
 ) -> Result<Plan, Halt> {
     let found = load(ctx, mount)?;
     let revision = found.as_ref().map_or(0, |found| found.revision);
-    let mut config = Config::of(payload.parse()?)?;
+    let mut config = Config::from_request(payload.parse()?)?;
     let ignored_before = found.and_then(|found| found.value.ignored_ca());
     let ca_warning = IgnoredCa::check_request(request.is_import, config.ignored_ca(), ignored_before)?;
 
@@ -195,8 +198,8 @@ fn plan_write(
     config.uses_annotations &= ctx.view.format() >= format::HISTORY;
 
     // If logins will contact the API server, check now that its certificate authorities are known.
-    if !config.disable_token_review || keys::is_at_cluster(&config) {
-        Access::of(&config, request.responses())?;
+    if !config.disable_token_review || config.has_keys_at_api_server() {
+        Access::resolve(&config, request.responses())?;
     }
 
     let mut txn = mount.guarded_txn(ctx);
@@ -207,7 +210,7 @@ fn plan_write(
 }
 
 /// Returns the URL for `host`, which may have a port. The scheme defaults to `https`.
-fn url_of(host: &str) -> String {
+fn host_url(host: &str) -> String {
     let scheme = if host.contains("://") { "" } else { "https://" };
     format!("{scheme}{}", host.trim_end_matches('/'))
 }
@@ -230,9 +233,15 @@ impl Config {
         !self.pem_keys.is_empty() || !self.jwks_url.is_empty()
     }
 
+    /// Whether `jwks_url` is the API server's own key endpoint. No other URL is requested with the node's own
+    /// token, which may have more rights than the operator who configures the mount.
+    pub fn has_keys_at_api_server(&self) -> bool {
+        self.jwks_url.strip_prefix(&self.api_server()) == Some("/openid/v1/jwks")
+    }
+
     /// Returns the URL of the API server, without a trailing slash.
     pub fn api_server(&self) -> String {
-        url_of(&self.host)
+        host_url(&self.host)
     }
 
     /// Describes `kubernetes_ca_cert` if the API server is reached by plain HTTP over a network. Loopback is
@@ -246,7 +255,7 @@ impl Config {
     }
 
     /// Validates a request, and converts it into settings.
-    fn of(given: ConfigRequest) -> Result<Self, Error> {
+    fn from_request(given: ConfigRequest) -> Result<Self, Error> {
         let host = given.kubernetes_host;
         if host.is_empty() {
             return Err(Error::invalid("no host provided"));
@@ -289,7 +298,7 @@ impl Config {
             ));
         }
 
-        if !is_url(&url_of(&host)) || host.contains(['?', '#']) {
+        if !is_url(&host_url(&host)) || host.contains(['?', '#']) {
             return Err(Error::invalid("kubernetes_host must be a host, host:port or a URL"));
         }
         if !holds_authorities(&ca_cert) {

@@ -20,7 +20,8 @@ pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Resul
 
     // Only the API server's own key endpoint gets the cluster's CAs and a token. At any other URL the keys
     // are public, as with clusters that publish their issuer on the Internet.
-    let access = if is_at_cluster(config) { Some(Access::of(config, responses)?) } else { None };
+    let access =
+        if config.has_keys_at_api_server() { Some(Access::resolve(config, responses)?) } else { None };
     let (authorities, bearer) =
         access.as_ref().map_or(("", ""), |access| (access.authorities.as_str(), access.reviewer.as_str()));
 
@@ -31,10 +32,4 @@ pub fn keys(config: &Config, responses: &ExternalResponses, anew: bool) -> Resul
             Error::Upstream(format!("the keys at jwks_url cannot be read: {message}")).into()
         }
     })
-}
-
-/// Whether `jwks_url` is the API server's own key endpoint. No other URL is requested with the
-/// node's own token, which may have more rights than the operator who configures the mount.
-pub fn is_at_cluster(config: &Config) -> bool {
-    config.jwks_url.strip_prefix(&config.api_server()) == Some("/openid/v1/jwks")
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use conclave_access::login::{Accepted, AcceptedLogin, plan_login};
 use conclave_access::method;
-use conclave_access::params::is_within;
 use conclave_access::token::{LoginOrigin, Method};
 use conclave_api::auth::KubernetesLogin;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
@@ -21,10 +20,10 @@ use super::keys::keys;
 use super::role::{self, AliasSource, Role};
 use super::{annotations, review};
 use crate::named;
-use crate::outcome::LoginOutcome;
+use crate::outcome::{LoginOutcome, check_client_address};
+use crate::platform::now_s;
 use crate::setting::required;
 
-const MS_PER_S: u64 = 1_000;
 /// The signature algorithms of Kubernetes clusters.
 const ALGORITHMS: [Algorithm; 6] = [
     Algorithm::Rs256,
@@ -41,7 +40,7 @@ pub fn login(
     request: &Request<'_>,
     payload: Payload<'_, KubernetesLogin>,
 ) -> Result<PlanOutcome, Error> {
-    LoginOutcome::of(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
+    LoginOutcome::from_result(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
 }
 
 /// Plans the login. The cluster is asked only when the role exists and allows the caller's address.
@@ -56,22 +55,19 @@ fn authenticate(
     payload: Payload<'_, KubernetesLogin>,
 ) -> Result<AcceptedLogin, Halt> {
     let given = payload.parse()?;
-    let named = required(given.role, "role")?;
+    let given_name = required(given.role, "role")?;
     let token = required(given.jwt, "jwt")?;
 
-    let name = method::subject(&named).map_err(|_| Error::invalid("no role has such a name"))?;
+    let name = method::subject(&given_name).map_err(|_| Error::invalid("no role has such a name"))?;
     let role = named::load::<role::Role>(ctx, mount.uuid(), &name)?;
-    let role = role.ok_or_else(|| Error::invalid(format!("invalid role name {:?}", named.as_str())))?;
-    let bound = &role.value.params.bound_cidrs;
-    if !bound.is_empty() && !is_within(bound, request.from) {
-        return Err(Error::Denied.into());
-    }
+    let role = role.ok_or_else(|| Error::invalid(format!("invalid role name {:?}", given_name.as_str())))?;
+    check_client_address(&role.value.params, request)?;
 
     let config = config::load(ctx, mount)?;
     let config = config.ok_or_else(|| Error::invalid("could not load backend configuration"))?;
-    let account = account(ctx, &config.value, &role.value, request.responses(), &token)?;
+    let account = check_token(ctx, &config.value, &role.value, request.responses(), &token)?;
     if !config.value.disable_token_review {
-        review(&config.value, &role.value, request.responses(), &token, &account)?;
+        check_review(&config.value, &role.value, request.responses(), &token, &account)?;
     }
     let annotations = annotations::read(&config.value, request.responses(), &token, &account)?;
 
@@ -83,7 +79,7 @@ fn authenticate(
 }
 
 /// Checks that the cluster confirms the token.
-fn review(
+fn check_review(
     config: &Config,
     role: &Role,
     responses: &ExternalResponses,
@@ -94,13 +90,13 @@ fn review(
         "" => account.audiences.clone(),
         audience => vec![audience.to_owned()],
     };
-    let access = Access::of(config, responses)?;
-    let outcome = responses.outcome(review::question(config, &access, token, &wanted))?;
+    let access = Access::resolve(config, responses)?;
+    let outcome = responses.outcome(review::build_request(config, &access, token, &wanted))?;
     if review::confirms(outcome, account, &wanted) { Ok(()) } else { Err(Error::Denied.into()) }
 }
 
 /// Checks the token's claims, and returns its service account if the role allows that account.
-fn account(
+fn check_token(
     ctx: &Context<'_>,
     config: &Config,
     role: &Role,
@@ -108,39 +104,40 @@ fn account(
     token: &str,
 ) -> Result<Account, Halt> {
     // Without a review by the cluster, these checks alone decide the login, so they are stricter.
-    let is_final = config.disable_token_review;
-    if is_final && role.audience.is_empty() {
+    let skips_review = config.disable_token_review;
+    if skips_review && role.audience.is_empty() {
         // Otherwise any service that receives a token could log in with it.
         let message =
             "the role must name an audience: tokens of this mount are not reviewed by their cluster";
         return Err(Error::refused(message).into());
     }
 
-    let (algorithm, claims) = claims(config, responses, token)?;
+    let (algorithm, claims) = read_claims(config, responses, token)?;
     let expected = Expected {
         algorithms: &ALGORITHMS,
         issuer: if config.checks_issuer { &config.issuer } else { "" },
         subject: "",
         audiences: if role.audience.is_empty() { &[] } else { std::slice::from_ref(&role.audience) },
         leeways: Leeways::default(),
-        needs_time: is_final,
-        now_s: i64::try_from(ctx.agreed_ms / MS_PER_S).unwrap_or(i64::MAX),
+        needs_time: skips_review,
+        now_s: now_s(ctx),
     };
     expected.check(algorithm, &claims).map_err(Error::refused)?;
 
-    let account = Account::of(&claims).ok_or(Error::Denied)?;
-    let is_one = |list: &[String], name: &str| list.iter().any(|one| matches_glob(one, name));
-    if !is_one(&role.names, &account.name) {
+    let account = Account::from_claims(&claims).ok_or(Error::Denied)?;
+    let is_listed = |list: &[String], name: &str| list.iter().any(|pattern| matches_glob(pattern, name));
+    if !is_listed(&role.names, &account.name) {
         return Err(Error::refused("service account name not authorized").into());
     }
-    if !is_one(&role.namespaces, &account.namespace) {
+    if !is_listed(&role.namespaces, &account.namespace) {
         return Err(Error::refused("namespace not authorized").into());
     }
     if account.uid.is_empty() || account.name.is_empty() || account.namespace.is_empty() {
         return Err(Error::refused("could not parse UID from claims").into());
     }
-    if is_final && account.user().is_none_or(|user| claims.get("sub").is_none_or(|subject| *subject != user))
-    {
+
+    let is_subject = |user: String| claims.get("sub").is_some_and(|subject| *subject == user);
+    if skips_review && !account.user().is_some_and(is_subject) {
         return Err(Error::refused("invalid subject (sub) claim").into());
     }
     Ok(account)
@@ -148,7 +145,7 @@ fn account(
 
 /// Returns the token's algorithm and claims. The signature is verified if the mount has keys. Otherwise only
 /// the cluster's review proves the claims.
-fn claims(config: &Config, responses: &ExternalResponses, token: &str) -> Result<Verified, Halt> {
+fn read_claims(config: &Config, responses: &ExternalResponses, token: &str) -> Result<Verified, Halt> {
     if !config.has_keys() {
         let compact = Compact::parse(token).map_err(|_| Error::Denied)?;
         return Ok((compact.algorithm, compact.unproven_claims()));
@@ -162,12 +159,11 @@ fn accept(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
-    role: (&str, &Role),
+    (role_name, role): (&str, &Role),
     account: &Account,
     annotations: BTreeMap<String, String>,
     warnings: Vec<String>,
 ) -> Result<AcceptedLogin, Error> {
-    let (role_name, role) = role;
     let alias = match role.alias_source {
         AliasSource::Uid => account.uid.clone(),
         AliasSource::Name => format!("{}/{}", account.namespace, account.name),
@@ -195,7 +191,7 @@ fn accept(
         },
         display_name: &format!("{}-{}", account.namespace, account.name),
         meta,
-        // No annotation replaces what the token proves.
+        // The token's own values come last, so that no annotation replaces them.
         alias_meta: annotations.into_iter().chain(alias_meta).collect(),
         groups: None,
         params: &role.params,

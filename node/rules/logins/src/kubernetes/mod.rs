@@ -86,7 +86,7 @@ impl LoginMethod for Kubernetes {
     }
 
     fn role_of(&self, _: &Context<'_>, _: &Mount, request: &Request<'_>) -> Result<Option<String>, Error> {
-        Ok(named::in_field(request, "role"))
+        Ok(named::name_in_field(request, "role"))
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
@@ -100,7 +100,7 @@ impl LoginMethod for Kubernetes {
         origin: &LoginOrigin,
         _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let (role, unchanged) = named::role_of_token::<Role>(ctx, origin)?;
+        let (role, unchanged) = named::role_for_renewal::<Role>(ctx, origin)?;
         Ok(RenewalTerms { unchanged, params: role.params })
     }
 }

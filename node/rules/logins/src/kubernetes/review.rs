@@ -13,7 +13,7 @@ use super::config::Config;
 const PATH: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 
 /// Builds the TokenReview request. Without a reviewer's token, the token under review authorizes the request.
-pub fn question(config: &Config, access: &Access, token: &str, audiences: &[String]) -> ExternalRequest {
+pub fn build_request(config: &Config, access: &Access, token: &str, audiences: &[String]) -> ExternalRequest {
     let review = json!({
         "apiVersion": "authentication.k8s.io/v1",
         "kind": "TokenReview",
@@ -33,17 +33,19 @@ pub fn question(config: &Config, access: &Access, token: &str, audiences: &[Stri
 /// Whether the cluster confirms that the token is valid for one of these audiences, and belongs to
 /// this account.
 pub fn confirms(outcome: &ExternalResult, account: &Account, audiences: &[String]) -> bool {
-    let Some(review) = outcome.as_ref().ok().filter(|brought| brought.is_success()) else { return false };
-    let Some(review) = object(&review.body).map(Value::Object) else { return false };
+    let Some(response) = outcome.as_ref().ok().filter(|response| response.is_success()) else { return false };
+    let Some(review) = object(&response.body).map(Value::Object) else { return false };
 
     let status = &review["status"];
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let is_for = |audience: &String| {
-        status["audiences"].as_array().is_some_and(|list| list.iter().any(|one| one == audience.as_str()))
+    let is_authenticated = status["authenticated"] == true && text(&status["error"]).is_empty();
+
+    let is_confirmed = |audience: &String| {
+        status["audiences"].as_array().is_some_and(|list| list.iter().any(|entry| entry == audience.as_str()))
     };
-    status["authenticated"] == true
-        && text(&status["error"]).is_empty()
-        && (audiences.is_empty() || audiences.iter().any(is_for))
-        && account.user().is_some_and(|user| status["user"]["username"] == user)
-        && text(&status["user"]["uid"]) == account.uid
+    let has_audience = audiences.is_empty() || audiences.iter().any(is_confirmed);
+
+    let is_same_account = account.user().is_some_and(|user| status["user"]["username"] == user)
+        && text(&status["user"]["uid"]) == account.uid;
+    is_authenticated && has_audience && is_same_account
 }

@@ -110,7 +110,7 @@ pub fn write(
     request: &Request<'_>,
     payload: Payload<'_, RoleBody>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let (mut role, revision) = named::load_or(ctx, mount.uuid(), name, Role::new)?;
     role.apply(payload)?;
     let txn = named::put(ctx, mount, name, revision, &role)?;
@@ -145,7 +145,7 @@ impl Role {
         if self.names.is_empty() {
             return Err(Error::invalid(format!("{NAMES:?} can not be empty")));
         }
-        alone(&self.names)?;
+        check_names(&self.names)?;
 
         update(&mut self.namespaces, given.bound_service_account_namespaces);
         if !given.bound_service_account_namespace_selector.is_empty() {
@@ -156,7 +156,7 @@ impl Role {
                 "{NAMESPACES:?} can not be empty if {SELECTOR:?} is not set"
             )));
         }
-        alone(&self.namespaces)?;
+        check_names(&self.namespaces)?;
 
         update(&mut self.audience, given.audience);
         self.alias_source = given.alias_name_source.known_or(self.alias_source).ok_or_else(|| {
@@ -169,7 +169,7 @@ impl Role {
 }
 
 /// Checks the size of a list of names, and that `*` is not mixed with other entries.
-fn alone(list: &[String]) -> Result<(), Error> {
+fn check_names(list: &[String]) -> Result<(), Error> {
     if list.len() > ENTRIES_MAX || list.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(Error::invalid(format!("a role is bound to at most {ENTRIES_MAX} names or namespaces")));
     }

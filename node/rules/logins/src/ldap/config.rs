@@ -19,9 +19,8 @@ use url::Url;
 use super::config_request::{ConfigRequest, Dereference, TlsVersion};
 use super::filter::{Filter, is_attribute};
 use crate::mapping::Rules;
-use crate::named::{self, Named, Shown};
+use crate::named::{self, CONFIG, Named, Shown};
 use crate::objects::{self, keep};
-use crate::platform::CONFIG;
 use crate::setting::update;
 
 const USER_FILTER: &str = "({{.UserAttr}}={{.Username}})";
@@ -49,7 +48,7 @@ pub struct Config {
     pub params: TokenParams,
 }
 
-/// Under the names of the API, whose fields say what they mean.
+/// The settings that reads return. [`ConfigRequest`] has fields of the same names, and explains them.
 #[derive(Clone, Default, Serialize, Deserialize, Response)]
 pub struct Settings {
     pub url: String,
@@ -162,29 +161,30 @@ pub fn write(
 
     let (config_fields, _) = payload.split();
     let given = config_fields.parse()?;
-    let rotates = given.rotation_period > 0
+    let asks_for_rotation = given.rotation_period > 0
         || given.rotation_schedule.as_ref().is_some_and(|schedule| !schedule.is_empty());
     let ignored_before = config.ignored_ca();
+
     config.apply(given);
     OldNames::default().apply(&mut config.params, payload.json(), &["policies"])?;
-    config.settings.complete();
+    config.settings.fill_defaults();
     config.check()?;
     let ca_warning = IgnoredCa::check_request(request.is_import, config.ignored_ca(), ignored_before)?;
 
     let mut warnings = config.params.warnings(mount);
-    for (applies, warning) in [
-        (rotates, "bindpass is not rotated here: change it in the directory, and write it again"),
-        (!config.settings.deny_null_bind, "deny_null_bind has no effect: empty passwords are always refused"),
-        (
-            !config.searches_first() && config.settings.userfilter != USER_FILTER,
-            "userfilter has no effect without binddn and bindpass, or discoverdn",
-        ),
-    ] {
-        warnings.extend(applies.then(|| warning.to_owned()));
+    if asks_for_rotation {
+        warnings
+            .push("bindpass is not rotated here: change it in the directory, and write it again".to_owned());
+    }
+    if !config.settings.deny_null_bind {
+        warnings.push("deny_null_bind has no effect: empty passwords are always refused".to_owned());
+    }
+    if !config.searches_first() && config.settings.userfilter != USER_FILTER {
+        warnings.push("userfilter has no effect without binddn and bindpass, or discoverdn".to_owned());
     }
 
-    let mut reply = named::done(warnings);
-    // This warning is added after `done`, because it must not change the status 204.
+    let mut reply = named::write_reply(warnings);
+    // This warning is added after `write_reply`, because it must not change the status 204.
     reply.warnings.extend(ca_warning.or_else(|| config.settings.exposure_warning().map(str::to_owned)));
     Ok(Plan { txn: named::put(ctx, mount, CONFIG, revision, &config)?, reply })
 }
@@ -204,14 +204,17 @@ impl Settings {
         if !self.starttls && remote.iter().any(|url| url.scheme() == "ldap") {
             return Some("Passwords go to the directory in clear text: use ldaps://, or set starttls=true");
         }
-        (self.insecure_tls && !remote.is_empty()).then_some(
-            "With insecure_tls, any server that poses as the directory gets the passwords: set certificate to the \
-             directory's CA, and insecure_tls=false",
-        )
+        if self.insecure_tls && !remote.is_empty() {
+            return Some(
+                "With insecure_tls, any server that poses as the directory gets the passwords: set certificate to the \
+                 directory's CA, and insecure_tls=false",
+            );
+        }
+        None
     }
 
     /// Fills empty settings with their defaults, and converts `url` and `userattr` to lower case.
-    fn complete(&mut self) {
+    fn fill_defaults(&mut self) {
         for (setting, default) in [
             (&mut self.url, "ldap://127.0.0.1"),
             (&mut self.userattr, "cn"),
@@ -223,6 +226,7 @@ impl Settings {
                 default.clone_into(setting);
             }
         }
+
         for version in [&mut self.tls_min_version, &mut self.tls_max_version] {
             if version.is_empty() {
                 *version = TlsVersion::Tls12.into();
@@ -251,12 +255,14 @@ impl Config {
             deny_null_bind: true,
             ..Settings::default()
         };
-        settings.complete();
+        settings.fill_defaults();
         Self { version: Self::VERSION, settings, ..Self::default() }
     }
 
     fn apply(&mut self, given: ConfigRequest) {
         let Self { settings, secrets, max_page_size, .. } = self;
+
+        // The connection to the directory.
         update(&mut settings.url, given.url);
         update(&mut settings.starttls, given.starttls);
         update(&mut settings.insecure_tls, given.insecure_tls);
@@ -265,6 +271,8 @@ impl Config {
         update(&mut settings.tls_max_version, given.tls_max_version);
         update(&mut settings.connection_timeout, given.connection_timeout);
         update(&mut settings.request_timeout, given.request_timeout);
+
+        // The search for users.
         update(&mut settings.binddn, given.binddn);
         update(&mut settings.discoverdn, given.discoverdn);
         update(&mut settings.userdn, given.userdn);
@@ -275,6 +283,8 @@ impl Config {
         update(&mut settings.username_as_alias, given.username_as_alias);
         update(&mut settings.case_sensitive_names, given.case_sensitive_names);
         update(&mut settings.deny_null_bind, given.deny_null_bind);
+
+        // The search for groups.
         update(&mut settings.groupdn, given.groupdn);
         update(&mut settings.groupattr, given.groupattr);
         update(&mut settings.groupfilter, given.groupfilter);
@@ -282,41 +292,39 @@ impl Config {
         update(&mut settings.use_token_groups, given.use_token_groups);
         update(&mut settings.use_pre111_group_cn_behavior, given.use_pre111_group_cn_behavior);
         update(&mut settings.dereference_aliases, given.dereference_aliases);
+        update(max_page_size, given.max_page_size);
+
         update(&mut secrets.bindpass, given.bindpass);
         update(&mut secrets.client_tls_cert, given.client_tls_cert);
         update(&mut secrets.client_tls_key, given.client_tls_key);
-        update(max_page_size, given.max_page_size);
     }
 
     fn check(&self) -> Result<(), Error> {
         let Self { settings, secrets, .. } = self;
+
         let is_server = |url: Url| {
             matches!(url.scheme(), "ldap" | "ldaps") && url.has_host() && !url.authority().contains('@')
         };
-        let versions = [&settings.tls_min_version, &settings.tls_max_version];
-        for (holds, message) in [
-            (
-                (1..=URLS_MAX).contains(&settings.urls().count())
-                    && settings.urls().all(|url| Url::parse(url).is_ok_and(is_server)),
+        let are_all_servers = settings.urls().all(|url| Url::parse(url).is_ok_and(is_server));
+        if !(1..=URLS_MAX).contains(&settings.urls().count()) || !are_all_servers {
+            return Err(Error::invalid(
                 "url must be ldap://HOST or ldaps://HOST, or up to 16 of them with commas between them",
-            ),
-            (holds_authorities(&settings.certificate), "certificate must be certificates in PEM"),
-            (
-                versions.iter().all(|version| version.known().is_some()),
+            ));
+        }
+
+        if !holds_authorities(&settings.certificate) {
+            return Err(Error::invalid("certificate must be certificates in PEM"));
+        }
+        if settings.tls_min_version.known().is_none() || settings.tls_max_version.known().is_none() {
+            return Err(Error::invalid(
                 "tls_min_version and tls_max_version must be tls10, tls11, tls12 or tls13",
-            ),
-            (
-                settings.dereference_aliases.known().is_some(),
-                "dereference_aliases must be never, searching, finding or always",
-            ),
-            (
-                is_attribute(&settings.userattr) && is_attribute(&settings.groupattr),
-                "userattr and groupattr must each be the name of one attribute",
-            ),
-        ] {
-            if !holds {
-                return Err(Error::invalid(message));
-            }
+            ));
+        }
+        if settings.dereference_aliases.known().is_none() {
+            return Err(Error::invalid("dereference_aliases must be never, searching, finding or always"));
+        }
+        if !is_attribute(&settings.userattr) || !is_attribute(&settings.groupattr) {
+            return Err(Error::invalid("userattr and groupattr must each be the name of one attribute"));
         }
 
         let certificate = secrets.client_tls_cert.as_bytes();
@@ -340,12 +348,15 @@ impl Config {
             && self.settings.urls().any(|url| other.settings.urls().any(|own| own == url))
     }
 
-    /// Describes `certificate` if a server of the directory is reached without verification in spite of it.
+    /// Describes the setting `certificate` if it names a CA, but some connection to the directory is not verified
+    /// with that CA.
     pub fn ignored_ca(&self) -> Option<IgnoredCa> {
         let settings = &self.settings;
-        let remedy = if settings.certificate.is_empty() {
+        if settings.certificate.is_empty() {
             return None;
-        } else if settings.insecure_tls {
+        }
+
+        let remedy = if settings.insecure_tls {
             "set insecure_tls=false"
         } else if !settings.starttls && settings.urls().any(|url| !url.starts_with("ldaps:")) {
             "set starttls=true, or use only ldaps://"
@@ -376,18 +387,18 @@ impl Config {
         let template = if self.searches_first() { userfilter.as_str() } else { USER_FILTER };
         let principal = format!("{name}@{upndomain}");
         let filter = if upndomain.is_empty() {
-            Filter::of(template, &[("UserAttr", userattr), ("Username", name)])
+            Filter::from_template(template, &[("UserAttr", userattr), ("Username", name)])
         } else if self.settings.enable_samaccountname_login && template == USER_FILTER {
             let either = "(|(userPrincipalName={{.Principal}})(sAMAccountName={{.Name}}))";
-            Filter::of(either, &[("Principal", &principal), ("Name", name)])
+            Filter::from_template(either, &[("Principal", &principal), ("Name", name)])
         } else {
-            Filter::of(template, &[("UserAttr", "userPrincipalName"), ("Username", &principal)])
+            Filter::from_template(template, &[("UserAttr", "userPrincipalName"), ("Username", &principal)])
         };
         filter.map_err(|cause| Error::invalid(format!("invalid userfilter: {cause}")))
     }
 
     pub fn group_filter(&self, name: &str, dn: &str) -> Result<Filter, Error> {
-        Filter::of(&self.settings.groupfilter, &[("Username", name), ("UserDN", dn)])
+        Filter::from_template(&self.settings.groupfilter, &[("Username", name), ("UserDN", dn)])
             .map_err(|cause| Error::invalid(format!("invalid groupfilter: {cause}")))
     }
 

@@ -49,13 +49,14 @@ impl Directory<'_> {
         let attributes: Vec<&str> = compared.chain([userattr.as_str()]).chain(user::ATTRIBUTES).collect();
         let own_name = self.bind_name();
         let search = if self.config.searches_first() || !upndomain.is_empty() {
-            Search { is_subtree: true, filter: encoded, ..read(userdn, &attributes) }
+            Search { is_subtree: true, filter: encoded, ..read_entry(userdn, &attributes) }
         } else {
-            read(&own_name, &attributes)
+            read_entry(&own_name, &attributes)
         };
 
+        // Search as the mount's account, or anonymously. If the mount allows neither, the user must bind first.
         let (as_user, as_mount) = if self.config.searches_first() {
-            (None, Some(self.account()))
+            (None, Some(self.account_bind()))
         } else {
             (Some(own_name.as_str()), None)
         };
@@ -63,8 +64,10 @@ impl Directory<'_> {
         let entries = entries(outcomes.remove(0), "the search for the user below userdn")?;
 
         // An empty DN would make the user's bind anonymous.
-        let entry = <[Entry; 1]>::try_from(entries).ok().filter(|[entry]| !entry.dn.is_empty());
-        Ok(entry.and_then(|[entry]| User::named(entry, self.name, &equalities)))
+        match <[Entry; 1]>::try_from(entries) {
+            Ok([entry]) if !entry.dn.is_empty() => Ok(User::from_entry(entry, self.name, &equalities)),
+            _ => Ok(None),
+        }
     }
 
     /// Binds as a user that does not exist. This takes about as long as a wrong password, so that the timing
@@ -79,18 +82,26 @@ impl Directory<'_> {
 
     /// Verifies the password, if there is one, and returns the names of the user's groups.
     pub fn groups(&self, user: &User) -> Result<Option<Vec<String>>, Halt> {
-        let (settings, dn) = (&self.config.settings, user.entry.dn.as_str());
-        let searcher = match settings.anonymous_group_search {
-            true => Some(bind("", "")),
-            false => self.config.has_account().then(|| self.account()),
+        let settings = &self.config.settings;
+        let dn = user.entry.dn.as_str();
+
+        // Without a bind of its own, the search runs with the user's rights.
+        let searcher = if settings.anonymous_group_search {
+            Some(bind("", ""))
+        } else if self.config.has_account() {
+            Some(self.account_bind())
+        } else {
+            None
         };
-        let search = match settings.groupdn.as_str() {
-            _ if settings.use_token_groups => Some(read(dn, &[TOKEN_GROUPS])),
-            "" => None,
-            base => Some(self.group_search(base, user)?),
+        let search = if settings.use_token_groups {
+            Some(read_entry(dn, &[TOKEN_GROUPS]))
+        } else if settings.groupdn.is_empty() {
+            None
+        } else {
+            Some(self.group_search(&settings.groupdn, user)?)
         };
 
-        let as_user = self.password.and(Some(dn));
+        let as_user = if self.password.is_some() { Some(dn) } else { None };
         let Some(mut outcomes) = self.run(as_user, searcher.clone(), Vec::from_iter(search))? else {
             return Ok(None);
         };
@@ -101,20 +112,23 @@ impl Directory<'_> {
         if settings.use_token_groups {
             let sids = found.iter().flat_map(|entry| entry.values(TOKEN_GROUPS));
             // "1.1" asks for no attributes.
-            let searches: Vec<_> = sids.filter_map(|sid| Some(read(&dn_of_sid(sid)?, &["1.1"]))).collect();
+            let searches: Vec<_> =
+                sids.filter_map(|sid| Some(read_entry(&dn_of_sid(sid)?, &["1.1"]))).collect();
             if searches.len() > GROUPS_MAX {
                 return Err(too_many_groups().into());
             }
 
             // The password is already verified. Bind as the user again only if there is no other account to
             // search with.
-            let as_user = as_user.filter(|_| searcher.is_none());
+            let as_user = if searcher.is_none() { as_user } else { None };
             let Some(outcomes) = self.run(as_user, searcher, searches)? else { return Ok(None) };
+
             found.clear();
-            // The SIDs of other domains and of deleted groups have no entry in this directory.
-            for outcome in outcomes.into_iter().filter(|one| ![NO_SUCH_OBJECT, REFERRAL].contains(&one.code))
-            {
-                found.extend(entries(outcome, "the search for a group by its SID")?);
+            for outcome in outcomes {
+                // The SIDs of other domains and of deleted groups have no entry in this directory.
+                if ![NO_SUCH_OBJECT, REFERRAL].contains(&outcome.code) {
+                    found.extend(entries(outcome, "the search for a group by its SID")?);
+                }
             }
         }
 
@@ -131,12 +145,19 @@ impl Directory<'_> {
         }
 
         let page_size = self.config.max_page_size.clamp(0, i32::MAX.into()) as u32;
-        Ok(Search { is_subtree: true, filter, page_size, ..read(base, &[&self.config.settings.groupattr]) })
+        Ok(Search {
+            is_subtree: true,
+            filter,
+            page_size,
+            ..read_entry(base, &[&self.config.settings.groupattr])
+        })
     }
 
+    /// Returns the group names in the entries that the search for groups has found: the values of `groupattr`,
+    /// or else the entry's own name.
     fn group_names(&self, found: &[Entry], user_dn: &str) -> Result<Vec<String>, Error> {
         let Settings { groupattr, use_pre111_group_cn_behavior, .. } = &self.config.settings;
-        let name_in =
+        let group_name =
             |dn: &str| common_name(dn, *use_pre111_group_cn_behavior).unwrap_or_else(|| dn.to_owned());
 
         let mut names = Vec::new();
@@ -145,16 +166,18 @@ impl Directory<'_> {
             if entry.attributes.iter().any(|(name, _)| name.contains(";range=")) {
                 return Err(too_many_groups());
             }
-            match entry.texts(groupattr) {
+
+            let values = entry.texts(groupattr);
+            if values.is_empty() {
                 // A user without `memberOf` is not in a group of their own name.
-                values if values.is_empty() => {
-                    names.extend((entry.dn != user_dn).then(|| name_in(&entry.dn)))
+                if entry.dn != user_dn {
+                    names.push(group_name(&entry.dn));
                 }
-                // A group that is called "cn=admins" is not the group "admins".
-                values if groupattr.eq_ignore_ascii_case("cn") => {
-                    names.extend(values.into_iter().map(str::to_owned))
-                }
-                values => names.extend(values.into_iter().map(name_in)),
+            } else if groupattr.eq_ignore_ascii_case("cn") {
+                // These values are not parsed as DNs: a group that is called "cn=admins" is not the group "admins".
+                names.extend(values.into_iter().map(str::to_owned));
+            } else {
+                names.extend(values.into_iter().map(group_name));
             }
         }
 
@@ -171,7 +194,7 @@ impl Directory<'_> {
     }
 
     /// Returns the bind as the mount's account, or an anonymous bind if the mount has no account.
-    fn account(&self) -> Operation {
+    fn account_bind(&self) -> Operation {
         let Config { settings, secrets, .. } = self.config;
         if self.config.has_account() { bind(&settings.binddn, &secrets.bindpass) } else { bind("", "") }
     }
@@ -193,30 +216,32 @@ impl Directory<'_> {
             operations.push(bind(name, password));
         }
         operations.extend(as_mount);
-        let (binds, expected) = (operations.len(), operations.len() + searches.len());
+        let bind_count = operations.len();
         operations.extend(searches.into_iter().map(Operation::Search));
+        let operation_count = operations.len();
 
         let response = self.responses.outcome(self.request(operations, as_user.is_some()))?.as_ref();
-        let response = response.map_err(|cause| failed(&format!("no server could be used: {cause}")))?;
+        let response =
+            response.map_err(|cause| upstream_error(&format!("no server could be used: {cause}")))?;
         let mut outcomes: Vec<Outcome> = serde_json::from_slice(&response.body).unwrap_or_default();
 
         // Find the first bind that failed. The user's bind, if there is one, has the index 0.
-        match outcomes.iter().take(binds).map(|outcome| outcome.code).enumerate().find(|(_, code)| *code != 0)
-        {
+        let bind_codes = outcomes.iter().take(bind_count).map(|outcome| outcome.code);
+        match bind_codes.enumerate().find(|(_, code)| *code != 0) {
             Some((_, code)) if NEEDS_TLS.contains(&code) => {
-                Err(failed("the directory demands TLS: set starttls, or use ldaps://").into())
+                Err(upstream_error("the directory demands TLS: set starttls, or use ldaps://").into())
             }
             Some((0, BROKEN_OFF)) => Err(failed_after_bind(&outcomes[0].reason).into()),
             Some((0, code)) if as_user.is_some() && OWN_FAILURES.contains(&code) => {
                 Err(failed_after_bind(&format!("the bind ended with result code {code}")).into())
             }
             Some((0, _)) if as_user.is_some() => Ok(None),
-            Some((_, code)) => {
-                Err(failed(&format!("the directory refused binddn and bindpass with result code {code}"))
-                    .into())
-            }
-            None if outcomes.len() == expected => Ok(Some(outcomes.split_off(binds))),
-            None => Err(failed("the answer is incomplete").into()),
+            Some((_, code)) => Err(upstream_error(&format!(
+                "the directory refused binddn and bindpass with result code {code}"
+            ))
+            .into()),
+            None if outcomes.len() == operation_count => Ok(Some(outcomes.split_off(bind_count))),
+            None => Err(upstream_error("the answer is incomplete").into()),
         }
     }
 
@@ -248,7 +273,7 @@ fn bind(name: &str, password: &str) -> Operation {
 }
 
 /// Returns a search that reads these attributes of the one entry `dn`.
-fn read(dn: &str, attributes: &[&str]) -> Search {
+fn read_entry(dn: &str, attributes: &[&str]) -> Search {
     let mut attributes: Vec<String> = attributes.iter().map(|name| name.to_ascii_lowercase()).collect();
     attributes.sort_unstable();
     attributes.dedup();
@@ -266,14 +291,14 @@ fn entries(outcome: Outcome, search: &str) -> Result<Vec<Entry>, Error> {
         NO_SUCH_OBJECT | REFERRAL => ": its base is not on this server, or may not be read",
         _ => "",
     };
-    Err(failed(&format!("{search} ended with result code {}{hint}", outcome.code)))
+    Err(upstream_error(&format!("{search} ended with result code {}{hint}", outcome.code)))
 }
 
 fn too_many_groups() -> Error {
     Error::invalid("the user is in too many groups: narrow groupdn or groupfilter")
 }
 
-fn failed(cause: &str) -> Error {
+fn upstream_error(cause: &str) -> Error {
     Error::Upstream(format!("ldap operation failed: {cause}"))
 }
 

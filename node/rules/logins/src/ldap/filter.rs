@@ -5,8 +5,29 @@ use conclave_kernel::external_call::ldap::{OCTET_STRING, SEQUENCE, element};
 /// Maximum nesting depth of a filter.
 const DEPTH_MAX: usize = 32;
 const UNBALANCED: &str = "each condition must stand in parentheses of its own, as in (&(a=b)(c=d))";
-/// The BER tag of an `or` filter.
+
+// The BER tags of the kinds of filters (RFC 4511, section 4.5.1).
+const AND: u8 = 0xa0;
 pub const OR: u8 = 0xa1;
+const NOT: u8 = 0xa2;
+const EQUALITY: u8 = 0xa3;
+const SUBSTRINGS: u8 = 0xa4;
+const GREATER_OR_EQUAL: u8 = 0xa5;
+const LESS_OR_EQUAL: u8 = 0xa6;
+const PRESENT: u8 = 0x87;
+const APPROXIMATE: u8 = 0xa8;
+const EXTENSIBLE: u8 = 0xa9;
+
+// The BER tags of the parts of a filter for substrings.
+const INITIAL: u8 = 0x80;
+const ANYWHERE: u8 = 0x81;
+const FINAL: u8 = 0x82;
+
+// The BER tags of the parts of an extensible match.
+const MATCHING_RULE: u8 = 0x81;
+const MATCH_ATTRIBUTE: u8 = 0x82;
+const MATCH_VALUE: u8 = 0x83;
+const DN_ATTRIBUTES: u8 = 0x84;
 
 #[derive(Default)]
 pub struct Filter {
@@ -19,8 +40,9 @@ pub struct Filter {
 impl Filter {
     /// Parses a template in which `{{.NAME}}` stands for one of `values`. The values are escaped, so they
     /// cannot change the filter's structure.
-    pub fn of(template: &str, values: &[(&str, &str)]) -> Result<Self, String> {
-        let (mut text, mut rest) = (String::new(), template);
+    pub fn from_template(template: &str, values: &[(&str, &str)]) -> Result<Self, String> {
+        let mut text = String::new();
+        let mut rest = template;
         while let Some((before, after)) = rest.split_once("{{") {
             let (action, after) = after.split_once("}}").ok_or("a {{ is not closed")?;
             let name = action.trim().strip_prefix('.');
@@ -33,14 +55,15 @@ impl Filter {
         }
         text.push_str(rest);
 
-        let (mut filter, mut rest) = (Self::default(), text.trim_start());
+        let mut filter = Self::default();
+        let mut rest = text.trim_start();
         filter.encoded = filter.parse(&mut rest, DEPTH_MAX)?;
         if rest.is_empty() { Ok(filter) } else { Err(UNBALANCED.to_owned()) }
     }
 
     /// Returns the encoded filter `(objectClass=*)`, which matches every entry.
     pub fn any() -> Vec<u8> {
-        element(0x87, &[b"objectClass"])
+        element(PRESENT, &[b"objectClass"])
     }
 
     /// Parses and encodes the filter in parentheses at the start of `rest`, and advances `rest` past it.
@@ -57,16 +80,16 @@ impl Filter {
                     operands.extend(self.parse(rest, depth_left)?);
                 }
                 let tag = match operator {
-                    b'&' => 0xa0,
+                    b'&' => AND,
                     b'|' => OR,
-                    _ => 0xa2,
+                    _ => NOT,
                 };
                 element(tag, &[&operands])
             }
             _ => {
-                let (item, after) = rest.split_at(rest.find(')').ok_or(UNBALANCED)?);
+                let (condition, after) = rest.split_at(rest.find(')').ok_or(UNBALANCED)?);
                 *rest = after;
-                self.item(item)
+                self.encode_condition(condition)
                     .ok_or("a condition must be ATTRIBUTE=VALUE, with \\XX for special characters")?
             }
         };
@@ -75,17 +98,16 @@ impl Filter {
         Ok(encoded)
     }
 
-    /// Encodes one condition, such as `a=b`, with the tags of RFC 4511, section 4.5.1. Returns `None` if the
-    /// condition is malformed.
-    fn item(&mut self, item: &str) -> Option<Vec<u8>> {
-        let (left, value) = item.split_once('=')?;
+    /// Encodes one condition, such as `a=b`. Returns `None` if the condition is malformed.
+    fn encode_condition(&mut self, condition: &str) -> Option<Vec<u8>> {
+        let (left, value) = condition.split_once('=')?;
         let name = |tag, name: &str| is_attribute(name).then(|| element(tag, &[name.as_bytes()]));
         let data = |tag, value: &str| Some(element(tag, &[&unescape(value)?]));
         let assertion =
             |tag, left| Some(element(tag, &[&name(OCTET_STRING, left)?, &data(OCTET_STRING, value)?]));
 
         // The comparisons `>=`, `<=` and `~=`.
-        for (sign, tag) in [('>', 0xa5), ('<', 0xa6), ('~', 0xa8)] {
+        for (sign, tag) in [('>', GREATER_OR_EQUAL), ('<', LESS_OR_EQUAL), ('~', APPROXIMATE)] {
             if let Some(left) = left.strip_suffix(sign) {
                 return assertion(tag, left);
             }
@@ -95,35 +117,50 @@ impl Filter {
         if let Some(left) = left.strip_suffix(':') {
             let mut parts = left.split(':').peekable();
             let attribute = parts.next().filter(|attribute| !attribute.is_empty());
-            let in_dn =
-                parts.next_if(|part| part.eq_ignore_ascii_case("dn")).map(|_| element(0x84, &[&[0xff]]));
+            let matches_dn = parts.next_if(|part| part.eq_ignore_ascii_case("dn")).is_some();
             let rule = parts.next();
-            attribute.or(rule).filter(|_| parts.next().is_none())?;
-            let optional = |tag, text: Option<&str>| text.map_or(Some(Vec::new()), |text| name(tag, text));
-            let (rule, attribute) = (optional(0x81, rule)?, optional(0x82, attribute)?);
-            return Some(element(
-                0xa9,
-                &[&rule, &attribute, &data(0x83, value)?, &in_dn.unwrap_or_default()],
-            ));
+            if (attribute.is_none() && rule.is_none()) || parts.next().is_some() {
+                return None;
+            }
+
+            let mut content = Vec::new();
+            if let Some(rule) = rule {
+                content.extend(name(MATCHING_RULE, rule)?);
+            }
+            if let Some(attribute) = attribute {
+                content.extend(name(MATCH_ATTRIBUTE, attribute)?);
+            }
+            content.extend(data(MATCH_VALUE, value)?);
+            if matches_dn {
+                // In BER, 0xff is `true`.
+                content.extend(element(DN_ATTRIBUTES, &[&[0xff]]));
+            }
+            return Some(element(EXTENSIBLE, &[&content]));
         }
 
         // A value without stars tests for equality, and one with only stars for presence.
         let stars = value.matches('*').count();
         if stars == 0 {
             self.equalities.push((left.to_owned(), String::from_utf8_lossy(&unescape(value)?).into_owned()));
-            return assertion(0xa3, left);
+            return assertion(EQUALITY, left);
         }
         if stars == value.len() {
-            return name(0x87, left);
+            return name(PRESENT, left);
         }
 
         // Any other value is a match of substrings.
         let mut parts = Vec::new();
         for (index, part) in value.split('*').enumerate().filter(|(_, part)| !part.is_empty()) {
-            // The tags 0x80, 0x81 and 0x82 mark a substring at the beginning, anywhere, and at the end.
-            parts.extend(data(0x80 + u8::from(index > 0) + u8::from(index == stars), part)?);
+            let tag = if index == 0 {
+                INITIAL
+            } else if index == stars {
+                FINAL
+            } else {
+                ANYWHERE
+            };
+            parts.extend(data(tag, part)?);
         }
-        Some(element(0xa4, &[&name(OCTET_STRING, left)?, &element(SEQUENCE, &[&parts])]))
+        Some(element(SUBSTRINGS, &[&name(OCTET_STRING, left)?, &element(SEQUENCE, &[&parts])]))
     }
 }
 

@@ -11,11 +11,11 @@ use conclave_schema::Payload;
 
 use super::config::{Config, Settings};
 use super::directory::Directory;
-use super::names::leading;
-use super::user::{User, squeezed};
+use super::names::leading_value;
+use super::user::{User, collapse_spaces};
 use crate::lockout::failures;
 use crate::mapping::{self, Member};
-use crate::outcome::LoginOutcome;
+use crate::outcome::{LoginOutcome, check_client_address};
 
 /// The error for both a wrong name and a wrong password, so that it does not reveal which names exist.
 const REFUSED: &str = "invalid credentials";
@@ -26,7 +26,8 @@ pub fn login(
     request: &Request<'_>,
     payload: Payload<'_, LdapLogin>,
 ) -> Result<PlanOutcome, Error> {
-    let outcome = authenticate(ctx, mount, request, payload).or_else(|halt| LoginOutcome::of(Err(halt)))?;
+    let outcome =
+        authenticate(ctx, mount, request, payload).or_else(|halt| LoginOutcome::from_result(Err(halt)))?;
     outcome.complete(ctx, mount, request)
 }
 
@@ -37,47 +38,53 @@ fn authenticate(
     request: &Request<'_>,
     payload: Payload<'_, LdapLogin>,
 ) -> Result<LoginOutcome, Halt> {
-    let (config, unchanged) = mapping::config::<Config>(ctx, mount.uuid())?;
+    let (config, unchanged) = mapping::load_config::<Config>(ctx, mount.uuid())?;
     let rules = config.rules();
-    rules.expect_from(request)?;
+    check_client_address(&config.params, request)?;
 
     let password = payload.parse()?.password.unwrap_or_default();
     // A server that is written in C may treat a password that begins with a zero byte as empty.
     if password.is_empty() || password.starts_with('\0') {
         return Err(Error::invalid("missing password").into());
     }
-    let typed = squeezed(request.param("name"));
-    let name = rules.stored_name(&typed);
+
+    let typed_name = collapse_spaces(request.param("name"));
+    let name = rules.stored_name(&typed_name);
     if !mapping::is_name(&name) {
         return Err(Error::invalid(REFUSED).into());
     }
 
     // Refuse a locked-out name before asking the directory.
-    let count = |ctx: &Context<'_>, name: &str| {
-        Some(failures::load(ctx, mount, name)?).filter(|counted| !counted.is_locked).ok_or(Error::Denied)
-    };
-    count(ctx, &name.to_lowercase())?;
+    failures::load_unless_locked(ctx, mount, &name.to_lowercase())?;
     let directory =
         Directory { config: &config, responses: request.responses(), name: &name, password: Some(&password) };
     let user = directory.find_user()?;
 
     // All names that lead to the same entry share one count of wrong passwords. That works only if the user
     // is searched for first, because otherwise a wrong password finds no entry.
-    let own_name = user.as_ref().filter(|_| config.searches_first()).and_then(|user| own_name(&config, user));
-    let counted_name = own_name.unwrap_or(&name).to_lowercase();
-    let counted = count(ctx, &counted_name)?;
+    let own_name = match &user {
+        Some(user) if config.searches_first() => own_name(&config, user),
+        _ => None,
+    };
+    let lockout_name = own_name.unwrap_or(&name).to_lowercase();
+    let failure_count = failures::load_unless_locked(ctx, mount, &lockout_name)?;
 
+    // Reading the groups also verifies the password.
     let groups = match &user {
         Some(user) => directory.groups(user)?,
-        None => directory.bind_as_nobody().map(|()| None)?,
+        None => {
+            directory.bind_as_nobody()?;
+            None
+        }
     };
     let Some((user, groups)) = user.zip(groups) else {
         let mut txn = mount.guarded_txn(ctx);
-        failures::add(ctx, mount, &counted_name, &counted, &mut txn)?;
+        failures::add(ctx, mount, &lockout_name, &failure_count, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid(REFUSED)).into());
     };
 
-    let mut member = member(&alias(ctx, mount.accessor(), &config, &name, &user)?, &typed, &user, groups);
+    let alias = alias(ctx, mount.accessor(), &config, &name, &user)?;
+    let mut member = member(&alias, &typed_name, &user, groups);
     member.warnings = body_warnings(payload.json(), &[LdapLogin::FIELDS]);
     if member.groups.is_empty() && !config.settings.groupdn.is_empty() {
         member
@@ -86,10 +93,10 @@ fn authenticate(
     }
 
     // Without an account of the mount, renewals must bind as the user, so the token keeps the password.
-    let kept = if config.has_account() { "" } else { password.as_str() };
-    let mut login = rules.accept(ctx, mount, request, &format!("login/{name}"), member, kept)?;
+    let login_secret = if config.has_account() { "" } else { password.as_str() };
+    let mut login = rules.accept(ctx, mount, request, &format!("login/{name}"), member, login_secret)?;
     login.txn.preconditions.push(unchanged);
-    failures::forget(ctx, mount, &counted_name, &counted, &mut login.txn);
+    failures::reset(ctx, mount, &lockout_name, &failure_count, &mut login.txn);
     Ok(LoginOutcome::Accepted(login))
 }
 
@@ -101,9 +108,10 @@ pub fn renew(
     entry: &TokenEntry,
     responses: &ExternalResponses,
 ) -> Result<Vec<String>, Halt> {
-    let (config, _) = mapping::config::<Config>(ctx, &origin.mount_uuid)?;
-    let name = config.rules().stored_name(&squeezed(entry.meta.get("username").unwrap_or(&origin.subject)));
-    let password = (!config.has_account()).then_some(entry.login_secret.as_str());
+    let (config, _) = mapping::load_config::<Config>(ctx, &origin.mount_uuid)?;
+    let username = entry.meta.get("username").unwrap_or(&origin.subject);
+    let name = config.rules().stored_name(&collapse_spaces(username));
+    let password = if config.has_account() { None } else { Some(entry.login_secret.as_str()) };
     let directory = Directory { config: &config, responses, name: &name, password };
 
     let refused = || {
@@ -118,7 +126,7 @@ pub fn renew(
 
     let groups = directory.groups(&user)?.ok_or_else(refused)?;
     let alias = alias(ctx, &origin.mount_accessor, &config, &name, &user)?;
-    Ok(config.rules().confirm(ctx, txn, origin, entry, &member(&alias, &name, &user, groups))?)
+    Ok(config.rules().check_renewal(ctx, txn, origin, entry, &member(&alias, &name, &user, groups))?)
 }
 
 /// Returns the first value of `userattr` in the user's entry.
@@ -145,17 +153,23 @@ fn alias(
         }
     }
 
-    let own = match username_as_alias {
-        true => Some(leading(&user.entry.dn, userattr).unwrap_or_else(|| name.to_owned()).to_lowercase()),
-        false => own_name(config, user).map(str::to_owned),
+    let own = if *username_as_alias {
+        let name_in_dn = leading_value(&user.entry.dn, userattr);
+        Some(name_in_dn.unwrap_or_else(|| name.to_owned()).to_lowercase())
+    } else {
+        own_name(config, user).map(str::to_owned)
     };
+
     // Earlier versions of Vault gave the alias this name. An imported entity must keep its user, so that its
     // restrictions still apply.
-    let earlier = match upndomain.as_str() {
-        _ if *username_as_alias => Some(name.to_owned()),
-        _ if config.searches_first() => None,
-        "" => Some(format!("{userattr}={name},{userdn}")),
-        domain => Some(format!("{name}@{domain}")),
+    let earlier = if *username_as_alias {
+        Some(name.to_owned())
+    } else if config.searches_first() {
+        None
+    } else if upndomain.is_empty() {
+        Some(format!("{userattr}={name},{userdn}"))
+    } else {
+        Some(format!("{name}@{upndomain}"))
     };
 
     for alias in own.iter().chain(&earlier) {

@@ -28,8 +28,8 @@ use serde_json::{Map, Value};
 
 use self::config::Config;
 use crate::mapping::{self, Group, MAPPINGS, Mapping, User};
-use crate::platform::{self, CONFIG};
-use crate::{named, objects};
+use crate::named::{self, CONFIG};
+use crate::{objects, platform};
 
 pub struct Ldap;
 
@@ -89,8 +89,9 @@ struct MappingResponse {
 }
 
 /// Returns the name of the user or group in the path, in its stored spelling.
-fn name(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<String, Error> {
-    Ok(config::load(ctx, mount.uuid())?.0.rules().stored_name(request.param("path").trim_end_matches('/')))
+fn name_in_path(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<String, Error> {
+    let (config, _) = config::load(ctx, mount.uuid())?;
+    Ok(config.rules().stored_name(request.param("path").trim_end_matches('/')))
 }
 
 fn read<const IS_GROUP: bool>(
@@ -98,7 +99,7 @@ fn read<const IS_GROUP: bool>(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<MappingResponse>, Error> {
-    Mapping::<IS_GROUP>::read(ctx, mount, &name(ctx, mount, request)?, show)
+    Mapping::<IS_GROUP>::read(ctx, mount, &name_in_path(ctx, mount, request)?, show)
 }
 
 fn delete<const IS_GROUP: bool>(
@@ -106,7 +107,7 @@ fn delete<const IS_GROUP: bool>(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan, Error> {
-    named::delete::<Mapping<IS_GROUP>>(ctx, mount, &name(ctx, mount, request)?)
+    named::delete::<Mapping<IS_GROUP>>(ctx, mount, &name_in_path(ctx, mount, request)?)
 }
 
 fn write_group(
@@ -116,7 +117,7 @@ fn write_group(
     payload: Payload<'_, PoliciesRequest>,
 ) -> Result<Plan, Error> {
     let policies = payload.parse()?.policies;
-    Group::new(name(ctx, mount, request)?, &policies)?.write(ctx, mount)
+    Group::new(name_in_path(ctx, mount, request)?, &policies)?.write(ctx, mount)
 }
 
 fn write_user(
@@ -127,11 +128,11 @@ fn write_user(
 ) -> Result<Plan, Error> {
     let (policy_fields, group_fields) = payload.split();
     let policies = policy_fields.parse()?.policies;
-    let mut user = User::new(name(ctx, mount, request)?, &policies)?;
+    let mut user = User::new(name_in_path(ctx, mount, request)?, &policies)?;
 
     let (config, _) = config::load(ctx, mount.uuid())?;
     let groups = group_fields.parse()?.groups;
-    platform::check(&groups, GROUPS)?;
+    platform::check_bindings(&groups, GROUPS)?;
     user.groups = groups.iter().map(|name| config.rules().stored_name(name)).collect();
     user.groups.sort_unstable();
     user.groups.dedup();
@@ -202,7 +203,8 @@ impl LoginMethod for Ldap {
     }
 
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error> {
-        config::load(ctx, mount.uuid())?.0.rules().each_subject(ctx, mount, visit)
+        let (config, _) = config::load(ctx, mount.uuid())?;
+        config.rules().each_subject(ctx, mount, visit)
     }
 
     fn renewal_terms(
@@ -233,7 +235,8 @@ impl LoginMethod for Ldap {
         entry: &mut TokenEntry,
     ) -> Result<(), Error> {
         // Renewals need the user's password only if the mount has no account of its own in the directory.
-        if !mapping::config::<Config>(ctx, &origin.mount_uuid)?.0.has_account() {
+        let (config, _) = mapping::load_config::<Config>(ctx, &origin.mount_uuid)?;
+        if !config.has_account() {
             entry.login_secret = lenient::text(internal, "password")?.unwrap_or_default();
         }
         Ok(())

@@ -9,7 +9,7 @@ pub fn common_name(dn: &str, needs_capitals: bool) -> Option<String> {
     loop {
         let (attribute, after) =
             rest.split_once('=').filter(|(attribute, _)| is_attribute(attribute.trim()))?;
-        let (value, after) = value(after.trim_start_matches(' '))?;
+        let (value, after) = parse_value(after.trim_start_matches(' '))?;
         let attribute = attribute.trim();
         if attribute == "CN" || (!needs_capitals && attribute.eq_ignore_ascii_case("cn")) {
             return Some(value);
@@ -19,33 +19,43 @@ pub fn common_name(dn: &str, needs_capitals: bool) -> Option<String> {
 }
 
 /// Returns the first value of a DN, if it belongs to `attribute`.
-pub fn leading(dn: &str, attribute: &str) -> Option<String> {
+pub fn leading_value(dn: &str, attribute: &str) -> Option<String> {
     let (_, rest) = dn.split_once('=').filter(|(own, _)| own.eq_ignore_ascii_case(attribute))?;
-    Some(value(rest)?.0)
+    Some(parse_value(rest)?.0)
 }
 
 /// Parses the value at the start of `text`. Returns the unescaped value, and the text after its separator.
-fn value(text: &str) -> Option<(String, &str)> {
-    let (bytes, mut value, mut kept, mut at) = (text.as_bytes(), Vec::new(), 0, 0);
-    while let Some(&byte) = bytes.get(at) {
-        at += 1;
+fn parse_value(text: &str) -> Option<(String, &str)> {
+    let bytes = text.as_bytes();
+    let mut value = Vec::new();
+    let mut trimmed_len = 0;
+    let mut position = 0;
+
+    while let Some(&byte) = bytes.get(position) {
+        position += 1;
         match byte {
             b',' | b'+' | b';' => break,
             b'\\' => {
                 // A backslash is followed by two hex digits, or by the escaped character itself.
-                let pair = bytes.get(at..at + 2).and_then(|digits| hex::decode(digits).ok());
-                value.push(*pair.as_ref().map_or(bytes.get(at), |decoded| decoded.first())?);
-                at += 1 + usize::from(pair.is_some());
+                let decoded = bytes.get(position..position + 2).and_then(|digits| hex::decode(digits).ok());
+                if let Some(decoded) = decoded {
+                    value.extend(decoded);
+                    position += 2;
+                } else {
+                    value.push(*bytes.get(position)?);
+                    position += 1;
+                }
             }
             _ => value.push(byte),
         }
         // Spaces at the end count only if they are escaped.
         if byte != b' ' {
-            kept = value.len();
+            trimmed_len = value.len();
         }
     }
-    value.truncate(kept);
-    Some((String::from_utf8(value).ok()?, text.get(at..)?))
+
+    value.truncate(trimmed_len);
+    Some((String::from_utf8(value).ok()?, text.get(position..)?))
 }
 
 /// Converts a binary SID to the form `<SID=S-...>`, which Active Directory accepts as the object's DN.

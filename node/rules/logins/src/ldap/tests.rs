@@ -102,7 +102,7 @@ fn disabled_and_expired_accounts_are_recognised() {
         ("nsAccountLock", "FALSE", false),
         ("nsaccountlock", "TRUE", true),
     ] {
-        let user = User::named(entry("cn=a", attribute, value.as_bytes()), "a", &[]).unwrap();
+        let user = User::from_entry(entry("cn=a", attribute, value.as_bytes()), "a", &[]).unwrap();
         assert_eq!(user.is_disabled(1_000), is_disabled, "{attribute} {value}");
     }
 }
@@ -115,7 +115,7 @@ fn filters_are_encoded_or_refused() {
         ("(a=b*c*d)", "a40e0401613009800162810163820164"),
         ("(a:dn:1.2:=b)", "a90e8103312e328201618301628401ff"),
     ] {
-        assert_eq!(hex::encode(Filter::of(text, &[]).unwrap().encoded), encoded, "{text}");
+        assert_eq!(hex::encode(Filter::from_template(text, &[]).unwrap().encoded), encoded, "{text}");
     }
     let deep = format!("{}(a=b){}", "(!".repeat(10_000), ")".repeat(10_000));
     for text in [
@@ -131,7 +131,7 @@ fn filters_are_encoded_or_refused() {
         "(a={{.X}})",
         &deep,
     ] {
-        assert!(Filter::of(text, &[]).is_err(), "{text}");
+        assert!(Filter::from_template(text, &[]).is_err(), "{text}");
     }
 }
 
@@ -152,13 +152,13 @@ proptest! {
     /// CVE-2026-55770.
     #[test]
     fn a_name_is_data_in_filters_and_in_dns(name in r"([*()\\,+=# \x00]|\{\{\.N\}\}|.){1,12}") {
-        let filter = Filter::of("(&(a={{.N}})(b={{ .N }}))", &[("N", &name)]).unwrap();
+        let filter = Filter::from_template("(&(a={{.N}})(b={{ .N }}))", &[("N", &name)]).unwrap();
         prop_assert_eq!(filter.equalities, ["a", "b"].map(|attribute| (attribute.to_owned(), name.clone())));
         prop_assert_eq!(common_name(&format!("cn={},o=x", escape(&name)), false), Some(name));
     }
 
     #[test]
     fn no_text_makes_a_parser_panic(text in r"([()&|!*\\:,=<é2a ]|\(a=|cn=|\{\{|\}\}){0,16}", sid: Vec<u8>) {
-        let _ = (Filter::of(&format!("({text})"), &[]), common_name(&text, false), dn_of_sid(&sid));
+        let _ = (Filter::from_template(&format!("({text})"), &[]), common_name(&text, false), dn_of_sid(&sid));
     }
 }

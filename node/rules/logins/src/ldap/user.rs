@@ -27,7 +27,7 @@ pub struct User {
 }
 
 /// Trims a name and collapses its runs of whitespace, because directories ignore such spaces.
-pub fn squeezed(name: &str) -> String {
+pub fn collapse_spaces(name: &str) -> String {
     name.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
@@ -38,8 +38,12 @@ impl User {
     /// Returns `None` if the entry matched only because the directory treats another name as equal, such as
     /// one with other accents. In Conclave that spelling would be another user, without the real user's
     /// restrictions.
-    pub fn named(entry: Entry, name: &str, equalities: &[(String, String)]) -> Option<Self> {
-        let is_same = |one: &str, other: &str| squeezed(one).to_lowercase() == squeezed(other).to_lowercase();
+    pub fn from_entry(entry: Entry, name: &str, equalities: &[(String, String)]) -> Option<Self> {
+        let is_same = |left: &str, right: &str| {
+            collapse_spaces(left).to_lowercase() == collapse_spaces(right).to_lowercase()
+        };
+
+        // Pair each of the entry's values with the value that the filter has compared it to.
         let mut pairs = Vec::new();
         for (attribute, asked) in equalities {
             pairs.extend(entry.texts(attribute).into_iter().map(|value| (value, asked)));
@@ -60,9 +64,11 @@ impl User {
 
     pub fn is_disabled(&self, now_ms: u64) -> bool {
         let number = |attribute| self.entry.texts(attribute).concat().parse::<u64>().unwrap_or(0);
-        number(CONTROL) & DISABLED != 0
-            || (1..=MS_BEFORE_1970 + now_ms).contains(&number(EXPIRES).div_ceil(STEPS_PER_MS))
-            || self.entry.texts(LOCKED_AT).concat().starts_with(PERMANENT)
-            || self.entry.texts(LOCK).concat().eq_ignore_ascii_case("true")
+        let has_disabled_flag = number(CONTROL) & DISABLED != 0;
+        // An expiry time of 0 means that the account never expires.
+        let has_expired = (1..=MS_BEFORE_1970 + now_ms).contains(&number(EXPIRES).div_ceil(STEPS_PER_MS));
+        let is_locked = self.entry.texts(LOCKED_AT).concat().starts_with(PERMANENT)
+            || self.entry.texts(LOCK).concat().eq_ignore_ascii_case("true");
+        has_disabled_flag || has_expired || is_locked
     }
 }

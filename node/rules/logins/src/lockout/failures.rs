@@ -10,7 +10,7 @@ use conclave_kernel::{Barrier, Context, Error, Mount, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-/// Wrong passwords in a row that lock a name out, unless the mount says otherwise.
+/// The number of wrong passwords in a row that locks a name out, unless the mount sets another.
 const THRESHOLD: u64 = 5;
 /// How long a name is locked out, and how long a wrong password counts, unless the mount says
 /// otherwise.
@@ -44,10 +44,17 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<FailureCount
     let key = key(ctx.barrier, mount.uuid(), name);
     // An expired record may still be stored, so the transaction must require its revision too.
     let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
+
     let found = stored::load::<Failures>(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
     let count = found.map_or(0, |found| found.value.count);
     let is_locked = !mount.lockout().disabled && count >= threshold(mount);
     Ok(FailureCount { revision, count, is_locked })
+}
+
+/// Like [`load`], but fails with [`Error::Denied`] if the name is locked out.
+pub fn load_unless_locked(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<FailureCount, Error> {
+    let current = load(ctx, mount, name)?;
+    if current.is_locked { Err(Error::Denied) } else { Ok(current) }
 }
 
 /// Counts one more wrong password.
@@ -55,7 +62,7 @@ pub fn add(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    counted: &FailureCount,
+    current: &FailureCount,
     txn: &mut Txn,
 ) -> Result<(), Error> {
     if mount.lockout().disabled {
@@ -63,26 +70,26 @@ pub fn add(
     }
 
     // The record's expiry ends the lockout, or resets a count that is below the threshold.
-    let count = counted.count + 1;
+    let count = current.count + 1;
     let lockout = mount.lockout();
-    let lasts_s = if count >= threshold(mount) { lockout.duration_s } else { lockout.counter_reset_s };
-    let lasts_s = if lasts_s == 0 { DURATION_S } else { lasts_s };
+    let configured_s = if count >= threshold(mount) { lockout.duration_s } else { lockout.counter_reset_s };
+    let ttl_s = if configured_s == 0 { DURATION_S } else { configured_s };
 
     // Concurrent guesses conflict on this precondition, so that each of them is counted.
     let key = key(ctx.barrier, mount.uuid(), name);
     if !planted::is(Bug::GuessUnguarded) {
-        txn.require(key.clone(), counted.revision);
+        txn.require(key.clone(), current.revision);
     }
-    let expires_at_ms = ctx.now_ms.saturating_add(lasts_s * MS_PER_S);
+    let expires_at_ms = ctx.now_ms.saturating_add(ttl_s * MS_PER_S);
     stored::put(ctx, txn, &key, &format!("{}/{name}", mount.uuid()), &Failures { count }, expires_at_ms)
 }
 
 /// Resets the count, for example after a correct password.
-pub fn forget(ctx: &Context<'_>, mount: &Mount, name: &str, counted: &FailureCount, txn: &mut Txn) {
+pub fn reset(ctx: &Context<'_>, mount: &Mount, name: &str, current: &FailureCount, txn: &mut Txn) {
     let key = key(ctx.barrier, mount.uuid(), name);
     // The transaction conflicts if the name has been locked out meanwhile.
-    txn.require(key.clone(), counted.revision);
-    if counted.revision > 0 {
+    txn.require(key.clone(), current.revision);
+    if current.revision > 0 {
         txn.delete(key);
     }
 }

@@ -41,12 +41,12 @@ pub struct LockedAtMount {
 /// [`Error::TooLarge`]: there are more than one response can list.
 pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
     let given = LockedUsersQuery::parse(&query.first_fields())?;
-    let of = given.mount_accessor.as_deref();
+    let only_accessor = given.mount_accessor.as_deref();
 
     let mut total = 0;
     let mut mounts = Vec::new();
-    let is_asked = |mount: &&Mount| of.is_none_or(|accessor| mount.accessor() == accessor);
-    for mount in mounts_with_lockout(table).filter(is_asked) {
+    let is_selected = |mount: &&Mount| only_accessor.is_none_or(|accessor| mount.accessor() == accessor);
+    for mount in mounts_with_lockout(table).filter(is_selected) {
         let prefix = failures::prefix(ctx.barrier, mount.uuid());
         let mut locked = Vec::new();
         for name in stored::names_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms)? {
@@ -54,24 +54,27 @@ pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Res
                 locked.push(name);
             }
         }
+
         total += locked.len();
         if !locked.is_empty() {
-            mounts.push(shown(mount.accessor(), &locked));
+            mounts.push(show_mount(mount.accessor(), &locked));
         }
     }
 
     // A mount that the client asked for is listed even if it has no locked-out names.
-    if let Some(accessor) = of.filter(|_| mounts.is_empty()) {
-        mounts.push(shown(accessor, &[]));
+    if mounts.is_empty()
+        && let Some(accessor) = only_accessor
+    {
+        mounts.push(show_mount(accessor, &[]));
     }
 
-    let all = LockedInNamespace {
+    let root_namespace = LockedInNamespace {
         namespace_id: "root".to_owned(),
         namespace_path: String::new(),
         counts: total,
         mount_accessors: mounts,
     };
-    Ok(Reply::legacy(&LockedUsers { by_namespace: vec![all], total }).into())
+    Ok(Reply::legacy(&LockedUsers { by_namespace: vec![root_namespace], total }).into())
 }
 
 /// Unlocks a user: `path` is `ACCESSOR/unlock/NAME`. It is no error if the user is not locked out.
@@ -84,10 +87,10 @@ pub fn unlock_user(ctx: &mut Context<'_>, table: &MountTable, path: &str) -> Res
     let Some(mount) = mount else { return Ok(Reply::no_content().into()) };
 
     let name = name.to_lowercase();
-    let counted = failures::load(ctx, mount, &name)?;
+    let failure_count = failures::load(ctx, mount, &name)?;
     let mut txn = mount.guarded_txn(ctx);
-    if counted.revision > 0 {
-        failures::forget(ctx, mount, &name, &counted, &mut txn);
+    if failure_count.revision > 0 {
+        failures::reset(ctx, mount, &name, &failure_count, &mut txn);
     }
     Ok(Plan { txn, reply: Reply::no_content() })
 }
@@ -96,7 +99,7 @@ fn mounts_with_lockout(table: &MountTable) -> impl Iterator<Item = &Mount> {
     table.iter().filter(|mount| Method::of(mount).is_some_and(Method::has_lockout))
 }
 
-fn shown(accessor: &str, names: &[String]) -> LockedAtMount {
+fn show_mount(accessor: &str, names: &[String]) -> LockedAtMount {
     LockedAtMount {
         mount_accessor: accessor.to_owned(),
         counts: names.len(),

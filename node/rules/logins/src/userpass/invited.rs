@@ -42,12 +42,14 @@ pub fn end_password(
     totp_fingerprints: &[String],
 ) -> Result<Txn, Error> {
     let mut found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
+
     let hash = std::mem::replace(&mut found.value.hash, unusable_hash());
     let revoked = found.value.revoked.get_or_insert_default();
     if hash != unusable_hash() {
         revoked.password = Some(hash);
     }
     revoked.totp_fingerprints.extend(totp_fingerprints.iter().cloned());
+
     named::put(ctx, mount, name, found.revision, &found.value)
 }
 

@@ -41,10 +41,7 @@ fn authenticate(
     let name = method::subject(request.path.strip_prefix("login/").unwrap_or_default())?;
     let password = required(payload.parse()?.password, "password")?;
 
-    let counted = failures::load(ctx, mount, &name)?;
-    if counted.is_locked {
-        return Err(Error::Denied);
-    }
+    let failure_count = failures::load_unless_locked(ctx, mount, &name)?;
 
     // An unknown name goes through the password check too, so that it is treated like a wrong password.
     let found = named::load::<user::User>(ctx, mount.uuid(), &name)?;
@@ -56,10 +53,13 @@ fn authenticate(
         _ => return Ok(PlanOutcome::needs(PasswordWork::verify(password, hash.cloned())).into()),
     };
 
-    let Some(user) = found.filter(|_| matches) else {
-        let mut txn = mount.guarded_txn(ctx);
-        failures::add(ctx, mount, &name, &counted, &mut txn)?;
-        return Ok(PlanOutcome::Denied(txn, Error::invalid("invalid username or password")).into());
+    let user = match found {
+        Some(user) if matches => user,
+        _ => {
+            let mut txn = mount.guarded_txn(ctx);
+            failures::add(ctx, mount, &name, &failure_count, &mut txn)?;
+            return Ok(PlanOutcome::Denied(txn, Error::invalid("invalid username or password")).into());
+        }
     };
 
     // The path has the stored spelling of the name, so that revoking or counting leases below it
@@ -88,6 +88,6 @@ fn authenticate(
     let mut plan = plan_login(ctx, mount, accepted)?;
     plan.token.entry.maker = user.value.maker.through("");
     plan.txn.require(named::key::<user::User>(ctx, mount.uuid(), &name), user.revision);
-    failures::forget(ctx, mount, &name, &counted, &mut plan.txn);
+    failures::reset(ctx, mount, &name, &failure_count, &mut plan.txn);
     Ok(LoginOutcome::Accepted(plan))
 }

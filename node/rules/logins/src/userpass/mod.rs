@@ -103,7 +103,7 @@ impl LoginMethod for Userpass {
         origin: &LoginOrigin,
         entry: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
-        let found = named::of_login::<User>(ctx, origin)?;
+        let found = named::load_for_login::<User>(ctx, origin)?;
         let (user, unchanged) = found.ok_or_else(|| Error::invalid("user no longer exists, cannot renew"))?;
         if policies_of(&user.params)? != entry.policies {
             return Err(Error::invalid("policies have changed, not renewing"));

@@ -37,7 +37,8 @@ const USER: ObjectType = ObjectType {
     read: |_, source| {
         // The object has only the user's settings, so that the history keeps no password hashes.
         let mut user: User = source.parse()?;
-        (user.hash, user.maker) = (unusable_hash(), Maker::default());
+        user.hash = unusable_hash();
+        user.maker = Maker::default();
         user.revoked = None;
         Ok(vec![Object::new("user", format!("{USERS}/{}", source.name()), &user, user.show().to_json())])
     },
@@ -53,7 +54,9 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         Some(present) => {
             user.is_invited |= present.is_invited;
             user.revoked = present.revoked;
-            (user.hash, user.maker, user.created_ms) = (present.hash, present.maker, present.created_ms)
+            user.hash = present.hash;
+            user.maker = present.maker;
+            user.created_ms = present.created_ms;
         }
         None => warnings.push(format!(
             "The user has no password: set one at {}{}/password",
@@ -72,6 +75,7 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     };
 
     match difference.load_present::<User>(ctx)?.map(|found| found.value) {
+        // The password is unchanged, so the backup's record is restored as it is.
         Some(present) if present.hash == user.hash || planted::is(Bug::OldPasswordRestored) => {}
         // The backup may be newer than the present state, so the backup's password wins.
         _ if !difference.is_present_newer => difference.count(Outcome::Unverified, "passwords", 1),
@@ -79,7 +83,8 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
         Some(present) if present.created_ms == user.created_ms => {
             user.is_invited |= present.is_invited;
             user.revoked = present.revoked;
-            (user.hash, user.maker) = (present.hash, present.maker);
+            user.hash = present.hash;
+            user.maker = present.maker;
             difference.put(ctx, txn, &user)?;
             difference.count(Outcome::StaysEnded, "passwords", 1);
         }

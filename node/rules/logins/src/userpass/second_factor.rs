@@ -53,13 +53,10 @@ pub fn set(
     let given = present_factors.parse()?;
     let password = required(given.current_password, "current_password")?;
 
-    let counted = failures::load(ctx, mount, name)?;
-    if counted.is_locked {
-        return Err(Error::Denied);
-    }
+    let failure_count = failures::load_unless_locked(ctx, mount, name)?;
 
     let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
-    let enrolled = enrolment.plan(ctx, new_factor.json())?;
+    let enrolment_txn = enrolment.plan(ctx, new_factor.json())?;
 
     // Check the password. A wrong one counts towards the lockout, as at a login.
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or(Error::Denied)?;
@@ -70,24 +67,24 @@ pub fn set(
     };
     let mut txn = mount.guarded_txn(ctx);
     if !matches {
-        failures::add(ctx, mount, name, &counted, &mut txn)?;
+        failures::add(ctx, mount, name, &failure_count, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
     }
 
     if enrolment.is_required() {
-        let (checked, is_right) = enrolment
-            .check_present(ctx, &required_passcode(&given.current_passcode.get()?, "current_passcode")?)?;
+        let passcode = required_passcode(&given.current_passcode.get()?, "current_passcode")?;
+        let (passcode_txn, is_right) = enrolment.check_present(ctx, &passcode)?;
         if !is_right {
             let message = "the passcode of your present device is wrong or used: wait for its next code. If the device \
                            is lost, ask an administrator for a reset link";
-            return Ok(PlanOutcome::Denied(checked, Error::invalid(message)));
+            return Ok(PlanOutcome::Denied(passcode_txn, Error::invalid(message)));
         }
         // The old secret is being replaced, so its code does not have to be marked as used.
-        txn.preconditions.extend(checked.preconditions);
+        txn.preconditions.extend(passcode_txn.preconditions);
     }
 
-    txn.append(enrolled);
+    txn.append(enrolment_txn);
     txn.require(named::key::<User>(ctx, mount.uuid(), name), found.revision);
-    failures::forget(ctx, mount, name, &counted, &mut txn);
+    failures::reset(ctx, mount, name, &failure_count, &mut txn);
     Ok(Plan { txn, reply: Reply::no_content() }.into())
 }

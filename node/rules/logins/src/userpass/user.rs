@@ -61,7 +61,7 @@ impl FieldGroup for PolicyFields {
 pub struct User {
     version: u32,
     pub hash: StoredHash,
-    /// Who has set the password.
+    /// The caller who has set the password.
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
     /// Creation time in Unix milliseconds, which distinguishes this user from an earlier one with the same
@@ -131,6 +131,7 @@ pub fn unusable_hash() -> StoredHash {
     StoredHash::Bcrypt(format!("$2b$10${}", ".".repeat(53)))
 }
 
+/// Checks that a password has the minimum length for invited users.
 pub fn check_length(password: &str) -> Result<(), Error> {
     if password.chars().count() < PASSWORD_CHARS_MIN {
         return Err(Error::invalid(format!(
@@ -142,15 +143,15 @@ pub fn check_length(password: &str) -> Result<(), Error> {
 
 /// The new password in a request.
 enum PasswordInput {
-    Nothing,
+    Absent,
     Hash(StoredHash),
     /// The password must be hashed first.
-    Work(PasswordWork),
+    NeedsHashing(PasswordWork),
 }
 
 /// Parses the new password or password hash in a request. The password of an invited user must have the
 /// minimum length.
-fn password_in(
+fn parse_password(
     request: &Request<'_>,
     payload: Payload<'_, PasswordRequest>,
     is_invited: bool,
@@ -166,9 +167,9 @@ fn password_in(
         (None, Some(hash)) => StoredHash::bcrypt(&hash).map(PasswordInput::Hash),
         (Some(password), None) => Ok(match request.password() {
             Some(PasswordDone::Hashed(hash)) => PasswordInput::Hash(hash.clone()),
-            _ => PasswordInput::Work(PasswordWork::hash(password)),
+            _ => PasswordInput::NeedsHashing(PasswordWork::hash(password)),
         }),
-        (None, None) => Ok(PasswordInput::Nothing),
+        (None, None) => Ok(PasswordInput::Absent),
     }
 }
 
@@ -187,40 +188,43 @@ pub fn write(
     request: &Request<'_>,
     payload: Payload<'_, UserBody>,
 ) -> Result<PlanOutcome, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let found = named::load::<User>(ctx, mount.uuid(), name)?;
     let (password, token_settings, ..) = payload.split();
-    let given = password_in(request, password, found.as_ref().is_some_and(|found| found.value.is_invited))?;
-    let old = match (&found, &given) {
+    let given =
+        parse_password(request, password, found.as_ref().is_some_and(|found| found.value.is_invited))?;
+    let mut user = match (&found, &given) {
         (Some(found), _) => found.value.clone(),
-        (None, PasswordInput::Nothing) => return Err(no_password()),
+        (None, PasswordInput::Absent) => return Err(no_password()),
         (None, PasswordInput::Hash(hash)) => User::new(hash.clone(), ctx.now_ms),
         // Validate the token settings first, so that no password is hashed for an invalid request.
-        (None, PasswordInput::Work(work)) => {
+        (None, PasswordInput::NeedsHashing(work)) => {
             TokenParams::default().apply(token_settings.parse()?)?;
             return Ok(PlanOutcome::needs(work.clone()));
         }
     };
 
-    let mut user = old;
     user.apply(payload.json())?;
-    let has_new = match given {
-        PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
+    let has_new_password = match given {
+        PasswordInput::NeedsHashing(work) => return Ok(PlanOutcome::needs(work)),
         PasswordInput::Hash(hash) => {
-            (user.hash, user.maker) = (hash, request.requester.maker());
+            user.hash = hash;
+            user.maker = request.requester.maker();
             true
         }
-        PasswordInput::Nothing => false,
+        PasswordInput::Absent => false,
     };
 
     let is_replaced = found.as_ref().is_some_and(|found| found.value.hash != user.hash);
     let mut txn = named::put(ctx, mount, name, found.map_or(0, |found| found.revision), &user)?;
-    if has_new {
+    if has_new_password {
         txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     }
 
-    let mut plan = Plan { txn, reply: named::done(user.params.warnings(mount)) };
-    plan.reply.warnings.extend(is_replaced.then(|| left_open(mount, name)));
+    let mut plan = Plan { txn, reply: named::write_reply(user.params.warnings(mount)) };
+    if is_replaced {
+        plan.reply.warnings.push(tokens_stay_valid_warning(mount, name));
+    }
     Ok(plan.into())
 }
 
@@ -231,24 +235,24 @@ pub fn write_password(
     request: &Request<'_>,
     payload: Payload<'_, PasswordRequest>,
 ) -> Result<PlanOutcome, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
-    let hash = match password_in(request, payload, found.value.is_invited)? {
-        PasswordInput::Nothing => return Err(no_password()),
-        PasswordInput::Work(work) => return Ok(PlanOutcome::needs(work)),
+    let hash = match parse_password(request, payload, found.value.is_invited)? {
+        PasswordInput::Absent => return Err(no_password()),
+        PasswordInput::NeedsHashing(work) => return Ok(PlanOutcome::needs(work)),
         PasswordInput::Hash(hash) => hash,
     };
 
     let user = User { hash, maker: request.requester.maker(), ..found.value };
     let mut txn = named::put(ctx, mount, name, found.revision, &user)?;
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
-    let reply = Reply { warnings: vec![left_open(mount, name)], ..Reply::no_content() };
+    let reply = Reply { warnings: vec![tokens_stay_valid_warning(mount, name)], ..Reply::no_content() };
     Ok(Plan { txn, reply }.into())
 }
 
 /// Returns the warning that a user's tokens and second factor outlive a change of password. The warning does
 /// not change the status 204, so only clients that ask for all warnings get it.
-fn left_open(mount: &Mount, name: &str) -> String {
+fn tokens_stay_valid_warning(mount: &Mount, name: &str) -> String {
     format!(
         "The tokens and any second factor of {name} stay valid. If the password was lost or stolen, revoke them and let \
          {name} choose a new one: conclave auth reset {}",
@@ -270,10 +274,7 @@ pub fn change_own_password(
     let current = required(given.current_password, "current_password")?;
     let new = required(given.password, "password")?;
 
-    let counted = failures::load(ctx, mount, name)?;
-    if counted.is_locked {
-        return Err(Error::Denied);
-    }
+    let failure_count = failures::load_unless_locked(ctx, mount, name)?;
 
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
     // Release 0.4 did not set `is_invited`, but all users whom it invited have a second factor.
@@ -287,9 +288,10 @@ pub fn change_own_password(
         Some(PasswordDone::Changed { from, new }) if *from == found.value.hash => new.clone(),
         _ => return Ok(PlanOutcome::needs(PasswordWork::change(current, found.value.hash, new))),
     };
+    // The effect returns no new hash if the current password is wrong.
     let Some(hash) = hash else {
         let mut txn = mount.guarded_txn(ctx);
-        failures::add(ctx, mount, name, &counted, &mut txn)?;
+        failures::add(ctx, mount, name, &failure_count, &mut txn)?;
         return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
     };
 
@@ -297,14 +299,16 @@ pub fn change_own_password(
     // changing its password.
     let maker = Maker { chain: request.requester.maker().chain, ..found.value.maker.clone() };
     let mut txn = named::put(ctx, mount, name, found.revision, &User { hash, maker, ..found.value })?;
-    failures::forget(ctx, mount, name, &counted, &mut txn);
+    failures::reset(ctx, mount, name, &failure_count, &mut txn);
     Ok(Plan { txn, reply: Reply::no_content() }.into())
 }
 
 /// Returns the name of the user whose login at this mount created the caller's token.
 pub fn own_name<'a>(mount: &Mount, request: &Request<'a>) -> Result<&'a str, Error> {
-    let name = request.requester.login.filter(|(uuid, _)| *uuid == mount.uuid()).map(|(_, name)| name);
-    name.ok_or_else(|| Error::invalid("this needs the token of a login at this mount: log in first"))
+    match request.requester.login {
+        Some((mount_uuid, name)) if mount_uuid == mount.uuid() => Ok(name),
+        _ => Err(Error::invalid("this needs the token of a login at this mount: log in first")),
+    }
 }
 
 /// Changes a user's policies.
@@ -314,19 +318,22 @@ pub fn write_policies(
     request: &Request<'_>,
     payload: Payload<'_, PolicyFields>,
 ) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or_else(no_user)?;
+
+    // Leave out all other fields, because the right to write this path must not change other settings.
+    let is_policy_field = |field: &str| matches!(field, "policies" | "token_policies");
+    let policy_fields = payload.json().iter().filter(|(field, _)| is_policy_field(field));
     let mut user = found.value;
-    let named = |field: &String| matches!(field.as_str(), "policies" | "token_policies");
-    let body = payload.json().iter().filter(|(field, _)| named(field));
-    user.apply(&body.map(|(field, value)| (field.clone(), value.clone())).collect())?;
+    user.apply(&policy_fields.map(|(field, value)| (field.clone(), value.clone())).collect())?;
+
     let txn = named::put(ctx, mount, name, found.revision, &user)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 /// Deletes a user, and the count of wrong passwords. It is no error if there is no such user.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let name = &named::in_path(request)?;
+    let name = &named::name_in_path(request)?;
     let Some(found) = named::load::<User>(ctx, mount.uuid(), name)? else {
         // If a restore removed this user, undoing that restore must not bring the user back.
         let mut txn = Txn::default();

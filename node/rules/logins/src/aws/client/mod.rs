@@ -32,7 +32,7 @@ const HEADERS_MAX: usize = 32;
 /// The only accepted value of `max_retries`. In Vault it selects the default of the AWS library.
 const RETRIES_DEFAULT: i64 = -1;
 /// Unsupported settings, for requests to AWS that this server never makes.
-const NOT_USED: [&str; 8] = [
+const UNSUPPORTED_FIELDS: [&str; 8] = [
     "endpoint",
     "role_arn",
     "identity_token_audience",
@@ -96,7 +96,7 @@ pub struct ClientConfig {
     pub sts_endpoint: String,
     /// The region that requests must be signed for; empty: any.
     pub sts_region: String,
-    /// Each request is sent to the STS endpoint of the region that it was signed for.
+    /// Whether each request is sent to the STS endpoint of the region that it was signed for.
     pub use_sts_region_from_client: bool,
     pub iam_server_id_header_value: String,
     /// Further `X-Amz-` headers that a signed request may have, in Go's canonical form, such as `X-Amz-Own`.
@@ -109,8 +109,7 @@ impl fmt::Debug for ClientConfig {
     }
 }
 
-/// The endpoint of IAM.
-pub struct Iam {
+pub struct IamEndpoint {
     pub url: String,
     /// The URL's host, with the port unless that is the default one.
     pub host: String,
@@ -132,7 +131,9 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<ClientConf
 /// A restore keeps the present access key.
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut ClientConfig, present| {
-        keep(&mut config.access_key, present.access_key) | keep(&mut config.secret_key, present.secret_key)
+        let kept_id = keep(&mut config.access_key, present.access_key);
+        let kept_secret = keep(&mut config.secret_key, present.secret_key);
+        kept_id || kept_secret
     })
 });
 
@@ -147,7 +148,8 @@ pub const OBJECT: ObjectType = ObjectType {
     put_back: |ctx, earlier| {
         let mut config: ClientConfig = earlier.parse()?;
         if let Some(present) = earlier.present::<ClientConfig>(ctx)? {
-            (config.access_key, config.secret_key) = (present.access_key, present.secret_key);
+            config.access_key = present.access_key;
+            config.secret_key = present.secret_key;
         }
         earlier.put(ctx, &config)
     },
@@ -207,7 +209,7 @@ impl ClientConfig {
     fn apply(&mut self, payload: Payload<'_, ClientRequest>) -> Result<(), Error> {
         refuse_unless_default(
             payload.json(),
-            &NOT_USED,
+            &UNSUPPORTED_FIELDS,
             "only STS and IAM are called, with the configured access key",
         )?;
         let given = payload.parse()?;
@@ -215,7 +217,7 @@ impl ClientConfig {
             return Err(Error::invalid("max_retries is not supported: the client can retry the login"));
         }
 
-        for (name, text, place) in [
+        for (name, text, setting) in [
             ("access_key", given.access_key, &mut self.access_key),
             ("secret_key", given.secret_key, &mut self.secret_key),
             ("iam_endpoint", given.iam_endpoint, &mut self.iam_endpoint),
@@ -234,7 +236,7 @@ impl ClientConfig {
                          trailing spaces"
                     )));
                 }
-                *place = text;
+                *setting = text;
             }
         }
         update(&mut self.use_sts_region_from_client, given.use_sts_region_from_client);
@@ -245,16 +247,22 @@ impl ClientConfig {
                     "allowed_sts_header_values has at most {HEADERS_MAX} headers"
                 )));
             }
-            self.allowed_sts_header_values = headers.iter().map(|name| spelled(name.trim())).collect();
+            self.allowed_sts_header_values =
+                headers.iter().map(|name| canonical_header_name(name.trim())).collect();
         }
 
+        self.check_endpoints()
+    }
+
+    fn check_endpoints(&self) -> Result<(), Error> {
         for (name, endpoint) in [("sts_endpoint", &self.sts_endpoint), ("iam_endpoint", &self.iam_endpoint)] {
             if !endpoint.is_empty() {
-                endpoint_of(name, endpoint)?;
+                parse_endpoint(name, endpoint)?;
             }
         }
+
         if !self.sts_region.is_empty()
-            && (self.sts_endpoint.is_empty() || host_of_region(&self.sts_region).is_none())
+            && (self.sts_endpoint.is_empty() || regional_sts_host(&self.sts_region).is_none())
         {
             return Err(Error::invalid(
                 "sts_region must be the region of sts_endpoint, which must be set too",
@@ -283,14 +291,14 @@ impl ClientConfig {
     ///
     /// # Errors
     /// [`Error::Invalid`]: IAM cannot be reached for this partition.
-    pub fn iam(&self, partition: &str) -> Result<Iam, Error> {
+    pub fn iam_endpoint(&self, partition: &str) -> Result<IamEndpoint, Error> {
         let partition = Partition::from_name(partition)
             .ok_or_else(|| Error::invalid("users and roles of this partition cannot be looked up in IAM"))?;
-        let usual = format!("https://{}", partition.iam_host);
+        let default_url = format!("https://{}", partition.iam_host);
         let region = partition.iam_region;
-        let endpoint = if self.iam_endpoint.is_empty() { &usual } else { &self.iam_endpoint };
-        let url = endpoint_of("iam_endpoint", endpoint)?;
-        Ok(Iam { host: authority(&url), url: url.into(), region })
+        let endpoint = if self.iam_endpoint.is_empty() { &default_url } else { &self.iam_endpoint };
+        let url = parse_endpoint("iam_endpoint", endpoint)?;
+        Ok(IamEndpoint { host: authority(&url), url: url.into(), region })
     }
 
     /// Builds the request that forwards a signed request to STS. The mount's settings choose its destination,
@@ -298,8 +306,8 @@ impl ClientConfig {
     ///
     /// # Errors
     /// [`Error::Invalid`]: the request was signed for another region, or for a host that is not STS.
-    pub fn external(&self, signed: Signed) -> Result<ExternalRequest, Error> {
-        let region_host = host_of_region(&signed.region)
+    pub fn sts_request(&self, signed: Signed) -> Result<ExternalRequest, Error> {
+        let region_host = regional_sts_host(&signed.region)
             .ok_or_else(|| Error::invalid("invalid Authorization header: it names no region"))?;
         let endpoint = if self.use_sts_region_from_client {
             format!("https://{region_host}/")
@@ -314,7 +322,7 @@ impl ClientConfig {
                 endpoint => endpoint.to_owned(),
             }
         };
-        let url = endpoint_of("sts_endpoint", &endpoint)?;
+        let url = parse_endpoint("sts_endpoint", &endpoint)?;
 
         // The `Host` header may select the service that answers, so only names of STS are
         // forwarded.
@@ -335,7 +343,7 @@ impl ClientConfig {
 
 /// Parses the URL of an AWS service. It must use TLS, or be a loopback address, so that nobody on
 /// the network path can answer in its place.
-fn endpoint_of(name: &str, text: &str) -> Result<Url, Error> {
+fn parse_endpoint(name: &str, text: &str) -> Result<Url, Error> {
     let invalid = || {
         Error::invalid(format!(
             "{name} must be https://HOST[:PORT] without a path; http is allowed only for loopback addresses"
@@ -362,7 +370,7 @@ fn authority(url: &Url) -> String {
 
 /// Returns the host of STS in a region such as `eu-central-1`, or `None` if the text is not a region name of
 /// a public partition.
-fn host_of_region(region: &str) -> Option<String> {
+fn regional_sts_host(region: &str) -> Option<String> {
     let words: Vec<&str> = region.split('-').collect();
     let (number, words) = words.split_last()?;
     let is_number = (1..=2).contains(&number.len()) && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -376,13 +384,20 @@ fn host_of_region(region: &str) -> Option<String> {
 
 /// Whether this is a host name of AWS STS.
 fn is_sts(host: &str) -> bool {
-    let rest = host.strip_prefix("sts.").or_else(|| host.strip_prefix("sts-fips."));
-    let regional = rest.and_then(|rest| rest.split('.').next()).and_then(host_of_region);
-    host == GLOBAL_STS_HOST || regional.is_some_and(|regional| regional.strip_prefix("sts.") == rest)
+    if host == GLOBAL_STS_HOST {
+        return true;
+    }
+
+    // The rest must be a region, followed by the domain of that region's partition.
+    let Some(rest) = host.strip_prefix("sts.").or_else(|| host.strip_prefix("sts-fips.")) else {
+        return false;
+    };
+    let region = rest.split('.').next().unwrap_or_default();
+    regional_sts_host(region).is_some_and(|expected| expected.strip_prefix("sts.") == Some(rest))
 }
 
 /// Converts a header's name to Go's canonical form, in which each word is capitalized.
-fn spelled(name: &str) -> String {
+fn canonical_header_name(name: &str) -> String {
     let word = |word: &str| {
         let (first, rest) = word.split_at(word.chars().next().map_or(0, char::len_utf8));
         format!("{}{}", first.to_ascii_uppercase(), rest.to_ascii_lowercase())
@@ -390,7 +405,7 @@ fn spelled(name: &str) -> String {
     name.split('-').map(word).collect::<Vec<_>>().join("-")
 }
 
-/// Checks unsupported parameters: they may only have their default values.
+/// Refuses the unsupported fields `names`, unless they are empty, 0 or false. `why` ends the error message.
 pub fn refuse_unless_default(body: &Map<String, Value>, names: &[&str], why: &str) -> Result<(), Error> {
     let is_default = |value: &Value| match value {
         Value::Null | Value::Bool(false) => true,

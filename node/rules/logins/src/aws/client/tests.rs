@@ -14,7 +14,7 @@ fn signed(host: &str, region: &str) -> Signed {
 }
 
 fn asked(config: &ClientConfig, host: &str, region: &str) -> Result<String, Error> {
-    config.external(signed(host, region)).map(|external| external.url)
+    config.sts_request(signed(host, region)).map(|external| external.url)
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn the_request_goes_to_the_configured_server_whatever_it_names() {
         assert_eq!(asked(&plain, host, "us-east-1").unwrap(), "https://sts.amazonaws.com/");
         assert_eq!(asked(&here, host, "us-east-1").unwrap(), "http://127.0.0.1:5000/");
     }
-    let external = here.external(signed("sts.amazonaws.com", "us-east-1")).unwrap();
+    let external = here.sts_request(signed("sts.amazonaws.com", "us-east-1")).unwrap();
     let host = external.headers.iter().find(|(name, _)| name == "host").unwrap();
     assert_eq!(host.1.as_str(), "sts.amazonaws.com", "the signature covers it");
 }
@@ -128,7 +128,7 @@ fn an_endpoint_is_secret_or_on_this_machine() {
 
 #[test]
 fn what_is_not_supported_is_refused_and_not_forgotten() {
-    for name in NOT_USED {
+    for name in UNSUPPORTED_FIELDS {
         let said = applied(json!({ name: "canary" })).unwrap_err().to_string();
         assert!(said.contains(name) && !said.contains("canary"), "{said}");
         assert!(applied(json!({ name: "" })).is_ok());
@@ -142,7 +142,10 @@ fn what_is_not_supported_is_refused_and_not_forgotten() {
 #[test]
 fn iam_is_asked_at_the_configured_server_or_else_at_the_partitions_own() {
     let place = |config: &ClientConfig, partition| {
-        config.iam(partition).map(|iam| (iam.url, iam.host, iam.region)).map_err(|error| error.to_string())
+        config
+            .iam_endpoint(partition)
+            .map(|iam| (iam.url, iam.host, iam.region))
+            .map_err(|error| error.to_string())
     };
     let own = |host: &str, region| Ok((format!("https://{host}/"), host.to_owned(), region));
     let plain = ClientConfig::default();

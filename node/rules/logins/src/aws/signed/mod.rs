@@ -82,18 +82,22 @@ impl Signed {
     /// [`Error::Invalid`]: the request is not a `GetCallerIdentity` request that the mount's settings allow.
     pub fn read(fields: &Map<String, Value>, config: &ClientConfig) -> Result<Self, Error> {
         let given = AwsSignedRequest::parse(fields)?;
-        field(given.iam_http_request_method.as_str(), "iam_http_request_method")?;
+        check_field(given.iam_http_request_method.as_str(), "iam_http_request_method")?;
         if given.iam_http_request_method != AwsRequestMethod::Post {
             let message = "invalid iam_http_request_method; currently only 'POST' is supported";
             return Err(Error::invalid(message));
         }
-        let url = decoded(field(&given.iam_request_url, "iam_request_url")?, "iam_request_url")?;
-        let host = host_of(&url)?;
-        let body = decoded(field(&given.iam_request_body, "iam_request_body")?, "iam_request_body")?;
+
+        let url = decode_base64(check_field(&given.iam_request_url, "iam_request_url")?, "iam_request_url")?;
+        let host = parse_host(&url)?;
+        let body =
+            decode_base64(check_field(&given.iam_request_body, "iam_request_body")?, "iam_request_body")?;
         check_body(&body)?;
 
-        let headers = headers_of(given.iam_request_headers)?;
+        let headers = parse_headers(given.iam_request_headers)?;
         let find = |wanted: &str| headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
+
+        // An error in the `Authorization` header is reported later, after the other checks of the headers.
         let authorization =
             find("authorization").ok_or_else(|| Error::invalid("missing Authorization header"));
         let authorization = authorization.and_then(|text| Authorization::parse(text));
@@ -129,13 +133,13 @@ impl Signed {
             return Err(Error::invalid("invalid request header: Host is not that of iam_request_url"));
         }
         let region = authorization.region.to_owned();
-        let headers = authorization.covered(&headers)?;
+        let headers = authorization.headers_to_forward(&headers)?;
         Ok(Self { host, region, headers, body })
     }
 }
 
 /// Returns a field's value, after checking that it is neither empty nor too long.
-fn field<'a>(given: &'a str, name: &str) -> Result<&'a str, Error> {
+fn check_field<'a>(given: &'a str, name: &str) -> Result<&'a str, Error> {
     required(Some(given), name)?;
     if given.len() > FIELD_BYTES_MAX {
         return Err(Error::invalid(format!("{name} has at most {FIELD_BYTES_MAX} bytes")));
@@ -144,15 +148,15 @@ fn field<'a>(given: &'a str, name: &str) -> Result<&'a str, Error> {
 }
 
 /// Decodes base64 into text, ignoring line breaks.
-fn decoded(text: &str, name: &str) -> Result<String, Error> {
-    let text: String = text.chars().filter(|sign| !matches!(sign, '\r' | '\n')).collect();
+fn decode_base64(text: &str, name: &str) -> Result<String, Error> {
+    let text: String = text.chars().filter(|character| !matches!(character, '\r' | '\n')).collect();
     let bytes = BASE64.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     bytes.ok_or_else(|| Error::invalid(format!("failed to base64 decode {name}")))
 }
 
 /// Returns the host of the request's URL, with its port. The URL must have no other parts, because they could
 /// change the meaning of the request.
-fn host_of(url: &str) -> Result<String, Error> {
+fn parse_host(url: &str) -> Result<String, Error> {
     let invalid = |what: &str| Error::invalid(format!("error parsing iam_request_url: {what}"));
     if !url.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(invalid("it is not a URL"));
@@ -191,13 +195,13 @@ fn check_body(body: &str) -> Result<(), Error> {
 
 /// Reads the headers: an object whose values are strings or lists with one string, as JSON or in
 /// base64.
-fn headers_of(given: Either<Map<String, Value>, String>) -> Result<Vec<(String, String)>, Error> {
+fn parse_headers(given: Either<Map<String, Value>, String>) -> Result<Vec<(String, String)>, Error> {
     const NAME: &str = "iam_request_headers";
     let pairs = match given {
         Either::Left(object) => object,
         Either::Right(text) => {
-            field(&text, NAME)?;
-            let text = if text.starts_with('{') { text } else { decoded(&text, NAME)? };
+            check_field(&text, NAME)?;
+            let text = if text.starts_with('{') { text } else { decode_base64(&text, NAME)? };
             strict_json::object(text.as_bytes())
                 .ok_or_else(|| Error::invalid(format!("failed to JSON decode {NAME}")))?
         }
@@ -212,10 +216,13 @@ fn headers_of(given: Either<Map<String, Value>, String>) -> Result<Vec<(String, 
     let mut headers: Vec<(String, String)> = Vec::with_capacity(pairs.len());
     for (name, value) in pairs {
         let name = name.to_ascii_lowercase();
-        let value = value_of(&value).filter(|value| value.len() <= HEADER_BYTES_MAX);
-        let value = value.filter(|_| is_token(&name)).ok_or_else(|| {
-            Error::invalid("invalid request header: each must have a name and one printable ASCII value")
-        })?;
+        let value = match header_value(&value) {
+            Some(value) if value.len() <= HEADER_BYTES_MAX && is_header_name(&name) => value,
+            _ => {
+                let message = "invalid request header: each must have a name and one printable ASCII value";
+                return Err(Error::invalid(message));
+            }
+        };
         if headers.iter().any(|(other, _)| *other == name) {
             return Err(Error::invalid("invalid request header: a header occurs twice"));
         }
@@ -225,7 +232,7 @@ fn headers_of(given: Either<Map<String, Value>, String>) -> Result<Vec<(String, 
 }
 
 /// Returns a header's only value, if it is printable ASCII and not empty.
-fn value_of(value: &Value) -> Option<String> {
+fn header_value(value: &Value) -> Option<String> {
     let text = match value {
         Value::String(text) => text.clone(),
         Value::Number(number) => number.to_string(),
@@ -237,11 +244,11 @@ fn value_of(value: &Value) -> Option<String> {
     };
     let is_visible = text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
     // Signers trim values in the same way.
-    (is_visible && !text.trim().is_empty()).then(|| text.trim().to_owned())
+    let trimmed = text.trim();
+    (is_visible && !trimmed.is_empty()).then(|| trimmed.to_owned())
 }
 
-/// Whether this is a valid header name.
-fn is_token(name: &str) -> bool {
+fn is_header_name(name: &str) -> bool {
     !name.is_empty()
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
 }
@@ -251,6 +258,7 @@ fn is_token(name: &str) -> bool {
 struct Authorization<'a> {
     text: &'a str,
     region: &'a str,
+    /// The names of the headers that the signature covers.
     signed: Vec<&'a str>,
 }
 
@@ -274,12 +282,14 @@ impl<'a> Authorization<'a> {
         let scope: Vec<&str> = credential.split('/').collect();
         let [key, date, region, SERVICE, SCOPE_END] = scope[..] else { return Err(unsigned()) };
         let signed: Vec<&str> = signed.split(';').collect();
-        let is_whole = [key, date, region, signature].iter().all(|part| !part.is_empty())
-            && signed
-                .iter()
-                .all(|name| is_token(name) && !name.bytes().any(|byte| byte.is_ascii_uppercase()))
-            && signed.contains(&"host");
-        if is_whole { Ok(Self { text, region, signed }) } else { Err(unsigned()) }
+
+        let has_all_parts = [key, date, region, signature].iter().all(|part| !part.is_empty());
+        let is_lowercase_name =
+            |name: &&str| is_header_name(name) && !name.bytes().any(|byte| byte.is_ascii_uppercase());
+        if !has_all_parts || !signed.iter().all(is_lowercase_name) || !signed.contains(&"host") {
+            return Err(unsigned());
+        }
+        Ok(Self { text, region, signed })
     }
 
     fn covers(&self, header: &str) -> bool {
@@ -288,19 +298,20 @@ impl<'a> Authorization<'a> {
 
     /// Returns the headers to forward: those that the signature covers, a content type, and `Authorization`
     /// itself.
-    fn covered(&self, headers: &[(String, String)]) -> Result<Vec<(String, String)>, Error> {
+    fn headers_to_forward(&self, headers: &[(String, String)]) -> Result<Vec<(String, String)>, Error> {
         if self.signed.iter().any(|name| CONNECTION_HEADERS.contains(name)) {
             return Err(Error::invalid(
                 "invalid request header: headers about the connection must not be signed",
             ));
         }
 
-        let named = |wanted: &&str| headers.iter().find(|(name, _)| name == wanted);
         let mut covered = Vec::new();
-        for name in
-            self.signed.iter().filter(|name| !SET_WHEN_SENT.contains(*name) && **name != "authorization")
-        {
-            let pair = named(name).ok_or_else(|| Error::invalid("a signed header is missing"))?;
+        for name in &self.signed {
+            if SET_WHEN_SENT.contains(name) || *name == "authorization" {
+                continue;
+            }
+            let pair = headers.iter().find(|(given, _)| given == name);
+            let pair = pair.ok_or_else(|| Error::invalid("a signed header is missing"))?;
             if covered.contains(pair) {
                 return Err(Error::invalid("invalid Authorization header: a header is signed twice"));
             }

@@ -35,14 +35,14 @@ pub enum RevocationStatus {
 ///
 /// # Errors
 /// [`Halt::Blocked`]: a responder must be asked first.
-pub fn standing(
+pub fn revocation_status(
     settings: &Settings,
     leaf: &Certificate,
     issuer: Option<&CertificateDer<'_>>,
     responses: &ExternalResponses,
     now_ms: u64,
 ) -> Result<RevocationStatus, Halt> {
-    let Some((issuer, id)) = issuer.and_then(|issuer| Some((issuer, CertId::of(&leaf.der, issuer)?))) else {
+    let Some((issuer, id)) = issuer.and_then(|issuer| Some((issuer, CertId::new(&leaf.der, issuer)?))) else {
         return Ok(RevocationStatus::Undetermined(
             "its issuer's certificate is needed: add it to ocsp_ca_certificates",
         ));
@@ -59,10 +59,12 @@ pub fn standing(
     let request = id.to_request();
     let mut undetermined = None;
     let issuer = issuer.clone().into_owned();
-    let inquiry = Arc::new(Inquiry { id, issuer, named: settings.certificates()?, now_ms });
+    let inquiry = Arc::new(Inquiry { id, issuer, trusted: settings.certificates()?, now_ms });
+
+    // The first responder with a valid response decides, unless all must confirm the certificate.
     for server in servers {
-        let question = |anew| question(server, settings, &request, anew, &inquiry);
-        match responder_status(question, responses, &inquiry, settings.age_s_max)? {
+        let ask = |anew| build_request(server, settings, &request, anew, &inquiry);
+        match responder_status(ask, responses, &inquiry, settings.age_s_max)? {
             Ok(Status::Good) if settings.queries_all => {}
             Ok(Status::Good) => return Ok(RevocationStatus::Good),
             Ok(Status::Revoked | Status::Unknown) => return Ok(RevocationStatus::Bad),
@@ -76,19 +78,19 @@ pub fn standing(
 struct Inquiry {
     id: CertId,
     issuer: CertificateDer<'static>,
-    named: Vec<Certificate>,
+    trusted: Vec<Certificate>,
     now_ms: u64,
 }
 
 impl Inquiry {
     fn read(&self, body: &[u8]) -> Result<Answer, &'static str> {
-        let signers = Signers { issuer: &self.issuer, named: &self.named, now_ms: self.now_ms };
+        let signers = Signers { issuer: &self.issuer, trusted: &self.trusted, now_ms: self.now_ms };
         Answer::read(body, &self.id, &signers)
     }
 }
 
 /// Builds the request to one responder. With `anew`, a cached response is not used.
-fn question(
+fn build_request(
     server: &str,
     settings: &Settings,
     request: &[u8],
@@ -114,15 +116,15 @@ fn question(
 /// Returns one responder's status for the certificate, or the reason why there is none. A cached response is
 /// tried first. If that is out of date, or the status may have changed since, the responder is asked again.
 fn responder_status(
-    question: impl Fn(bool) -> ExternalRequest,
+    ask: impl Fn(bool) -> ExternalRequest,
     responses: &ExternalResponses,
     inquiry: &Inquiry,
     age_s_max: Option<u64>,
 ) -> Result<Result<Status, &'static str>, Halt> {
-    let is_recent = |answer: &Answer| age_s_max.is_none_or(|most| answer.age_s(inquiry.now_ms) <= most);
+    let is_recent = |answer: &Answer| age_s_max.is_none_or(|max_s| answer.age_s(inquiry.now_ms) <= max_s);
     let mut why = "";
     for anew in [false, true] {
-        let fetched = match responses.outcome(question(anew))? {
+        let fetched = match responses.outcome(ask(anew))? {
             Ok(fetched) if fetched.is_success() => fetched,
             Ok(_) => return Ok(Err("its OCSP responder returned an error")),
             // The original error is not passed on, because it may contain the URL, which the client must not
@@ -138,7 +140,7 @@ fn responder_status(
         match inquiry.read(&fetched.body) {
             // The responder may have learned of the certificate since the response was cached.
             Ok(answer) if !anew && answer.status == Status::Unknown => {}
-            Ok(answer) if answer.holds(inquiry.now_ms, !anew) && is_recent(&answer) => {
+            Ok(answer) if answer.is_current(inquiry.now_ms, !anew) && is_recent(&answer) => {
                 return Ok(Ok(answer.status));
             }
             // The responder has no newer response, and a revoked certificate stays revoked.

@@ -17,7 +17,7 @@ pub struct CertId {
 impl CertId {
     /// Builds the ID from a certificate and its issuer, both in DER. Returns `None` if either cannot be
     /// parsed.
-    pub fn of(leaf: &[u8], issuer: &[u8]) -> Option<Self> {
+    pub fn new(leaf: &[u8], issuer: &[u8]) -> Option<Self> {
         let (_, leaf) = x509_parser::parse_x509_certificate(leaf).ok()?;
         let (_, issuer) = x509_parser::parse_x509_certificate(issuer).ok()?;
         Some(Self {
@@ -27,6 +27,7 @@ impl CertId {
         })
     }
 
+    /// Encodes the ID as the `CertID` of RFC 6960.
     pub(super) fn to_sequence(&self) -> Sequence<'static> {
         sequence(&[
             &sequence(&[&OID_HASH_SHA1, &Null::new()]),
@@ -50,5 +51,5 @@ pub(super) fn sequence(parts: &[&dyn ToDer]) -> Sequence<'static> {
 }
 
 pub(super) fn der(value: &dyn ToDer) -> Vec<u8> {
-    value.to_der_vec().expect("memory takes what is written")
+    value.to_der_vec().expect("writing to memory cannot fail")
 }

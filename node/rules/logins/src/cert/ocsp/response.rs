@@ -22,7 +22,7 @@ const CERTIFICATES_MAX: usize = 4;
 /// Maximum difference between the clocks of a responder and of this cluster.
 const SKEW_MS: i64 = 5 * 60 * 1_000;
 /// How long a response without `nextUpdate` is valid.
-const MOMENT_MS: i64 = 10 * 1_000;
+const DEFAULT_VALIDITY_MS: i64 = 10 * 1_000;
 const MS_PER_S: i64 = 1_000;
 
 const UNREADABLE: &str = "its OCSP responder's answer cannot be read";
@@ -39,14 +39,14 @@ pub enum Status {
 pub struct Answer {
     pub status: Status,
     this_update_ms: i64,
-    holds_until_ms: i64,
+    valid_until_ms: i64,
 }
 
 /// The authorities that may sign responses about a certificate.
 pub struct Signers<'a> {
     pub issuer: &'a CertificateDer<'a>,
     /// Further signers that the role trusts (`ocsp_ca_certificates`).
-    pub named: &'a [Certificate],
+    pub trusted: &'a [Certificate],
     pub now_ms: u64,
 }
 
@@ -56,16 +56,20 @@ impl Answer {
     /// # Errors
     /// An error message: why the response is refused.
     pub fn read(body: &[u8], asked: &CertId, signers: &Signers<'_>) -> Result<Self, &'static str> {
-        let mut all = Parts(body);
-        let mut response = all.sequence().filter(|_| all.0.is_empty()).ok_or(UNREADABLE)?;
+        let mut all = DerReader(body);
+        let mut response = all.sequence().ok_or(UNREADABLE)?;
+        if !all.0.is_empty() {
+            return Err(UNREADABLE);
+        }
+
         let Enumerated(status) = response.next().ok_or(UNREADABLE)?;
         if status != SUCCESSFUL {
             return Err("its OCSP responder cannot answer");
         }
 
-        let basic = response.tagged(0).and_then(|mut bytes| basic(&mut bytes)).ok_or(UNREADABLE)?;
+        let basic = response.next_if_tagged(0).and_then(|mut bytes| basic(&mut bytes)).ok_or(UNREADABLE)?;
         let signed = Signed::read(basic).ok_or(UNREADABLE)?;
-        if !signed.is_by_one_of(signers) {
+        if !signed.is_by_any(signers) {
             return Err("its OCSP responder's answer is not signed by its issuer or an authorized responder");
         }
 
@@ -76,13 +80,13 @@ impl Answer {
         }
     }
 
-    /// Whether the response is valid at `now_ms`. With `exactly`, an expired response gets no tolerance for
+    /// Whether the response is valid at `now_ms`. With `is_strict`, an expired response gets no tolerance for
     /// clock differences. Use that while a newer response can still be requested.
-    pub fn holds(&self, now_ms: u64, exactly: bool) -> bool {
+    pub fn is_current(&self, now_ms: u64, is_strict: bool) -> bool {
         let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
-        let skew_ms = if exactly { 0 } else { SKEW_MS };
+        let skew_ms = if is_strict { 0 } else { SKEW_MS };
         self.this_update_ms <= now_ms.saturating_add(SKEW_MS)
-            && now_ms <= self.holds_until_ms.saturating_add(skew_ms)
+            && now_ms <= self.valid_until_ms.saturating_add(skew_ms)
     }
 
     pub fn age_s(&self, now_ms: u64) -> u64 {
@@ -92,9 +96,9 @@ impl Answer {
 
 /// Reads the elements of a DER structure one after another.
 #[derive(Clone, Copy)]
-struct Parts<'a>(&'a [u8]);
+struct DerReader<'a>(&'a [u8]);
 
-impl<'a> Parts<'a> {
+impl<'a> DerReader<'a> {
     fn next<T: FromDer<'a>>(&mut self) -> Option<T> {
         let (rest, part) = T::from_der(self.0).ok()?;
         self.0 = rest;
@@ -108,7 +112,7 @@ impl<'a> Parts<'a> {
 
     /// Consumes the next element and returns its content, if the element has this context-specific tag.
     /// Otherwise consumes nothing.
-    fn tagged(&mut self, number: u32) -> Option<Self> {
+    fn next_if_tagged(&mut self, number: u32) -> Option<Self> {
         let mut after = *self;
         let part: Any<'_> = after.next()?;
         if !part.header.is_contextspecific() || part.tag() != Tag(number) {
@@ -124,8 +128,8 @@ impl<'a> Parts<'a> {
     }
 
     /// Whether the structure ends here, after optional extensions. None of them may be critical.
-    fn ends(mut self) -> bool {
-        if let Some(mut extensions) = self.tagged(1) {
+    fn ends_after_extensions(mut self) -> bool {
+        if let Some(mut extensions) = self.next_if_tagged(1) {
             let Some(mut list) = extensions.sequence() else { return false };
             while !list.0.is_empty() {
                 match X509Extension::from_der(list.0) {
@@ -139,9 +143,11 @@ impl<'a> Parts<'a> {
 }
 
 /// Returns the content of a basic OCSP response, which is the only supported type.
-fn basic<'a>(bytes: &mut Parts<'a>) -> Option<&'a [u8]> {
+fn basic<'a>(bytes: &mut DerReader<'a>) -> Option<&'a [u8]> {
     let mut bytes = bytes.sequence()?;
-    (bytes.next::<Oid<'_>>()? == BASIC).then_some(())?;
+    if bytes.next::<Oid<'_>>()? != BASIC {
+        return None;
+    }
     bytes.next()
 }
 
@@ -156,7 +162,7 @@ struct Signed<'a> {
 
 impl<'a> Signed<'a> {
     fn read(basic: &'a [u8]) -> Option<Self> {
-        let mut parts = Parts(basic).sequence()?;
+        let mut parts = DerReader(basic).sequence()?;
         // The signature covers the whole first element, including its tag and length.
         let all = parts.0;
         parts.sequence()?;
@@ -166,7 +172,7 @@ impl<'a> Signed<'a> {
         let signature = parts.next()?;
 
         let mut certificates = Vec::new();
-        if let Some(mut list) = parts.tagged(0) {
+        if let Some(mut list) = parts.next_if_tagged(0) {
             let mut list = list.sequence()?;
             while !list.0.is_empty() && certificates.len() < CERTIFICATES_MAX {
                 let before = list.0;
@@ -177,11 +183,16 @@ impl<'a> Signed<'a> {
         Some(Self { data, algorithm, signature, certificates })
     }
 
-    fn is_by_one_of(&self, signers: &Signers<'_>) -> bool {
-        let named = signers.named.iter().filter(|one| one.is_valid_at(signers.now_ms));
+    /// Whether the signature is that of the issuer, of a signer that the role trusts, or of a responder that the
+    /// issuer has authorized.
+    fn is_by_any(&self, signers: &Signers<'_>) -> bool {
+        let mut trusted = signers.trusted.iter().filter(|signer| signer.is_valid_at(signers.now_ms));
         self.is_by(signers.issuer)
-            || named.into_iter().any(|one| self.is_by(&CertificateDer::from(one.der.as_slice())))
-            || self.certificates.iter().any(|one| signers.have_authorized(one) && self.is_by(one))
+            || trusted.any(|signer| self.is_by(&CertificateDer::from(signer.der.as_slice())))
+            || self
+                .certificates
+                .iter()
+                .any(|delegate| signers.have_authorized(delegate) && self.is_by(delegate))
     }
 
     fn is_by(&self, signer: &CertificateDer<'_>) -> bool {
@@ -200,9 +211,9 @@ impl Signers<'_> {
 
 /// Parses the signed data of a response, and returns all of its statuses for the certificate `asked`.
 fn answers(data: &[u8], asked: &CertId) -> Option<Vec<Answer>> {
-    let mut data = Parts(data).sequence()?;
+    let mut data = DerReader(data).sequence()?;
     // There is only one version, which some responders write explicitly.
-    let _version = data.tagged(0);
+    let _version = data.next_if_tagged(0);
     let _responder: Any<'_> = data.next()?;
     let produced_at_ms = data.time_ms()?;
 
@@ -220,24 +231,28 @@ fn answers(data: &[u8], asked: &CertId) -> Option<Vec<Answer>> {
         };
 
         let this_update_ms = response.time_ms()?;
-        let next_update_ms = match response.tagged(0) {
+        let next_update_ms = match response.next_if_tagged(0) {
             Some(mut next) => Some(next.time_ms()?),
             None => None,
         };
-        let holds_until_ms = next_update_ms.unwrap_or(produced_at_ms.saturating_add(MOMENT_MS));
+        let valid_until_ms = next_update_ms.unwrap_or(produced_at_ms.saturating_add(DEFAULT_VALIDITY_MS));
 
-        if !response.ends() {
+        if !response.ends_after_extensions() {
             return None;
         }
-        found.extend(is_asked.then_some(Answer { status, this_update_ms, holds_until_ms }));
+        if is_asked {
+            found.push(Answer { status, this_update_ms, valid_until_ms });
+        }
     }
-    data.ends().then_some(found)
+    data.ends_after_extensions().then_some(found)
 }
 
-/// Parses a certificate ID. Returns `None` if it is malformed or does not use SHA-1, as all requests from
-/// this server do.
-fn cert_id(mut parts: Parts<'_>) -> Option<CertId> {
-    (parts.sequence()?.next::<Oid<'_>>()? == OID_HASH_SHA1).then_some(())?;
+/// Parses a certificate ID. Returns `None` if it is malformed, or uses another hash than SHA-1, which is the
+/// hash in all requests from this server.
+fn cert_id(mut parts: DerReader<'_>) -> Option<CertId> {
+    if parts.sequence()?.next::<Oid<'_>>()? != OID_HASH_SHA1 {
+        return None;
+    }
     Some(CertId {
         issuer_name_hash: parts.next::<&[u8]>()?.to_vec(),
         issuer_key_hash: parts.next::<&[u8]>()?.to_vec(),

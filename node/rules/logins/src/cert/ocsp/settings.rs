@@ -49,11 +49,11 @@ pub struct Settings {
     pub ca_certificates: String,
     /// URLs of responders that replace those in the certificate.
     pub servers: Vec<String>,
-    /// A certificate is accepted if its revocation status is unknown.
+    /// Whether a certificate is accepted if its revocation status is unknown.
     pub fail_open: bool,
-    /// All responders must confirm the certificate, not only the first one that answers.
+    /// Whether all responders must confirm the certificate, not only the first one that answers.
     pub queries_all: bool,
-    /// How old the status in a response may be.
+    /// Maximum age of the status in a response, in seconds; `None`: any age.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub age_s_max: Option<u64>,
 }
@@ -106,7 +106,7 @@ impl Settings {
     /// # Errors
     /// [`Error::Invalid`]: a certificate cannot be parsed, or the text is not blank but has no certificate.
     pub fn certificates(&self) -> Result<Vec<Certificate>, Error> {
-        let parsed = parsed::all_of_pem(&self.ca_certificates);
+        let parsed = parsed::parse_pem(&self.ca_certificates);
         let parsed = parsed.filter(|all| self.ca_certificates.trim().is_empty() || !all.is_empty());
         parsed.ok_or_else(|| Error::invalid("ocsp_ca_certificates must be certificates in PEM"))
     }

@@ -71,7 +71,7 @@ impl<'a> ResponseSpec<'a> {
         if self.response_status != 0 {
             return der(&sequence(&[&Enumerated(self.response_status)]));
         }
-        let id = der(&CertId::of(leaf, &self.issuer.der()).unwrap().to_sequence());
+        let id = der(&CertId::new(leaf, &self.issuer.der()).unwrap().to_sequence());
         let status = match self.status {
             1 => tagged(1, &time(NOW)),
             number => {
@@ -129,7 +129,7 @@ fn a_certificate_that_is_revoked_or_unknown_does_not_log_in() {
             let external = world.asked.first().expect("somebody was asked");
             assert_eq!((external.url.as_str(), external.is_private()), ("http://one", false));
             let Task::Question { body, anew: false, .. } = &external.task else { panic!("it is a question") };
-            assert_eq!(*body, CertId::of(&leaf, &root.der()).unwrap().to_request());
+            assert_eq!(*body, CertId::new(&leaf, &root.der()).unwrap().to_request());
         }
     }
 }

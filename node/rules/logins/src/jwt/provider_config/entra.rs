@@ -1,11 +1,12 @@
-//! Groups from Microsoft Graph. Entra ID leaves them out of the tokens of users who have more than 200.
+//! Fetches groups from Microsoft Graph, because Entra ID leaves them out of the tokens of users who have
+//! more than 200.
 
 use conclave_kernel::Error;
 use conclave_kernel::external_call::{ExternalRequest, Halt, Task};
 use serde_json::Value;
 
-use super::{Settings, Subject, answer, escaped};
-use crate::jwt::claims::{find, is_elsewhere};
+use super::{Settings, Subject, parse_response, percent_encode};
+use crate::jwt::claims::{find, is_distributed};
 use crate::platform::is_trustworthy;
 
 const GRAPH: &str = "https://graph.microsoft.com";
@@ -25,7 +26,7 @@ pub fn groups(
     claims: &Value,
     claim: &str,
 ) -> Result<Option<Vec<String>>, Halt> {
-    let is_left_out = find(claims, claim).is_none() && is_elsewhere(claim, claims);
+    let is_left_out = find(claims, claim).is_none() && is_distributed(claim, claims);
     if !settings.fetch_groups && !is_left_out {
         return Ok(None);
     }
@@ -37,8 +38,9 @@ pub fn groups(
 
     // Prefer the source that the token names for the groups. Otherwise ask for the groups of the token's
     // user.
-    let api =
-        |usual: &'static str| if settings.api_url.is_empty() { usual } else { settings.api_url.as_str() };
+    let api = |default_url: &'static str| {
+        if settings.api_url.is_empty() { default_url } else { settings.api_url.as_str() }
+    };
     let source = claims["_claim_names"][claim].as_str().map(|name| &claims["_claim_sources"][name]);
     let url = match (source.and_then(|source| source["endpoint"].as_str()), claims["oid"].as_str()) {
         (Some(url), _) => SUCCESSORS
@@ -46,7 +48,7 @@ pub fn groups(
             .find_map(|(old, new)| Some(format!("{}/v1.0/{}", api(new), url.strip_prefix(old)?)))
             .unwrap_or_else(|| url.to_owned()),
         // Name the user instead of using `me`, because a client could send somebody else's access token.
-        (None, Some(id)) => format!("{}/v1.0/users/{}/getMemberObjects", api(GRAPH), escaped(id)),
+        (None, Some(id)) => format!("{}/v1.0/users/{}/getMemberObjects", api(GRAPH), percent_encode(id)),
         (None, None) if subject.is_token_from_provider => format!("{}/v1.0/me/getMemberObjects", api(GRAPH)),
         (None, None) => return Err(refuse("the token has no claim \"oid\"").into()),
     };
@@ -59,6 +61,6 @@ pub fn groups(
         ExternalRequest::new(&url, subject.authorities, task).with_header("content-type", "application/json");
     let outcome = subject.responses.outcome(request.with_bearer_token(subject.access_token))?;
     let remedy = "the application needs the permission User.Read, and the role the scope profile";
-    let ids = serde_json::from_value(answer(outcome, "Microsoft Graph", remedy)?["value"].take());
+    let ids = serde_json::from_value(parse_response(outcome, "Microsoft Graph", remedy)?["value"].take());
     Ok(Some(ids.map_err(|_| refuse("the answer of Microsoft Graph has no list"))?))
 }

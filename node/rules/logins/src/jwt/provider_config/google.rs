@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use super::{Settings, Subject, answer, escaped};
+use super::{Settings, Subject, parse_response, percent_encode};
 use crate::platform::{is_trustworthy, now_s};
 
 const API: &str = "https://admin.googleapis.com";
@@ -24,7 +24,7 @@ const SCOPES: &str = "https://www.googleapis.com/auth/admin.directory.group.read
                       https://www.googleapis.com/auth/admin.directory.user.readonly";
 const GRANT: &str = "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Ajwt-bearer&assertion=";
 /// Lifetime of the signed assertion that is exchanged for an access token.
-const ASSERTION_S: i64 = 600;
+const ASSERTION_TTL_S: i64 = 600;
 /// Limit on the pages of groups that one login reads.
 const PAGES_MAX: usize = 200;
 const PAGES_AT_ONCE_MAX: usize = 8;
@@ -40,7 +40,7 @@ struct KeyFile {
 }
 
 impl KeyFile {
-    fn of(settings: &Settings) -> Result<Self, Error> {
+    fn parse(settings: &Settings) -> Result<Self, Error> {
         let file = serde_json::from_str::<Self>(&settings.gsuite_service_account).ok();
         file.filter(|file| is_trustworthy(&file.token_uri)).ok_or_else(|| {
             Error::invalid(
@@ -49,6 +49,7 @@ impl KeyFile {
         })
     }
 
+    /// Parses the private key, whose size the file does not state.
     fn key(&self) -> Result<PreparedKey, Error> {
         let der = pem::private_key(&self.private_key).unwrap_or_default();
         let mut types = [KeyType::Rsa2048, KeyType::Rsa3072, KeyType::Rsa4096].into_iter();
@@ -59,12 +60,12 @@ impl KeyFile {
 
     /// Builds the request for the service account's access token (RFC 7523). Unless `administrator` is empty,
     /// the account acts as that user.
-    fn grant(&self, ctx: &mut Context<'_>, administrator: &str) -> Result<ExternalRequest, Error> {
+    fn grant_request(&self, ctx: &mut Context<'_>, administrator: &str) -> Result<ExternalRequest, Error> {
         ctx.view.spend(KeyType::Rsa2048.steps())?;
         let header = json!({ "alg": "RS256", "typ": "JWT", "kid": self.private_key_id });
         let mut claims = json!({
             "iss": self.client_email, "aud": self.token_uri, "scope": SCOPES,
-            "iat": now_s(ctx), "exp": now_s(ctx) + ASSERTION_S,
+            "iat": now_s(ctx), "exp": now_s(ctx) + ASSERTION_TTL_S,
         });
         if !administrator.is_empty() {
             claims["sub"] = administrator.into();
@@ -80,13 +81,15 @@ impl KeyFile {
 
 /// Checks that the settings have a usable key file of a service account.
 pub fn check(settings: &Settings) -> Result<(), Error> {
-    KeyFile::of(settings)?.key().map(drop)
+    KeyFile::parse(settings)?.key().map(drop)
 }
 
 /// A page to fetch from the list of groups that a user or group is a member of.
 struct Page {
     member: String,
+    /// The number of groups between the user and the groups on this page.
     depth: u64,
+    /// Google's `pageToken`; empty for the first page.
     cursor: String,
 }
 
@@ -104,31 +107,36 @@ impl<'a> Directory<'a> {
         subject: &'a Subject<'a>,
     ) -> Result<Self, Halt> {
         // The request contains the time, so it differs at each decision. Find its response by the grant type.
-        let is_grant = |request: &ExternalRequest| matches!(&request.task, Task::Query(form) if form.starts_with(GRANT.as_bytes()));
+        let is_grant = |request: &ExternalRequest| match &request.task {
+            Task::Query(form) => form.starts_with(GRANT.as_bytes()),
+            _ => false,
+        };
         let Some(outcome) = subject.responses.find(is_grant) else {
             return Err(Halt::Blocked(
-                KeyFile::of(settings)?.grant(ctx, &settings.gsuite_admin_impersonate)?,
+                KeyFile::parse(settings)?.grant_request(ctx, &settings.gsuite_admin_impersonate)?,
             ));
         };
 
         let remedy =
             "check the service account's key, its domain-wide delegation, and gsuite_admin_impersonate";
-        let token =
-            answer(outcome, "Google", remedy)?["access_token"].as_str().unwrap_or_default().to_owned();
+        let token = parse_response(outcome, "Google", remedy)?["access_token"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
         Ok(Self { settings, subject, token: token.into() })
     }
 
     fn url(&self, path: &str, query: &[(&str, &str)]) -> String {
         let api = if self.settings.api_url.is_empty() { API } else { &self.settings.api_url };
         let given = query.iter().filter(|(_, value)| !value.is_empty());
-        let query: Vec<_> = given.map(|(name, value)| format!("{name}={}", escaped(value))).collect();
+        let query: Vec<_> = given.map(|(name, value)| format!("{name}={}", percent_encode(value))).collect();
         format!("{api}/admin/directory/v1/{path}?{}", query.join("&"))
     }
 
     fn get(&self, url: &str, task: Task) -> Result<Value, Halt> {
         let request = ExternalRequest::new(url, "", task).with_bearer_token(&self.token);
         let remedy = "the user is not in this Workspace, or the administrator may not read its directory";
-        Ok(answer(self.subject.responses.outcome(request)?, "Google", remedy)?)
+        Ok(parse_response(self.subject.responses.outcome(request)?, "Google", remedy)?)
     }
 
     /// Returns the email addresses of the user's groups, and of their parent groups up to the configured
@@ -147,14 +155,15 @@ impl<'a> Directory<'a> {
             // Fetch several pages of the same depth concurrently.
             let count = pages.iter().take(PAGES_AT_ONCE_MAX).take_while(|page| page.depth == depth).count();
             pages_read += count;
-            let asked = Vec::from_iter(pages.drain(..count));
-            let urls = Vec::from_iter(asked.iter().map(|page| self.url_of(page)));
-            let answers = self.get(&urls[0], Task::GetEach(urls.clone()))?;
+            let batch = Vec::from_iter(pages.drain(..count));
+            let urls = Vec::from_iter(batch.iter().map(|page| self.page_url(page)));
+            let responses_by_url = self.get(&urls[0], Task::GetEach(urls.clone()))?;
 
-            for (page, url) in asked.into_iter().zip(&urls) {
-                let groups = answers[url]["groups"].as_array().into_iter().flatten();
+            for (page, url) in batch.into_iter().zip(&urls) {
+                let groups = responses_by_url[url]["groups"].as_array().into_iter().flatten();
                 for email in groups.filter_map(|group| group["email"].as_str()) {
-                    if found.insert(email.to_owned()) && depth < self.settings.groups_recurse_max_depth {
+                    let is_new = found.insert(email.to_owned());
+                    if is_new && depth < self.settings.groups_recurse_max_depth {
                         pages.push_back(Page {
                             member: email.to_owned(),
                             depth: depth + 1,
@@ -162,7 +171,9 @@ impl<'a> Directory<'a> {
                         });
                     }
                 }
-                if let Some(next) = answers[url]["nextPageToken"].as_str().filter(|next| !next.is_empty()) {
+                if let Some(next) =
+                    responses_by_url[url]["nextPageToken"].as_str().filter(|next| !next.is_empty())
+                {
                     pages.push_front(Page { cursor: next.to_owned(), ..page });
                 }
             }
@@ -170,7 +181,7 @@ impl<'a> Directory<'a> {
         Err(Error::invalid("the user is in too many groups: lower groups_recurse_max_depth").into())
     }
 
-    fn url_of(&self, page: &Page) -> String {
+    fn page_url(&self, page: &Page) -> String {
         let query = [
             ("userKey", page.member.as_str()),
             ("domain", &self.settings.domain),
@@ -180,10 +191,11 @@ impl<'a> Directory<'a> {
         self.url("groups", &query)
     }
 
+    /// Returns the user's custom attributes in the configured schemas, by the name of the schema.
     pub fn custom_schemas(&self) -> Result<Map<String, Value>, Halt> {
         let query = [("projection", "custom"), ("customFieldMask", &self.settings.user_custom_schemas)];
         let user =
-            self.get(&self.url(&format!("users/{}", escaped(self.subject.name)), &query), Task::Get)?;
+            self.get(&self.url(&format!("users/{}", percent_encode(self.subject.name)), &query), Task::Get)?;
         Ok(user["customSchemas"].as_object().cloned().unwrap_or_default())
     }
 }

@@ -38,7 +38,7 @@ enum ProviderKind {
 struct Settings {
     provider: OneOf<ProviderKind>,
     fetch_groups: bool,
-    /// In place of Microsoft Graph or of Google's Admin SDK.
+    /// The URL to use in place of that of Microsoft Graph or of Google's Admin SDK.
     api_url: String,
     gsuite_service_account: String,
     gsuite_admin_impersonate: String,
@@ -99,7 +99,7 @@ impl ProviderConfig {
             return Ok(Settings::default());
         }
         let settings = Settings::parse(&self.0)?;
-        Ok(Settings { api_url: platform::endpoint("api_url", &settings.api_url)?, ..settings })
+        Ok(Settings { api_url: platform::service_url("api_url", &settings.api_url)?, ..settings })
     }
 
     pub fn is_empty(&self) -> bool {
@@ -119,9 +119,13 @@ impl ProviderConfig {
     /// Copies the service account's key from the present settings, if both have the same provider and API
     /// URL. Returns whether that changed the key.
     pub fn keep_key(&mut self, present: &Self) -> bool {
-        let is_same = ["provider", "api_url"].into_iter().all(|name| self.0.get(name) == present.0.get(name));
-        let key = present.0.get(KEY).filter(|_| is_same);
-        key.is_some_and(|key| self.0.insert(KEY.to_owned(), key.clone()).as_ref() != Some(key))
+        let is_same_api =
+            ["provider", "api_url"].into_iter().all(|name| self.0.get(name) == present.0.get(name));
+        if is_same_api && let Some(key) = present.0.get(KEY) {
+            let replaced = self.0.insert(KEY.to_owned(), key.clone());
+            return replaced.as_ref() != Some(key);
+        }
+        false
     }
 
     pub fn is_usable(&self) -> bool {
@@ -129,7 +133,7 @@ impl ProviderConfig {
     }
 
     /// Adds the user's custom attributes from Google Workspace to the claims, if the settings ask for them.
-    pub fn complete(
+    pub fn add_custom_claims(
         &self,
         ctx: &mut Context<'_>,
         subject: &Subject<'_>,
@@ -157,20 +161,16 @@ impl ProviderConfig {
         claim: &str,
     ) -> Result<Option<Vec<String>>, Halt> {
         let settings = self.settings()?;
+        if claim.is_empty() {
+            return Ok(None);
+        }
+
         let split = |separator: char| {
             let joined = find(claims, claim)?;
-            Some(
-                joined
-                    .as_str()?
-                    .split(separator)
-                    .filter(|name| !name.is_empty())
-                    .map(str::to_owned)
-                    .collect(),
-            )
+            let names = joined.as_str()?.split(separator).filter(|name| !name.is_empty());
+            Some(names.map(str::to_owned).collect())
         };
-
         match settings.provider.known() {
-            _ if claim.is_empty() => Ok(None),
             Some(ProviderKind::Gsuite) if settings.fetch_groups => {
                 google::Directory::open(ctx, &settings, subject)?.groups().map(Some)
             }
@@ -184,7 +184,7 @@ impl ProviderConfig {
 
 /// Parses the JSON object in a response from `service`. `remedy` is added to the error message if the service
 /// refuses the request.
-fn answer(outcome: &ExternalResult, service: &str, remedy: &str) -> Result<Value, Error> {
+fn parse_response(outcome: &ExternalResult, service: &str, remedy: &str) -> Result<Value, Error> {
     let failed = |cause: &str| format!("failed to fetch groups or user information from {service}: {cause}");
     let response = outcome.as_ref().map_err(|cause| Error::Upstream(failed(cause)))?;
     match (response.status, strict_json::object(&response.body)) {
@@ -200,6 +200,6 @@ fn answer(outcome: &ExternalResult, service: &str, remedy: &str) -> Result<Value
 }
 
 /// Percent-encodes text for the path or the query of a URL.
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     url::form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20")
 }
