@@ -13,7 +13,7 @@ use crate::key;
 const MS_PER_S: u64 = 1_000;
 /// Maximum number of wrong codes that are checked for a key within a period. With unlimited attempts, the
 /// right code could be guessed.
-const WRONG_MAX: u32 = 5;
+const WRONG_CODES_MAX: u32 = 5;
 
 #[derive(Request)]
 pub struct CodeRequest {
@@ -43,6 +43,7 @@ pub struct Validation {
 struct CodeState {
     /// The time step of the last accepted code. No code of this step or an earlier one is accepted again.
     used_step: u64,
+    /// The number of wrong codes since the count was last reset.
     wrong: u32,
     /// When the count of wrong codes is reset, in the cluster's time.
     wrong_until_ms: u64,
@@ -50,7 +51,7 @@ struct CodeState {
 
 /// Generates the current code, for `GET code/NAME`.
 pub fn generate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Code>, Error> {
-    let key = expect(ctx, mount, request.param("name"))?.value;
+    let key = load_key(ctx, mount, request.param("name"))?.value;
     let period_s = key.scheme.period_s;
     let step = key.scheme.step_at(ctx.agreed_ms);
     let data = Code {
@@ -73,10 +74,11 @@ pub fn validate(
     payload: Payload<'_, CodeRequest>,
 ) -> Result<Plan<Validation>, Error> {
     let name = request.param("name");
-    let key = expect(ctx, mount, name)?;
+    let key = load_key(ctx, mount, name)?;
     let CodeRequest { code } = payload.parse()?;
+
     // Apps show codes in groups, and people copy them with spaces.
-    let code: String = code.chars().filter(|one| *one != ' ').collect();
+    let code: String = code.chars().filter(|character| *character != ' ').collect();
     if code.is_empty() {
         return Err(Error::invalid("the code value is required"));
     }
@@ -85,20 +87,20 @@ pub fn validate(
         return Err(Error::invalid("invalid number of digits for the code"));
     }
 
-    let at = key::codes_record_key(ctx, mount, name);
+    let state_key = key::codes_record_key(ctx, mount, name);
     // An expired record may still be stored, although loading skips it. The transaction must require its
     // revision.
-    let revision = ctx.view.stamp(&at)?.map_or(0, |stamp| stamp.revision);
-    let found = stored::load::<CodeState>(ctx.view, ctx.barrier, &at, ctx.now_ms)?;
+    let revision = ctx.view.stamp(&state_key)?.map_or(0, |stamp| stamp.revision);
+    let found = stored::load::<CodeState>(ctx.view, ctx.barrier, &state_key, ctx.now_ms)?;
     let mut state = found.map_or_else(CodeState::default, |found| found.value);
 
     if state.wrong_until_ms <= ctx.now_ms {
         state.wrong = 0;
     }
-    if state.wrong >= WRONG_MAX {
+    if state.wrong >= WRONG_CODES_MAX {
         let seconds = (state.wrong_until_ms - ctx.now_ms).div_ceil(MS_PER_S);
         return Err(Error::invalid(format!(
-            "too many wrong codes for this key ({WRONG_MAX}): try again in {seconds} seconds"
+            "too many wrong codes for this key ({WRONG_CODES_MAX}): try again in {seconds} seconds"
         )));
     }
 
@@ -122,12 +124,12 @@ pub fn validate(
     // and every wrong code is counted.
     let mut txn = mount.guarded_txn(ctx);
     txn.require(key::record_key(ctx, mount, name), key.revision);
-    txn.require(at.clone(), revision);
+    txn.require(state_key.clone(), revision);
     let expires_at_ms = ctx.now_ms + period_ms * (STEPS_AHEAD_MAX + 2);
-    stored::put(ctx, &mut txn, &at, &format!("{}/{name}", mount.uuid()), &state, expires_at_ms)?;
+    stored::put(ctx, &mut txn, &state_key, &format!("{}/{name}", mount.uuid()), &state, expires_at_ms)?;
     Ok(Plan { txn, reply: Reply::of(&Validation { valid }) })
 }
 
-fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<stored::Stored<key::Key>, Error> {
+fn load_key(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<stored::Stored<key::Key>, Error> {
     key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid("unknown key"))
 }

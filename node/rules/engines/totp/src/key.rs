@@ -66,7 +66,7 @@ pub struct KeySettings {
     skew: Option<i64>,
 }
 
-/// Read only with `generate`.
+/// The fields that are read only if `generate` is set.
 #[derive(Request)]
 #[api(ignored = "name")]
 pub struct Generation {
@@ -111,7 +111,7 @@ pub struct Key {
 
 impl Key {
     /// Returns the key's settings for a response, without the secret.
-    pub fn shown(&self) -> KeyResponse {
+    pub fn to_response(&self) -> KeyResponse {
         KeyResponse {
             issuer: self.issuer.clone(),
             account_name: self.account_name.clone(),
@@ -148,8 +148,8 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Store
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
-    let below = KEY_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
-    let names = stored::names_below(ctx.view, ctx.barrier, &below, 0)?;
+    let prefix = KEY_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    let names = stored::names_below(ctx.view, ctx.barrier, &prefix, 0)?;
     Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
 }
 
@@ -159,7 +159,7 @@ pub fn read(
     request: &Request<'_>,
 ) -> Result<Reply<KeyResponse>, Error> {
     let key = load(ctx, mount, request.param("name"))?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&key.value.shown()))
+    Ok(Reply::of(&key.value.to_response()))
 }
 
 pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, name: &str, key: &Key) -> Result<(), Error> {
@@ -195,77 +195,101 @@ fn create(
 ) -> Result<Plan<GeneratedKey>, Error> {
     check_name(name)?;
     let (source, settings, generation) = payload.split();
-    let KeySource { generate: generates, key: given, url } = source.parse()?;
-    if generates && !(url.is_empty() && given.is_empty()) {
-        let which = if given.is_empty() { "url" } else { "key" };
+    let KeySource { generate, key: given_secret, url } = source.parse()?;
+    if generate && !(url.is_empty() && given_secret.is_empty()) {
+        let which = if given_secret.is_empty() { "url" } else { "key" };
         return Err(Error::invalid(format!("a {which} should not be passed if generate is true")));
     }
 
-    let parts = match url.as_str() {
+    let url_parts = match url.as_str() {
         "" => otpauth::Parts::default(),
         url => otpauth::read(url).ok_or_else(|| {
             Error::invalid("url is not of the form otpauth://totp/ISSUER:ACCOUNT?secret=...")
         })?,
     };
-    // The URL takes precedence over the other fields.
-    let fields_of_url = [
-        ("issuer", &parts.issuer),
-        ("account_name", &parts.account),
-        ("period", &parts.period),
-        ("digits", &parts.digits),
-        ("algorithm", &parts.algorithm),
-    ];
-    let mut said = settings.json().clone();
-    for (name, value) in fields_of_url.into_iter().filter(|(_, value)| !value.is_empty()) {
-        said.insert(name.to_owned(), value.as_str().into());
-    }
-    let settings = KeySettings::parse(&said)?;
-    let scheme = scheme(&settings)?;
-    let KeySettings { issuer, account_name, .. } = settings;
+    let settings = parse_settings(settings, &url_parts)?;
+    let scheme = parse_scheme(&settings)?;
 
-    let (secret, reply) = if generates {
-        for (name, value) in [("account_name", &account_name), ("issuer", &issuer)] {
-            if value.is_empty() {
-                return Err(Error::invalid(format!("the {name} value is required for generated keys")));
-            }
-        }
-        let generation = generation.parse()?;
-        let bytes = size(generation.key_size, "key_size", 1..=KEY_BYTES_MAX)?;
-        let mut secret = Zeroizing::new(vec![0; bytes]);
-        ctx.rng.fill_bytes(&mut secret);
-        let pixels = size(generation.qr_size, "qr_size", 0..=BARCODE_PIXELS_MAX)?;
-        let reply = if generation.exported {
-            shown(otpauth::write(&issuer, &account_name, &scheme, &secret), pixels)?
-        } else {
-            Reply::no_content()
-        };
-        (secret, reply)
+    let (secret, reply) = if generate {
+        generate_secret(ctx, &settings, &scheme, generation)?
     } else {
-        let given = if url.is_empty() { given } else { parts.secret };
-        if given.trim().is_empty() {
-            return Err(Error::invalid("the key value is required"));
-        }
-        let secret = otpauth::secret(&given)
-            .ok_or_else(|| Error::invalid("invalid key value: it must be the secret in base32"))?;
-        (secret, Reply::no_content())
+        let encoded = if url.is_empty() { given_secret } else { url_parts.secret };
+        (decode_secret(&encoded)?, Reply::no_content())
     };
 
+    let KeySettings { issuer, account_name, .. } = settings;
     let mut txn = mount.guarded_txn(ctx);
     let secret = Zeroizing::new(BASE64.encode(&*secret));
     let key = Key { format: FORMAT, issuer, account_name, scheme, secret };
     put(ctx, &mut txn, mount, name, &key)?;
 
     // Forget the used and wrong codes of a previous key with this name.
-    let of_codes = codes_record_key(ctx, mount, name);
-    if ctx.view.stamp(&of_codes)?.is_some() {
-        txn.delete(of_codes);
+    let codes_key = codes_record_key(ctx, mount, name);
+    if ctx.view.stamp(&codes_key)?.is_some() {
+        txn.delete(codes_key);
     }
     Ok(Plan { txn, reply })
 }
 
+/// Parses the settings of a key. The parts of an `otpauth://` URL take precedence over the request's fields.
+fn parse_settings(payload: Payload<'_, KeySettings>, url: &otpauth::Parts) -> Result<KeySettings, Error> {
+    let url_fields = [
+        ("issuer", &url.issuer),
+        ("account_name", &url.account),
+        ("period", &url.period),
+        ("digits", &url.digits),
+        ("algorithm", &url.algorithm),
+    ];
+
+    let mut fields = payload.json().clone();
+    for (name, value) in url_fields {
+        if !value.is_empty() {
+            fields.insert(name.to_owned(), value.as_str().into());
+        }
+    }
+    Ok(KeySettings::parse(&fields)?)
+}
+
+/// Generates a secret. Returns it with the reply, which shows the secret unless `exported` is false.
+fn generate_secret(
+    ctx: &mut Context<'_>,
+    settings: &KeySettings,
+    scheme: &Scheme,
+    payload: Payload<'_, Generation>,
+) -> Result<(Zeroizing<Vec<u8>>, Reply<GeneratedKey>), Error> {
+    let KeySettings { issuer, account_name, .. } = settings;
+    for (name, value) in [("account_name", account_name), ("issuer", issuer)] {
+        if value.is_empty() {
+            return Err(Error::invalid(format!("the {name} value is required for generated keys")));
+        }
+    }
+
+    let generation = payload.parse()?;
+    let bytes = parse_size(generation.key_size, "key_size", 1..=KEY_BYTES_MAX)?;
+    let mut secret = Zeroizing::new(vec![0; bytes]);
+    ctx.rng.fill_bytes(&mut secret);
+
+    let pixels = parse_size(generation.qr_size, "qr_size", 0..=BARCODE_PIXELS_MAX)?;
+    let reply = if generation.exported {
+        reply_with_secret(otpauth::write(issuer, account_name, scheme, &secret), pixels)?
+    } else {
+        Reply::no_content()
+    };
+    Ok((secret, reply))
+}
+
+/// Decodes the base32 of a secret that is imported.
+fn decode_secret(encoded: &str) -> Result<Zeroizing<Vec<u8>>, Error> {
+    if encoded.trim().is_empty() {
+        return Err(Error::invalid("the key value is required"));
+    }
+    otpauth::secret(encoded)
+        .ok_or_else(|| Error::invalid("invalid key value: it must be the secret in base32"))
+}
+
 /// Builds the response with a new secret for authenticator apps: the URL, and its QR code unless `pixels` is
 /// 0. The secret is shown only this once.
-fn shown(url: Zeroizing<String>, pixels: usize) -> Result<Reply<GeneratedKey>, Error> {
+fn reply_with_secret(url: Zeroizing<String>, pixels: usize) -> Result<Reply<GeneratedKey>, Error> {
     if pixels == 0 {
         return Ok(Reply::of(&GeneratedKey { url, barcode: None }));
     }
@@ -273,7 +297,7 @@ fn shown(url: Zeroizing<String>, pixels: usize) -> Result<Reply<GeneratedKey>, E
     Ok(Reply::of(&GeneratedKey { url, barcode: Some(picture) }))
 }
 
-fn scheme(given: &KeySettings) -> Result<Scheme, Error> {
+fn parse_scheme(given: &KeySettings) -> Result<Scheme, Error> {
     let algorithm = given.algorithm.as_ref().map_or(Some(Algorithm::Sha1), OneOf::known_ignoring_case);
     let algorithm = algorithm.ok_or_else(|| {
         Error::invalid("the algorithm value is not valid: it must be SHA1, SHA256 or SHA512")
@@ -300,7 +324,7 @@ fn scheme(given: &KeySettings) -> Result<Scheme, Error> {
     Ok(Scheme { algorithm, digits, period_s: period_s.unsigned_abs(), skew })
 }
 
-fn size(given: i64, name: &str, allowed: std::ops::RangeInclusive<i64>) -> Result<usize, Error> {
+fn parse_size(given: i64, name: &str, allowed: std::ops::RangeInclusive<i64>) -> Result<usize, Error> {
     let refuse =
         || Error::invalid(format!("the {name} value must be from {} to {}", allowed.start(), allowed.end()));
     if allowed.contains(&given) { usize::try_from(given).map_err(|_| refuse()) } else { Err(refuse()) }

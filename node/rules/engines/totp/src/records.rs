@@ -22,7 +22,7 @@ pub const KEY: ObjectType = ObjectType {
     patterns: &["keys/{name}"],
     read: |_, source| {
         let key: Key = source.parse()?;
-        let object = Object::new("key", format!("keys/{}", source.name()), &key, key.shown().to_json());
+        let object = Object::new("key", format!("keys/{}", source.name()), &key, key.to_response().to_json());
         Ok(vec![object.with_keys(vec![key.fingerprint()])])
     },
     put_back: object::put_unchanged,
@@ -47,8 +47,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         Some(restored) => {
             let (newer, older) =
                 if difference.is_present_newer { (present, restored) } else { (restored, present) };
-            let aside = difference.name_aside(ctx, "keys", name, &older.fingerprint());
-            key::put(ctx, txn, mount, &aside, &older)?;
+            let other_name = difference.name_aside(ctx, "keys", name, &older.fingerprint());
+            key::put(ctx, txn, mount, &other_name, &older)?;
             newer
         }
     };

@@ -23,6 +23,15 @@ pub struct PartialFailure {
     partial_failure_response_code: Option<i64>,
 }
 
+/// What the error of an item does to the status of a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OnItemError {
+    /// The response has status 400, unless the request names another status for a partial failure.
+    FailBatch,
+    /// The response has status 200, and only the item's result shows the error.
+    KeepStatus,
+}
+
 /// The response for one item, or for a batch. It is serialized with serde, which needs no allocation for an
 /// item.
 pub type Answer<T> = Either<T, Results<'static, T>>;
@@ -45,20 +54,19 @@ pub struct Results<'r, T> {
 }
 
 /// Answers a request for a single item, whose fields are the body's, or for the items of its `batch_input`.
-/// `answer` is called with the fields of each item. `fails` says whether a refused item gives the whole
-/// response status 400.
+/// `process` is called with the fields of each item.
 ///
 /// # Errors
-/// The errors of `answer` for a single item. [`Error::Invalid`]: `batch_input` is not a list of
-/// objects, or is too long. Errors of the state or of this node are errors of the whole request.
+/// Without a batch, the error of `process`. In a batch, only [`Error::Corrupt`] and [`Error::View`] of an item
+/// fail the whole request, and so does a `batch_input` that is malformed or too long.
 pub fn answer<T: Serialize>(
     ctx: &mut Context<'_>,
     body: &Map<String, Value>,
-    fails: bool,
-    mut answer: impl FnMut(&mut Context<'_>, &Map<String, Value>) -> Result<T, Error>,
+    on_item_error: OnItemError,
+    mut process: impl FnMut(&mut Context<'_>, &Map<String, Value>) -> Result<T, Error>,
 ) -> Result<Reply<Answer<T>>, Error> {
     let Some(input) = Batch::parse(body)?.batch_input.filter(|input| !input.is_null()) else {
-        return Ok(serialize(&answer(ctx, body)?));
+        return Ok(serialize(&process(ctx, body)?));
     };
 
     let items = input.as_array().ok_or_else(|| Error::invalid("batch_input must be a list of objects"))?;
@@ -76,7 +84,7 @@ pub fn answer<T: Serialize>(
         let fields =
             item.as_object().ok_or_else(|| Error::invalid("batch_input must be a list of objects"))?;
         let reference = fields.get("reference").and_then(Value::as_str).unwrap_or_default();
-        let (result, error) = match answer(ctx, fields) {
+        let (result, error) = match process(ctx, fields) {
             Ok(result) => (Some(result), None),
             Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
             Err(error) => (None, Some(error.to_string())),
@@ -86,17 +94,19 @@ pub fn answer<T: Serialize>(
     }
 
     let mut reply = serialize(&Results { batch_results });
-    if fails && failed > 0 {
-        reply.status = 400;
-        if failed < items.len()
-            && let Some(wanted) = PartialFailure::parse(body)?.partial_failure_response_code
-        {
-            match u16::try_from(wanted) {
-                Ok(status @ 200..=599) => reply.status = status,
-                _ => reply.warnings.push(
-                    "partial_failure_response_code is not a status from 200 to 599: using 400".to_owned(),
-                ),
-            }
+    if on_item_error == OnItemError::KeepStatus || failed == 0 {
+        return Ok(reply);
+    }
+
+    reply.status = 400;
+    if failed < items.len()
+        && let Some(wanted) = PartialFailure::parse(body)?.partial_failure_response_code
+    {
+        match u16::try_from(wanted) {
+            Ok(status @ 200..=599) => reply.status = status,
+            _ => reply
+                .warnings
+                .push("partial_failure_response_code is not a status from 200 to 599: using 400".to_owned()),
         }
     }
     Ok(reply)
@@ -110,8 +120,8 @@ fn serialize<T>(data: &impl Serialize) -> Reply<Answer<T>> {
 /// Checks that either all items have a context, or none.
 fn check_contexts(items: &[Value]) -> Result<(), Error> {
     let has_context = |item: &Value| item["context"].as_str().is_some_and(|context| !context.is_empty());
-    let first = items.first().is_some_and(has_context);
-    if items.iter().all(|item| has_context(item) == first) {
+    let first_has_context = items.first().is_some_and(has_context);
+    if items.iter().all(|item| has_context(item) == first_has_context) {
         return Ok(());
     }
     Err(Error::invalid("context should be set either in all the request blocks or in none"))

@@ -1,5 +1,7 @@
 //! `keys/NAME/csr` and `keys/NAME/set-certificate`: certificates for keys that never leave the cluster.
 
+use std::sync::Arc;
+
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_keys::key_type::KeyType;
 use conclave_keys::{pem, x509};
@@ -11,7 +13,7 @@ use x509_cert::request::{CertReq, CertReqInfo, Version};
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::key::{self, Key, Loaded};
+use crate::key::{self, LoadedKey};
 use crate::text;
 
 /// Maximum number of certificates in one chain.
@@ -55,17 +57,17 @@ pub struct ChainResponse {
 }
 
 /// Loads the key `name`, checks that it can sign, and returns it with the version that the request names.
-fn signer(
+fn load_signing_key(
     ctx: &Context<'_>,
     mount: &Mount,
     name: &str,
     payload: Payload<'_, CertifiedVersion>,
-) -> Result<(std::sync::Arc<Loaded>, u32), Error> {
+) -> Result<(Arc<LoadedKey>, u32), Error> {
     let loaded = key::load(ctx, mount, name)?;
     let loaded =
         loaded.ok_or_else(|| Error::invalid(format!("key with provided name '{name}' not found")))?;
 
-    loaded.key.expect_usable()?;
+    loaded.key.check_usable()?;
     if !loaded.key.key_type.signs() {
         return Err(Error::invalid(format!(
             "key type '{}' does not support signing",
@@ -95,18 +97,17 @@ pub fn create_csr(
     payload: Payload<'_, (CsrRequest, CertifiedVersion)>,
 ) -> Result<Reply<CsrResponse>, Error> {
     let (template, version) = payload.split();
-    let (loaded, number) = signer(ctx, mount, request.param("name"), version)?;
+    let (loaded, number) = load_signing_key(ctx, mount, request.param("name"), version)?;
     let key = &loaded.key;
     let malformed = || Error::invalid("csr must be a PEM-encoded certificate request");
 
-    let template = Some(template.parse()?.csr).filter(|text| !text.trim().is_empty());
-    let (subject, attributes) = match template {
-        None => (Name::default(), SetOfVec::new()),
-        Some(text) => {
-            let der = pem::request(&text).ok_or_else(malformed)?;
-            let given = CertReq::from_der(&der).map_err(|_| malformed())?;
-            (given.info.subject, given.info.attributes)
-        }
+    let template = template.parse()?.csr;
+    let (subject, attributes) = if template.trim().is_empty() {
+        (Name::default(), SetOfVec::new())
+    } else {
+        let der = pem::request(&template).ok_or_else(malformed)?;
+        let info = CertReq::from_der(&der).map_err(|_| malformed())?.info;
+        (info.subject, info.attributes)
     };
 
     let version = key.version(number)?;
@@ -116,9 +117,9 @@ pub fn create_csr(
     let to_sign = info.to_der().map_err(|_| malformed())?;
 
     ctx.view.spend(key.key_type.steps())?;
-    let ready = loaded.ready(number)?;
+    let prepared = loaded.prepared(number)?;
     let (algorithm, hash) = x509::algorithm(key.key_type, None);
-    let signature = x509::sign(&version.material, ready, hash, &to_sign, ctx.rng)?;
+    let signature = x509::sign(&version.material, prepared, hash, &to_sign, ctx.rng)?;
     let signature = BitString::from_bytes(&signature).map_err(|_| malformed())?;
     let request = CertReq { info, algorithm, signature }.to_der().map_err(|_| malformed())?;
 
@@ -129,7 +130,7 @@ pub fn create_csr(
 /// Stores the certificate chain of a version, the leaf certificate first.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the chain is not valid, or not of this key.
+/// [`Error::Invalid`]: the chain is not valid, or its leaf certificate is for another key.
 pub fn set_chain(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -137,8 +138,8 @@ pub fn set_chain(
     payload: Payload<'_, (ChainRequest, CertifiedVersion)>,
 ) -> Result<Plan<ChainResponse>, Error> {
     let (chain, version) = payload.split();
-    let (loaded, number) = signer(ctx, mount, request.param("name"), version)?;
-    let mut key: Key = loaded.key.clone();
+    let (loaded, number) = load_signing_key(ctx, mount, request.param("name"), version)?;
+    let mut key = loaded.key.clone();
 
     let given = chain.parse()?.certificate_chain;
     let chain = pem::certificates(&given);
@@ -152,17 +153,18 @@ pub fn set_chain(
     let key_type = key.key_type;
     let version = key.versions.get_mut(&number).ok_or_else(|| Error::invalid("no such key version"))?;
     let public = version.material.public_der(key_type)?;
-    for (at, der) in chain.iter().enumerate() {
+    for (index, der) in chain.iter().enumerate() {
+        let is_leaf = index == 0;
         let (_, certificate) = X509Certificate::from_der(der)
             .map_err(|_| Error::invalid("could not parse a certificate in the certificate chain"))?;
         let is_authority = certificate.is_ca();
-        if at == 0 && is_authority {
+        if is_leaf && is_authority {
             return Err(Error::invalid("certificate in the first element is not a valid leaf certificate"));
         }
-        if at > 0 && !is_authority {
+        if !is_leaf && !is_authority {
             return Err(Error::invalid("all certificates behind the first must be of authorities"));
         }
-        if at == 0 && certificate.public_key().raw != public {
+        if is_leaf && certificate.public_key().raw != public {
             return Err(Error::invalid(
                 "leaf certificate public key does not match the selected key version",
             ));

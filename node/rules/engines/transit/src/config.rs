@@ -20,8 +20,8 @@ pub struct Config {
 }
 
 pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Config, Error> {
-    let at = CONFIG_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
-    Ok(stored::load(ctx.view, ctx.barrier, &at, 0)?.map(|found| found.value).unwrap_or_default())
+    let storage_key = CONFIG_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    Ok(stored::load(ctx.view, ctx.barrier, &storage_key, 0)?.map(|found| found.value).unwrap_or_default())
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<Config>, Error> {
@@ -35,13 +35,15 @@ pub fn write(
     payload: Payload<'_, Config>,
 ) -> Result<Plan<Config>, Error> {
     let config = payload.update(load(ctx, mount)?)?;
+
     let mut txn = mount.guarded_txn(ctx);
-    let at = CONFIG_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
-    stored::put(ctx, &mut txn, &at, CONFIG, &config, 0)?;
+    let storage_key = CONFIG_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    stored::put(ctx, &mut txn, &storage_key, CONFIG, &config, 0)?;
     Ok(Plan { txn, reply: Reply::of(&config) })
 }
 
-/// Kept for tools that set it and read it back, such as Terraform. A record of its own, which older releases leave alone.
+/// Vault's cache size, which is stored only for tools that set it and read it back, such as Terraform. It has
+/// a record of its own, so that older releases do not drop it when they write [`Config`].
 #[derive(Default, Serialize, Deserialize, Request, Response)]
 pub struct Cache {
     /// 0, or at least 10. It is only stored.
@@ -49,8 +51,8 @@ pub struct Cache {
 }
 
 pub fn read_cache(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<Cache>, Error> {
-    let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
-    let cache = stored::load::<Cache>(ctx.view, ctx.barrier, &at, 0)?;
+    let storage_key = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    let cache = stored::load::<Cache>(ctx.view, ctx.barrier, &storage_key, 0)?;
     Ok(Reply::of(&cache.map(|found| found.value).unwrap_or_default()))
 }
 
@@ -68,8 +70,8 @@ pub fn write_cache(
     }
 
     let mut txn = mount.guarded_txn(ctx);
-    let at = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
-    stored::put(ctx, &mut txn, &at, CACHE, &cache, 0)?;
+    let storage_key = CACHE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    stored::put(ctx, &mut txn, &storage_key, CACHE, &cache, 0)?;
 
     let mut reply = Reply::of(&cache);
     if cache.size != 0 {

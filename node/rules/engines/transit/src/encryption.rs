@@ -1,5 +1,7 @@
 //! `encrypt`, `decrypt`, `rewrap` and `datakey`.
 
+use std::sync::Arc;
+
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_keys::aead::Cipher;
 use conclave_keys::hash::HashAlgorithm;
@@ -14,8 +16,8 @@ use serde_json::{Map, Value};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
-use crate::batch::{Answer, Batch, PartialFailure};
-use crate::key::{self, Key, Loaded};
+use crate::batch::{Answer, Batch, OnItemError, PartialFailure};
+use crate::key::{self, Key, LoadedKey};
 use crate::text::Base64;
 use crate::{batch, config, text};
 
@@ -75,7 +77,8 @@ pub struct Upsert {
     convergent_encryption: bool,
 }
 
-/// Keys without derivation take anything in it.
+/// The context for key derivation. It is checked only if it is used, so a key without derivation accepts any
+/// value.
 #[derive(Request)]
 pub struct KeyContext {
     /// For a key with `derived`: what to derive it for, in base64.
@@ -96,12 +99,14 @@ pub struct KeyVersion {
 }
 
 impl KeyVersion {
+    /// Returns the version to encrypt or sign with. See [`usable_version`].
     pub fn usable(&self, key: &Key) -> Result<u32, Error> {
         usable_version(key, self.key_version)
     }
 }
 
-/// Each operation takes the ignored names, also one that has no use for them.
+/// The fields that encryption and decryption share. Every operation accepts the ignored names without a
+/// warning, even if it does not use them.
 #[derive(Request)]
 #[api(ignored = "name key_version padding_scheme batch_input partial_failure_response_code")]
 pub struct CipherOptions<'a> {
@@ -109,7 +114,7 @@ pub struct CipherOptions<'a> {
     context: KeyContext,
     /// Data in base64 that is not encrypted, and must be the same to decrypt.
     associated_data: Base64,
-    #[api(hidden, with = string)]
+    #[api(hidden, with = borrow_text)]
     nonce: &'a str,
 }
 
@@ -126,7 +131,7 @@ pub struct EncryptionOptions<'a> {
 #[derive(Request)]
 pub struct Ciphertext<'a> {
     /// What `encrypt` has returned.
-    #[api(with = string, kind = Text)]
+    #[api(with = borrow_text, kind = Text)]
     ciphertext: &'a str,
     #[api(flatten)]
     cipher: CipherOptions<'a>,
@@ -162,7 +167,7 @@ pub struct DataKeyRequest<'a> {
 }
 
 /// Borrows a field's text. Any other value counts as empty.
-fn string<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, Invalid> {
+fn borrow_text<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, Invalid> {
     Ok(body.get(name).and_then(Value::as_str).unwrap_or_default())
 }
 
@@ -200,19 +205,19 @@ pub fn encrypt(
     let (loaded, txn) = match key::load(ctx, mount, name)? {
         Some(found) => (found, Txn::default()),
         None => {
-            let (made, txn) = upsert(ctx, mount, name, body)?;
-            (std::sync::Arc::new(made), txn)
+            let (new_key, txn) = upsert(ctx, mount, name, body)?;
+            (Arc::new(new_key), txn)
         }
     };
-    loaded.key.expect_usable()?;
+    loaded.key.check_usable()?;
 
-    let reply = batch::answer(ctx, body, true, |ctx, item| {
+    let reply = batch::answer(ctx, body, OnItemError::FailBatch, |ctx, item| {
         let Some(Base64(plaintext)) = Plaintext::parse(item)?.plaintext else {
             return Err(Error::invalid("missing plaintext to encrypt"));
         };
         let options = EncryptionOptions::parse(item)?;
         let version = options.version.usable(&loaded.key)?;
-        let padding = padding(&loaded.key, &options.padding_scheme, PADDING_SCHEME)?;
+        let padding = parse_padding(&loaded.key, &options.padding_scheme, PADDING_SCHEME)?;
         let ciphertext = seal(ctx, &loaded, version, &options.cipher, padding, &plaintext)?;
         Ok(Encrypted { ciphertext, key_version: version })
     })?;
@@ -225,7 +230,7 @@ fn upsert(
     mount: &Mount,
     name: &str,
     body: &Map<String, Value>,
-) -> Result<(Loaded, Txn), Error> {
+) -> Result<(LoadedKey, Txn), Error> {
     if config::load(ctx, mount)?.disable_upsert {
         return Err(Error::invalid("encryption key not found"));
     }
@@ -240,19 +245,19 @@ fn upsert(
     };
 
     // The new key uses derivation if the request, or the first item of its batch, has a context.
-    let first = match Batch::parse(body)?.batch_input {
+    let first_item = match Batch::parse(body)?.batch_input {
         Some(Value::Array(items)) => items.first().and_then(Value::as_object),
         _ => None,
     };
-    let context = KeyContext::parse(first.unwrap_or(body))?.bytes()?;
+    let context = KeyContext::parse(first_item.unwrap_or(body))?.bytes()?;
 
-    let mut made = Key::new(name, key_type.into());
-    made.derived = !context.is_empty();
-    made.convergent = given.convergent_encryption;
-    made.check()?;
-    made.rotate(ctx)?;
-    let txn = key::put(ctx, mount, 0, &made)?;
-    Ok((Loaded::new(made, 0), txn))
+    let mut new_key = Key::new(name, key_type.into());
+    new_key.derived = !context.is_empty();
+    new_key.convergent = given.convergent_encryption;
+    new_key.check()?;
+    new_key.rotate(ctx)?;
+    let txn = key::put(ctx, mount, 0, &new_key)?;
+    Ok((LoadedKey::new(new_key, 0), txn))
 }
 
 /// `decrypt/NAME`.
@@ -263,8 +268,8 @@ pub fn decrypt(
     payload: Payload<'_, (DecryptRequest<'static>, Batch<'static>, PartialFailure)>,
 ) -> Result<Reply<Answer<Decrypted>>, Error> {
     let name = request.param("name");
-    let loaded = key::expect(ctx, mount, name)?;
-    batch::answer(ctx, payload.json(), true, |ctx, item| {
+    let loaded = key::load_usable(ctx, mount, name)?;
+    batch::answer(ctx, payload.json(), OnItemError::FailBatch, |ctx, item| {
         let given = DecryptRequest::parse(item)?;
         let plaintext = open(ctx, &loaded, &given.input, &given.padding_scheme, PADDING_SCHEME)?;
         Ok(Decrypted { plaintext: text::encode(&plaintext) })
@@ -279,13 +284,13 @@ pub fn rewrap(
     payload: Payload<'_, (RewrapRequest<'static>, Batch<'static>)>,
 ) -> Result<Reply<Answer<Encrypted>>, Error> {
     let name = request.param("name");
-    let loaded = key::expect(ctx, mount, name)?;
-    batch::answer(ctx, payload.json(), false, |ctx, item| {
+    let loaded = key::load_usable(ctx, mount, name)?;
+    batch::answer(ctx, payload.json(), OnItemError::KeepStatus, |ctx, item| {
         let given = RewrapRequest::parse(item)?;
         let plaintext =
             open(ctx, &loaded, &given.input, &given.decrypt_padding_scheme, "decrypt_padding_scheme")?;
         let version = given.version.usable(&loaded.key)?;
-        let padding = padding(&loaded.key, &given.encrypt_padding_scheme, "encrypt_padding_scheme")?;
+        let padding = parse_padding(&loaded.key, &given.encrypt_padding_scheme, "encrypt_padding_scheme")?;
         let ciphertext = seal(ctx, &loaded, version, &given.input.cipher, padding, &plaintext)?;
         Ok(Encrypted { ciphertext, key_version: version })
     })
@@ -310,14 +315,14 @@ pub fn data_key(
         _ => return Err(Error::invalid("invalid bit length: bits must be 128, 256 or 512")),
     };
 
-    let loaded = key::expect(ctx, mount, name)?;
+    let loaded = key::load_usable(ctx, mount, name)?;
     let version = options.version.usable(&loaded.key)?;
-    let padding = padding(&loaded.key, &options.padding_scheme, PADDING_SCHEME)?;
+    let padding = parse_padding(&loaded.key, &options.padding_scheme, PADDING_SCHEME)?;
 
-    let mut made = Zeroizing::new(vec![0; bytes]);
-    ctx.rng.fill_bytes(&mut made);
-    let ciphertext = seal(ctx, &loaded, version, &options.cipher, padding, &made)?;
-    let plaintext = (form == DataKeyForm::Plaintext).then(|| text::encode(&made));
+    let mut data_key = Zeroizing::new(vec![0; bytes]);
+    ctx.rng.fill_bytes(&mut data_key);
+    let ciphertext = seal(ctx, &loaded, version, &options.cipher, padding, &data_key)?;
+    let plaintext = (form == DataKeyForm::Plaintext).then(|| text::encode(&data_key));
     Ok(Reply::of(&DataKey { ciphertext, key_version: version, plaintext }))
 }
 
@@ -344,7 +349,7 @@ pub fn usable_version(key: &Key, asked: u32) -> Result<u32, Error> {
 /// Encrypts `plaintext` with one version of the key, and returns the ciphertext with its `vault:vN:` prefix.
 fn seal(
     ctx: &mut Context<'_>,
-    loaded: &Loaded,
+    loaded: &LoadedKey,
     version: u32,
     options: &CipherOptions<'_>,
     padding: EncryptionPadding,
@@ -357,7 +362,7 @@ fn seal(
         return Err(Error::invalid("nonce provided when not allowed"));
     }
 
-    let sealed = match loaded.ready(version)? {
+    let sealed = match loaded.prepared(version)? {
         PreparedKey::Aead(cipher) if !key.derived => {
             let mut nonce = [0; 24];
             let nonce = &mut nonce[..cipher.nonce_bytes()];
@@ -365,18 +370,21 @@ fn seal(
             cipher.seal(nonce, associated, plaintext)?
         }
         PreparedKey::Aead(_) => {
-            let bytes = key.key_type.key_bytes();
-            let wanted = if key.convergent { bytes + NONCE_KEY_BYTES } else { bytes };
+            let key_bytes = key.key_type.key_bytes();
+            let derived_bytes = if key.convergent { key_bytes + NONCE_KEY_BYTES } else { key_bytes };
             let context = options.context.bytes()?;
-            let derived = derive(key, version, &context, wanted)?;
-            let cipher = Cipher::new(key.key_type, &derived[..bytes])?;
+            let derived = derive(key, version, &context, derived_bytes)?;
+            let cipher = Cipher::new(key.key_type, &derived[..key_bytes])?;
 
             // Convergent encryption derives the nonce from the plaintext, so that equal plaintexts give equal
             // ciphertexts.
             let mut nonce = Zeroizing::new(vec![0; cipher.nonce_bytes()]);
             if key.convergent {
-                let nonce_key =
-                    if key.version(version)?.has_context_nonces { &context[..] } else { &derived[bytes..] };
+                let nonce_key = if key.version(version)?.has_context_nonces {
+                    &context[..]
+                } else {
+                    &derived[key_bytes..]
+                };
                 let mac = HashAlgorithm::Sha2_256.hmac(nonce_key, plaintext)?;
                 nonce.copy_from_slice(&mac[..cipher.nonce_bytes()]);
             } else {
@@ -390,14 +398,14 @@ fn seal(
             return Err(Error::invalid(format!("message encryption not supported for key type {name}")));
         }
     };
-    Ok(text::marked(version, &sealed))
+    Ok(text::encode_versioned(version, &sealed))
 }
 
 /// Decrypts a ciphertext. `padding_field` names the field that `padding_scheme` came from, for error
 /// messages.
 fn open(
     ctx: &mut Context<'_>,
-    loaded: &Loaded,
+    loaded: &LoadedKey,
     input: &Ciphertext<'_>,
     padding_scheme: &OneOf<EncryptionPadding>,
     padding_field: &str,
@@ -412,17 +420,17 @@ fn open(
     if given.is_empty() {
         return Err(Error::invalid("missing ciphertext to decrypt"));
     }
-    let (version, rest) = text::unmark(key, given, "ciphertext")?;
+    let (version, rest) = text::split_version(key, given, "ciphertext")?;
     let sealed = text::decode(rest, "ciphertext")?;
     let associated = associated_data(key, options)?;
-    let padding = padding(key, padding_scheme, padding_field)?;
+    let padding = parse_padding(key, padding_scheme, padding_field)?;
 
-    let refused = || {
+    let mismatch = || {
         Error::invalid(
             "the ciphertext was not made with this key, context and associated data, or was changed",
         )
     };
-    match loaded.ready(version)? {
+    match loaded.prepared(version)? {
         PreparedKey::Rsa(Some(secret), _) => {
             ctx.view.spend(key.key_type.steps())?;
             rsa::decrypt(secret, padding, &sealed, ctx.rng).ok_or_else(|| {
@@ -437,17 +445,21 @@ fn open(
         PreparedKey::Aead(cipher) => {
             ctx.view.spend(1 + sealed.len() / BYTES_PER_STEP)?;
             if !key.derived {
-                return cipher.open(associated, &sealed).ok_or_else(refused);
+                return cipher.open(associated, &sealed).ok_or_else(mismatch);
             }
             let derived = derive(key, version, &options.context.bytes()?, key.key_type.key_bytes())?;
-            Cipher::new(key.key_type, &derived)?.open(associated, &sealed).ok_or_else(refused)
+            Cipher::new(key.key_type, &derived)?.open(associated, &sealed).ok_or_else(mismatch)
         }
         _ => Err(Error::invalid(format!("message decryption not supported for key type {name}"))),
     }
 }
 
 /// Parses a padding scheme. `field` names the request's field, for error messages.
-fn padding(key: &Key, scheme: &OneOf<EncryptionPadding>, field: &str) -> Result<EncryptionPadding, Error> {
+fn parse_padding(
+    key: &Key,
+    scheme: &OneOf<EncryptionPadding>,
+    field: &str,
+) -> Result<EncryptionPadding, Error> {
     let padding = text::choice_ignoring_case(scheme, EncryptionPadding::Oaep)
         .ok_or_else(|| Error::invalid(format!("unknown {field}: must be oaep or pkcs1v15")))?;
 

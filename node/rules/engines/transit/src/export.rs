@@ -10,7 +10,7 @@ use conclave_schema::{Choice, OneOf, Request, Response};
 use zeroize::Zeroizing;
 
 use crate::import::OaepHash;
-use crate::key::{self, Key, Loaded, Version};
+use crate::key::{self, Key, LoadedKey, Version};
 use crate::{import, text};
 
 #[derive(Request)]
@@ -52,17 +52,18 @@ pub enum KeyPart {
 impl KeyPart {
     /// Checks that `key` has this part, and allows its export.
     fn check(self, key: &Key) -> Result<(), Error> {
-        let refusal = match self {
-            Self::Encryption if !key.key_type.encrypts() => Some("encryption not supported for the key"),
+        match self {
+            Self::Encryption if !key.key_type.encrypts() => {
+                Err(Error::invalid("encryption not supported for the key"))
+            }
             Self::Signing | Self::Public | Self::Certificates if !key.key_type.signs() => {
-                Some("the key is symmetric: it has no public key, and cannot sign")
+                Err(Error::invalid("the key is symmetric: it has no public key, and cannot sign"))
             }
             Self::Encryption | Self::Signing | Self::Hmac if !key.exportable => {
-                Some("private key material is not exportable")
+                Err(Error::invalid("private key material is not exportable"))
             }
-            _ => None,
-        };
-        refusal.map_or(Ok(()), |refusal| Err(Error::invalid(refusal)))
+            _ => Ok(()),
+        }
     }
 }
 
@@ -77,7 +78,8 @@ enum Format {
 /// `export/KIND/NAME` and `export/KIND/NAME/VERSION`.
 ///
 /// # Errors
-/// [`Error::NotFound`]: there is no such key. [`Error::Invalid`]: it must not be exported, or not like this.
+/// [`Error::NotFound`]: there is no such key. [`Error::Invalid`]: the key must not be exported, or does not
+/// have this part or format.
 pub fn export(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -95,9 +97,11 @@ pub fn export(
     }
 
     let loaded = key::load(ctx, mount, request.param("name"))?.ok_or(Error::NotFound)?;
-    loaded.key.expect_usable()?;
+    loaded.key.check_usable()?;
     part.check(&loaded.key)?;
-    answer(&loaded, request.param("version"), |version| write(&loaded.key, version, part, format.known()))
+    export_versions(&loaded, request.param("version"), |version| {
+        encode_part(&loaded.key, version, part, format.known())
+    })
 }
 
 /// `byok-export/DESTINATION/SOURCE` and `.../VERSION`: returns the key SOURCE, wrapped so that only the
@@ -111,34 +115,34 @@ pub fn export_wrapped(
     let destination =
         key::load(ctx, mount, request.param("destination"))?.ok_or_else(|| missing("destination"))?;
     let loaded = key::load(ctx, mount, request.param("name"))?.ok_or_else(|| missing("source"))?;
-    destination.key.expect_usable()?;
-    loaded.key.expect_usable()?;
+    destination.key.check_usable()?;
+    loaded.key.check_usable()?;
     if !loaded.key.exportable {
         return Err(Error::invalid("key is not exportable"));
     }
 
     let hash = import::hash_function(&WrappedExportQuery::parse(&request.query.first_fields())?.hash)?;
-    let PreparedKey::Rsa(_, wrapping) = destination.ready(destination.key.latest_version)? else {
+    let PreparedKey::Rsa(_, wrapping) = destination.prepared(destination.key.latest_version)? else {
         return Err(Error::invalid("the destination key must be an RSA key"));
     };
-    answer(&loaded, request.param("version"), |version| {
+    export_versions(&loaded, request.param("version"), |version| {
         let secret = version.material.secret_der(loaded.key.key_type)?;
         Ok(text::encode(&import::wrap(ctx, wrapping, hash, &secret)?).to_string())
     })
 }
 
-/// Exports one version or, if `version` is empty, all versions that may still decrypt. `write` encodes a
+/// Exports one version or, if `version` is empty, all versions that may still decrypt. `encode` encodes a
 /// version.
-fn answer(
-    loaded: &Loaded,
+fn export_versions(
+    loaded: &LoadedKey,
     version: &str,
-    mut write: impl FnMut(&Version) -> Result<String, Error>,
+    mut encode: impl FnMut(&Version) -> Result<String, Error>,
 ) -> Result<Reply<ExportedKey>, Error> {
     let key = &loaded.key;
     let mut keys = BTreeMap::new();
     if version.is_empty() {
         for (number, version) in key.versions.range(key.min_decryption_version..) {
-            keys.insert(number.to_string(), write(version)?.into());
+            keys.insert(number.to_string(), encode(version)?.into());
         }
     } else {
         let number = match version {
@@ -151,7 +155,7 @@ fn answer(
         if number < key.min_decryption_version {
             return Err(Error::invalid("version for export is below minimum decryption version"));
         }
-        keys.insert(number.to_string(), write(key.version(number)?)?.into());
+        keys.insert(number.to_string(), encode(key.version(number)?)?.into());
     }
 
     let data = ExportedKey { name: key.name.clone(), key_type: key.key_type.into(), keys };
@@ -160,7 +164,7 @@ fn answer(
 
 /// Encodes one part of a version. Without a `format`, it uses the default encoding of OpenBao and Vault for
 /// the type of key. The private key of a version that has only a public key is empty.
-fn write(key: &Key, version: &Version, part: KeyPart, format: Option<Format>) -> Result<String, Error> {
+fn encode_part(key: &Key, version: &Version, part: KeyPart, format: Option<Format>) -> Result<String, Error> {
     let material = &version.material;
     let family = key.key_type.family();
     let is_raw_ed25519 = family == Family::Ed25519 && matches!(format, None | Some(Format::Raw));

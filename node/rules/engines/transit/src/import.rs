@@ -17,7 +17,7 @@ use conclave_schema::{Choice, Deferred, OneOf, Payload, Request};
 use zeroize::Zeroizing;
 
 use crate::encryption::{SymmetricKeyType, usable_version};
-use crate::key::{self, Key, Loaded, Version};
+use crate::key::{self, Key, LoadedKey, Version};
 use crate::manage::{KeySettings, NewKey};
 use crate::text::Base64;
 use crate::{manage, text};
@@ -104,16 +104,17 @@ pub fn read_wrapping_key(
 }
 
 /// Returns the mount's wrapping key. If the key had to be generated, the transaction stores it.
-fn wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<(Arc<Loaded>, Txn), Error> {
+fn wrapping_key(ctx: &mut Context<'_>, mount: &Mount) -> Result<(Arc<LoadedKey>, Txn), Error> {
     if let Some(found) = key::load(ctx, mount, WRAPPING_KEY)? {
         return Ok((found, Txn::default()));
     }
-    let mut made = Key::new(WRAPPING_KEY, KeyType::Rsa4096);
-    made.rotate(ctx)?;
-    let txn = key::put(ctx, mount, 0, &made)?;
-    Ok((Arc::new(Loaded::new(made, 0)), txn))
+    let mut new_key = Key::new(WRAPPING_KEY, KeyType::Rsa4096);
+    new_key.rotate(ctx)?;
+    let txn = key::put(ctx, mount, 0, &new_key)?;
+    Ok((Arc::new(LoadedKey::new(new_key, 0)), txn))
 }
 
+/// Parses the hash that RSA-OAEP uses to wrap a key. The default is SHA-256.
 pub fn hash_function(given: &OneOf<OaepHash>) -> Result<HashAlgorithm, Error> {
     match text::choice_ignoring_case(given, OaepHash::Sha256) {
         Some(OaepHash::Sha1) => Ok(HashAlgorithm::Sha1),
@@ -136,13 +137,14 @@ pub fn wrap(
     hash: HashAlgorithm,
     secret: &[u8],
 ) -> Result<Vec<u8>, Error> {
-    let refused = || Error::invalid("the destination key is too short to wrap with this hash");
-    let once = key::random(ctx);
-    let mut wrapped = rsa::encrypt_oaep(wrapping, hash, &once, ctx.rng).ok_or_else(refused)?;
+    let too_short = || Error::invalid("the destination key is too short to wrap with this hash");
+    let aes_key = key::random_secret(ctx);
+    let mut wrapped = rsa::encrypt_oaep(wrapping, hash, &aes_key, ctx.rng).ok_or_else(too_short)?;
 
-    let mut room = vec![0; secret.len().div_ceil(8) * 8 + 8];
-    let cipher = AesKek::new(&AES_256, &once).map_err(|_| refused())?;
-    wrapped.extend_from_slice(cipher.wrap_with_padding(secret, &mut room).map_err(|_| refused())?);
+    // The key wrap pads the secret to whole blocks of 8 bytes, and adds one block.
+    let mut buffer = vec![0; secret.len().div_ceil(8) * 8 + 8];
+    let cipher = AesKek::new(&AES_256, &aes_key).map_err(|_| too_short())?;
+    wrapped.extend_from_slice(cipher.wrap_with_padding(secret, &mut buffer).map_err(|_| too_short())?);
     Ok(wrapped)
 }
 
@@ -160,19 +162,19 @@ fn unwrap(
         )
     };
 
-    let (once, rest) = sealed.split_at_checked(WRAPPED_KEY_BYTES).ok_or_else(refused)?;
+    let (encrypted_aes_key, wrapped) = sealed.split_at_checked(WRAPPED_KEY_BYTES).ok_or_else(refused)?;
     let loaded = key::load(ctx, mount, WRAPPING_KEY)?.ok_or_else(refused)?;
-    let PreparedKey::Rsa(Some(secret), _) = loaded.ready(loaded.key.latest_version)? else {
+    let PreparedKey::Rsa(Some(private_key), _) = loaded.prepared(loaded.key.latest_version)? else {
         return Err(refused());
     };
     ctx.view.spend(loaded.key.key_type.steps())?;
-    let once = rsa::decrypt_oaep(secret, hash, once, ctx.rng);
+    let aes_key = rsa::decrypt_oaep(private_key, hash, encrypted_aes_key, ctx.rng).ok_or_else(refused)?;
 
-    let cipher = AesKek::new(&AES_256, &once.ok_or_else(refused)?).map_err(|_| refused())?;
-    let mut room = Zeroizing::new(vec![0; rest.len()]);
-    let length = cipher.unwrap_with_padding(rest, &mut room).map_err(|_| refused())?.len();
-    room.truncate(length);
-    Ok(room)
+    let cipher = AesKek::new(&AES_256, &aes_key).map_err(|_| refused())?;
+    let mut secret = Zeroizing::new(vec![0; wrapped.len()]);
+    let length = cipher.unwrap_with_padding(wrapped, &mut secret).map_err(|_| refused())?.len();
+    secret.truncate(length);
+    Ok(secret)
 }
 
 /// Returns the key material in a request's body: a wrapped secret key, or a public key.
@@ -190,24 +192,26 @@ fn imported_material(
         (None, None) => Err(Error::invalid("missing ciphertext or public_key")),
         (Some(Base64(sealed)), None) => {
             let secret = unwrap(ctx, mount, hash_function(&given.hash_function.get()?)?, &sealed)?;
-            Material::imported(key.key_type, &secret).ok_or_else(|| refused(key.key_type))
+            Material::imported(key.key_type, &secret).ok_or_else(|| invalid_key(key.key_type))
         }
-        (None, Some(pem)) => of_public(
-            key,
-            &pem::public_key(&pem).ok_or_else(|| {
+        (None, Some(pem)) => {
+            let der = pem::public_key(&pem).ok_or_else(|| {
                 Error::invalid("public_key must be PEM that begins with -----BEGIN PUBLIC KEY-----")
-            })?,
-        ),
+            })?;
+            public_material(key, &der)
+        }
     }
 }
 
-pub fn refused(key_type: KeyType) -> Error {
+/// Returns the error for imported bytes that are no usable key of this type.
+pub fn invalid_key(key_type: KeyType) -> Error {
     Error::invalid(format!("the imported key is not a valid key of type {}, or is weak", key_type.name()))
 }
 
-fn of_public(key: &Key, der: &[u8]) -> Result<Material, Error> {
+/// Converts a public key in DER into the material for a version of `key`.
+fn public_material(key: &Key, der: &[u8]) -> Result<Material, Error> {
     let key_type = key.key_type;
-    let refused = || Error::invalid(format!("public_key is not a key of type {}", key_type.name()));
+    let wrong_type = || Error::invalid(format!("public_key is not a key of type {}", key_type.name()));
     if !key_type.signs() {
         return Err(Error::invalid("provided type does not support public_key import"));
     }
@@ -220,18 +224,21 @@ fn of_public(key: &Key, der: &[u8]) -> Result<Material, Error> {
             // Every Ed25519 public key has the same DER header, followed by the key's 32 bytes.
             let header = Material::of_public(&[0; 32]).public_der(key_type)?;
             let bytes = der.strip_prefix(&header[..header.len() - 32]).filter(|bytes| bytes.len() == 32);
-            bytes.ok_or_else(refused)?.to_vec()
+            bytes.ok_or_else(wrong_type)?.to_vec()
         }
-        Family::Ec => ec::public_in(key_type, der).ok_or_else(refused)?,
-        _ => rsa::public_der(&rsa::public_in(key_type, der).ok_or_else(refused)?)?,
+        Family::Ec => ec::public_in(key_type, der).ok_or_else(wrong_type)?,
+        _ => rsa::public_der(&rsa::public_in(key_type, der).ok_or_else(wrong_type)?)?,
     };
     Ok(Material::of_public(&public))
 }
 
 /// Builds a new version of `key` from imported material.
-fn version(ctx: &mut Context<'_>, key: &Key, material: Material) -> Version {
-    let hmac =
-        if key.key_type == KeyType::Hmac { material.secret().to_vec().into() } else { key::random(ctx) };
+fn new_version(ctx: &mut Context<'_>, key: &Key, material: Material) -> Version {
+    let hmac = if key.key_type == KeyType::Hmac {
+        material.secret().to_vec().into()
+    } else {
+        key::random_secret(ctx)
+    };
     Version { created_ms: ctx.now_ms, material, hmac, certificates: Vec::new(), has_context_nonces: false }
 }
 
@@ -246,16 +253,16 @@ pub fn import(
     payload: Payload<'_, (KeyMaterial, NewKey, ImportRequest, KeySettings)>,
 ) -> Result<Plan, Error> {
     let name = request.param("name");
-    let (material, _, options, _) = payload.split();
+    let (key_material, _, options, _) = payload.split();
     key::check_name(name)?;
     if payload.json().contains_key("convergent_encryption") {
         return Err(Error::invalid("import cannot be used on keys with convergent encryption enabled"));
     }
 
-    let mut made = manage::wanted(name, Payload::new(payload.json()))?;
-    made.imported = true;
-    made.allow_rotation = options.parse()?.allow_rotation;
-    if made.auto_rotate_period_s > 0 && !made.allow_rotation {
+    let mut new_key = manage::parse_new_key(name, Payload::new(payload.json()))?;
+    new_key.imported = true;
+    new_key.allow_rotation = options.parse()?.allow_rotation;
+    if new_key.auto_rotate_period_s > 0 && !new_key.allow_rotation {
         return Err(Error::invalid("allow_rotation must be set to true if auto-rotation is enabled"));
     }
     if key::load(ctx, mount, name)?.is_some() {
@@ -265,11 +272,11 @@ pub fn import(
         ));
     }
 
-    let material = imported_material(ctx, mount, &made, material)?;
-    made.key_size = if made.key_type == KeyType::Hmac { material.secret().len() } else { 0 };
-    let version = version(ctx, &made, material);
-    made.push(version);
-    Ok(Plan { txn: key::put(ctx, mount, 0, &made)?, reply: Reply::no_content() })
+    let material = imported_material(ctx, mount, &new_key, key_material)?;
+    new_key.key_size = if new_key.key_type == KeyType::Hmac { material.secret().len() } else { 0 };
+    let version = new_version(ctx, &new_key, material);
+    new_key.push(version);
+    Ok(Plan { txn: key::put(ctx, mount, 0, &new_key)?, reply: Reply::no_content() })
 }
 
 /// `keys/NAME/import_version`: imports another version of an imported key, or the private key for a version
@@ -281,33 +288,32 @@ pub fn import_version(
     payload: Payload<'_, (KeyMaterial, ImportVersionRequest)>,
 ) -> Result<Plan, Error> {
     let name = request.param("name");
-    let (material, options) = payload.split();
+    let (key_material, options) = payload.split();
     let found = key::load(ctx, mount, name)?.ok_or_else(|| {
         Error::invalid(format!(
             "no key found with name {name}; to import a new key, use the import/ endpoint"
         ))
     })?;
     let mut key = found.key.clone();
-    key.expect_usable()?;
+    key.check_usable()?;
     if !key.imported {
         return Err(Error::invalid("the import_version endpoint can only be used with an imported key"));
     }
 
-    let material = imported_material(ctx, mount, &key, material)?;
+    let material = imported_material(ctx, mount, &key, key_material)?;
     let asked = options.parse()?.version;
     let number = if asked == 0 { key.latest_version } else { asked };
-    let completes = key.versions.get(&number).is_some_and(|present| {
-        !present.material.has_secret()
-            && material.has_secret()
-            && present.material.public() == material.public()
-    });
+    let matching_public_version = key
+        .versions
+        .get_mut(&number)
+        .filter(|present| !present.material.has_secret() && present.material.public() == material.public());
 
-    if completes {
-        if let Some(present) = key.versions.get_mut(&number) {
-            present.material = material;
-        }
+    if let Some(present) = matching_public_version
+        && material.has_secret()
+    {
+        present.material = material;
     } else if asked == 0 {
-        let version = version(ctx, &key, material);
+        let version = new_version(ctx, &key, material);
         key.skip_versions_of_old_site(ctx)?;
         key.push(version);
     } else {
@@ -344,7 +350,7 @@ pub fn derive_key(
 
     let base = key::load(ctx, mount, &given.base_key_name)?;
     let base = base.ok_or_else(|| Error::invalid("specified base key not found"))?;
-    base.key.expect_usable()?;
+    base.key.check_usable()?;
     if base.key.key_type.family() != Family::Ec {
         let name = base.key.key_type.name();
         return Err(Error::invalid(format!("base key type {name} does not support key agreement")));
@@ -353,8 +359,8 @@ pub fn derive_key(
         return Err(Error::invalid(format!("key {name} already exists")));
     }
 
-    let version_asked = usable_version(&base.key, given.base_key_version)?;
-    let material = &base.key.version(version_asked)?.material;
+    let base_version = usable_version(&base.key, given.base_key_version)?;
+    let material = &base.key.version(base_version)?.material;
     if !material.has_secret() {
         return Err(Error::invalid("this version of the base key has no private key"));
     }
@@ -363,19 +369,20 @@ pub fn derive_key(
     let curve = base.key.key_type;
     ctx.view.spend(curve.steps())?;
     let peer = pem::public_key(given.peer_public_key.trim()).and_then(|der| ec::public_in(curve, &der));
-    let common = peer.and_then(|peer| ec::agree(curve, material.secret(), &peer)).ok_or_else(|| {
-        Error::invalid(format!(
-            "peer_public_key must be a public key (PEM) on the curve of the base key, {}",
-            curve.name()
-        ))
-    })?;
+    let shared_secret =
+        peer.and_then(|peer| ec::agree(curve, material.secret(), &peer)).ok_or_else(|| {
+            Error::invalid(format!(
+                "peer_public_key must be a public key (PEM) on the curve of the base key, {}",
+                curve.name()
+            ))
+        })?;
     let mut secret = Zeroizing::new(vec![0; key_type.key_bytes()]);
-    let expanded = hkdf::Hkdf::<sha2::Sha256>::new(None, &common).expand(&[], &mut secret);
+    let expanded = hkdf::Hkdf::<sha2::Sha256>::new(None, &shared_secret).expand(&[], &mut secret);
     expanded.map_err(|_| Error::Corrupt("a transit key cannot be used for derivation".to_owned()))?;
 
-    let mut made = Key::new(name, key_type);
-    made.imported = true;
-    let version = version(ctx, &made, Material::Shared { secret });
-    made.push(version);
-    Ok(Plan { txn: key::put(ctx, mount, 0, &made)?, reply: Reply::no_content() })
+    let mut new_key = Key::new(name, key_type);
+    new_key.imported = true;
+    let version = new_version(ctx, &new_key, Material::Shared { secret });
+    new_key.push(version);
+    Ok(Plan { txn: key::put(ctx, mount, 0, &new_key)?, reply: Reply::no_content() })
 }

@@ -1,4 +1,4 @@
-//! A named key with all of its versions, as it is stored, and as it is ready for use.
+//! A named key with all of its versions: its stored form, and its cached form that operations use.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -62,7 +62,7 @@ pub struct Key {
     pub versions: BTreeMap<u32, Version>,
 }
 
-/// The time of an operation on a key, and the latest version at that time.
+/// The time of a backup or restore of a key, and the key's latest version at that time.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Mark {
     pub at_ms: u64,
@@ -103,12 +103,12 @@ impl Version {
     }
 }
 
-/// A key with a cache of its versions in the form that operations use. One is made for each revision of the
-/// key's record.
-pub struct Loaded {
+/// A key with a cache of its versions in the form that operations use. Each revision of the key's record is
+/// loaded once, and then shared between requests.
+pub struct LoadedKey {
     pub key: Key,
     pub revision: u64,
-    ready: BTreeMap<u32, OnceLock<PreparedKey>>,
+    prepared: BTreeMap<u32, OnceLock<PreparedKey>>,
 }
 
 impl Key {
@@ -183,7 +183,7 @@ impl Key {
     /// [`Error::Invalid`]: the key was soft-deleted, or imported without `allow_rotation`. [`Error::View`]:
     /// generating the version takes too long.
     pub fn rotate(&mut self, ctx: &mut Context<'_>) -> Result<(), Error> {
-        self.expect_usable()?;
+        self.check_usable()?;
         if self.imported && !self.allow_rotation {
             return Err(Error::invalid(format!("imported key {} does not allow rotation", self.name)));
         }
@@ -191,7 +191,7 @@ impl Key {
         let material = Material::generate(ctx, self.key_type, self.key_size)?;
         let hmac = match &material {
             Material::Shared { secret } if self.key_type == KeyType::Hmac => secret.clone(),
-            _ => random(ctx),
+            _ => random_secret(ctx),
         };
 
         self.imported = false;
@@ -209,21 +209,26 @@ impl Key {
     /// Whether `self` and `other` can be two states of the same key, so that no version number stands for two
     /// different keys.
     pub fn agrees_with(&self, other: &Self) -> bool {
-        let agrees = |(number, own): (&u32, &Version)| {
+        let has_same_algorithm = self.key_type == other.key_type
+            && self.derived == other.derived
+            && self.convergent == other.convergent
+            && self.has_counter_kdf == other.has_counter_kdf;
+        let version_agrees = |(number, own): (&u32, &Version)| {
             other.versions.get(number).is_none_or(|theirs| theirs.identity() == own.identity())
         };
-        (self.key_type, self.derived, self.convergent) == (other.key_type, other.derived, other.convergent)
-            && self.has_counter_kdf == other.has_counter_kdf
-            && self.versions.iter().all(agrees)
-            && !self.is_remake_of(other)
-            && !other.is_remake_of(self)
+
+        has_same_algorithm
+            && self.versions.iter().all(version_agrees)
+            && !self.was_created_after(other)
+            && !other.was_created_after(self)
     }
 
     /// Whether `self` is a new key that was created under the name of `other`. A trim may have left no common
     /// version to compare. But within one key, a lower version is never younger than a higher one.
-    fn is_remake_of(&self, other: &Self) -> bool {
-        let ends = self.versions.last_key_value().zip(other.versions.first_key_value());
-        ends.is_some_and(|((last, own), (first, theirs))| last < first && own.created_ms > theirs.created_ms)
+    fn was_created_after(&self, other: &Self) -> bool {
+        let Some((own_number, own_newest)) = self.versions.last_key_value() else { return false };
+        let Some((other_number, other_oldest)) = other.versions.first_key_value() else { return false };
+        own_number < other_number && own_newest.created_ms > other_oldest.created_ms
     }
 
     /// Adds the versions and private keys that only `other` has, except for versions that were trimmed from
@@ -235,59 +240,61 @@ impl Key {
                 own.material = version.material.clone();
             }
         }
+
         self.latest_version = self.latest_version.max(other.latest_version);
         self.skipped_until = self.skipped_until.max(other.skipped_until);
     }
 
     /// Returns when the key is due for automatic rotation, or `None` if it is not rotated automatically.
     pub fn due_ms(&self) -> Option<u64> {
+        let may_rotate = !self.soft_deleted && (!self.imported || self.allow_rotation);
+        if self.auto_rotate_period_s == 0 || !may_rotate {
+            return None;
+        }
+
         let latest = self.versions.get(&self.latest_version)?;
-        let rotates =
-            self.auto_rotate_period_s > 0 && !self.soft_deleted && (!self.imported || self.allow_rotation);
-        rotates.then(|| latest.created_ms.saturating_add(self.auto_rotate_period_s.saturating_mul(1_000)))
+        Some(latest.created_ms.saturating_add(self.auto_rotate_period_s.saturating_mul(1_000)))
     }
 
-    /// # Errors
-    /// [`Error::Invalid`]: the key was soft-deleted.
-    pub fn expect_usable(&self) -> Result<(), Error> {
+    /// Refuses a key that was soft-deleted.
+    pub fn check_usable(&self) -> Result<(), Error> {
         if self.soft_deleted { Err(Error::invalid("refusing to use soft-deleted key")) } else { Ok(()) }
     }
 
-    /// # Errors
-    /// [`Error::Invalid`]: there is no such version, or not any more.
+    /// Returns the version `number`, or an error if it never existed or was trimmed.
     pub fn version(&self, number: u32) -> Result<&Version, Error> {
         self.versions.get(&number).ok_or_else(|| Error::invalid("no such key version"))
     }
 }
 
-impl Loaded {
+impl LoadedKey {
     pub fn new(key: Key, revision: u64) -> Self {
-        let ready = key.versions.keys().map(|number| (*number, OnceLock::new())).collect();
-        Self { key, revision, ready }
+        let prepared = key.versions.keys().map(|number| (*number, OnceLock::new())).collect();
+        Self { key, revision, prepared }
     }
 
     /// Returns the version `number` in the form that operations use. It is prepared on first use, and then
     /// cached.
-    pub fn ready(&self, number: u32) -> Result<&PreparedKey, Error> {
+    pub fn prepared(&self, number: u32) -> Result<&PreparedKey, Error> {
         let version = self.key.version(number)?;
-        let cell = self.ready.get(&number).ok_or_else(stored::unknown)?;
-        if let Some(ready) = cell.get() {
-            return Ok(ready);
+        let cell = self.prepared.get(&number).ok_or_else(stored::unknown)?;
+        if let Some(prepared) = cell.get() {
+            return Ok(prepared);
         }
-        let ready = PreparedKey::of(self.key.key_type, &version.material)?;
-        Ok(cell.get_or_init(|| ready))
+
+        let prepared = PreparedKey::of(self.key.key_type, &version.material)?;
+        Ok(cell.get_or_init(|| prepared))
     }
 }
 
-/// Returns 32 random bytes.
-pub fn random(ctx: &mut Context<'_>) -> Zeroizing<Vec<u8>> {
+/// Generates a symmetric key of 32 bytes.
+pub fn random_secret(ctx: &mut Context<'_>) -> Zeroizing<Vec<u8>> {
     let mut bytes = Zeroizing::new(vec![0; 32]);
     ctx.rng.fill_bytes(&mut bytes);
     bytes
 }
 
-/// # Errors
-/// [`Error::Invalid`]: no key can have this name.
+/// Refuses a name that no key can have.
 pub fn check_name(name: &str) -> Result<(), Error> {
     if name.len() <= NAME_BYTES_MAX && fields::is_name(name) {
         return Ok(());
@@ -298,36 +305,38 @@ pub fn check_name(name: &str) -> Result<(), Error> {
     )))
 }
 
+/// Returns the storage prefix of the keys that clients have created in a mount.
 pub fn prefix(barrier: &Barrier, mount: &Mount) -> Vec<u8> {
     KEY_RECORDS.key(barrier, mount.uuid(), &[])
 }
 
 pub fn record_key(barrier: &Barrier, mount: &Mount, name: &str) -> Vec<u8> {
-    let row = if name.starts_with('/') { &WRAPPING_KEY_RECORDS } else { &KEY_RECORDS };
-    row.key(barrier, mount.uuid(), &[name])
+    let record_type = if name.starts_with('/') { &WRAPPING_KEY_RECORDS } else { &KEY_RECORDS };
+    record_type.key(barrier, mount.uuid(), &[name])
 }
 
-/// Loads the key `name`, if it exists.
-pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Arc<Loaded>>, Error> {
-    let at = record_key(ctx.barrier, mount, name);
-    let found = ctx.view.opened(&at, &mut || {
-        let found = stored::load::<Key>(ctx.view, ctx.barrier, &at, 0)?;
+/// Loads the key `name`, if it exists. The view caches the result until the record changes.
+pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Arc<LoadedKey>>, Error> {
+    let storage_key = record_key(ctx.barrier, mount, name);
+    let found = ctx.view.opened(&storage_key, &mut || {
+        let found = stored::load::<Key>(ctx.view, ctx.barrier, &storage_key, 0)?;
         let Some(found) = found else { return Ok(None) };
         if found.value.format != FORMAT {
             return Err(stored::unknown());
         }
-        Ok(Some((found.revision, Arc::new(Loaded::new(found.value, found.revision)) as _)))
+        Ok(Some((found.revision, Arc::new(LoadedKey::new(found.value, found.revision)) as _)))
     })?;
-    found.map(|(_, value)| value.downcast::<Loaded>().map_err(|_| stored::unknown())).transpose()
+
+    found.map(|(_, value)| value.downcast::<LoadedKey>().map_err(|_| stored::unknown())).transpose()
 }
 
 /// Like [`load`], for operations that need a usable key.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the key does not exist, or was soft-deleted.
-pub fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Arc<Loaded>, Error> {
+pub fn load_usable(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Arc<LoadedKey>, Error> {
     let loaded = load(ctx, mount, name)?.ok_or_else(|| Error::invalid("encryption key not found"))?;
-    loaded.key.expect_usable()?;
+    loaded.key.check_usable()?;
     Ok(loaded)
 }
 
@@ -338,14 +347,14 @@ pub fn expect(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Arc<Loaded
 /// [`Error::TooLarge`]: the key has too many versions.
 pub fn put(ctx: &mut Context<'_>, mount: &Mount, revision: u64, key: &Key) -> Result<Txn, Error> {
     let mut txn = mount.guarded_txn(ctx);
-    let at = record_key(ctx.barrier, mount, &key.name);
-    stored::put(ctx, &mut txn, &at, &format!("{}/{}", mount.uuid(), key.name), key, 0).map_err(|error| {
-        match error {
-            Error::TooLarge(_) => Error::TooLarge("the key has too many versions: trim it".to_owned()),
-            error => error,
-        }
+    let storage_key = record_key(ctx.barrier, mount, &key.name);
+    let path = format!("{}/{}", mount.uuid(), key.name);
+    stored::put(ctx, &mut txn, &storage_key, &path, key, 0).map_err(|error| match error {
+        Error::TooLarge(_) => Error::TooLarge("the key has too many versions: trim it".to_owned()),
+        error => error,
     })?;
-    txn.require(at, revision);
-    schedule::note(ctx, &mut txn, mount, &key.name, key.due_ms())?;
+    txn.require(storage_key, revision);
+
+    schedule::set_due(ctx, &mut txn, mount, &key.name, key.due_ms())?;
     Ok(txn)
 }

@@ -44,7 +44,7 @@ const RECORD_TYPES: &[RecordType] =
 
 const KEY_RECORDS: RecordType =
     RecordType::engine(&["keys"], "transit keys", Class::KeyMaterial(&records::KEY, records::merge));
-/// The records of the mount's own keys, whose names begin with a slash.
+/// The keys that the mount keeps for itself. Their names begin with a slash, which no client's key can have.
 const WRAPPING_KEY_RECORDS: RecordType =
     RecordType::engine(&["own"], "wrapping keys for imports", Class::Derived(Merge::Union));
 const CONFIG_RECORDS: RecordType = RecordType::engine(

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, paging, stored};
 use conclave_keys::key_type::{Family, KeyType};
-use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
 use conclave_schema::{Either, Invalid, OneOf, Payload, Request, Response, lenient};
 use serde_json::{Map, Value};
 
 use crate::encryption::KeyContext;
-use crate::key::{self, Key, Loaded, Mark};
+use crate::key::{self, Key, LoadedKey, Mark};
 use crate::{schedule, signing, text};
 
 /// The allowed sizes of an HMAC key, in bytes.
@@ -40,7 +39,7 @@ pub struct Generation {
     key_size: i64,
 }
 
-/// Of a new key, and of one that is configured.
+/// The settings that both the creation of a key and `keys/NAME/config` take.
 #[derive(Request)]
 #[api(ignored = "name")]
 pub struct KeySettings {
@@ -153,14 +152,16 @@ pub fn read(
     let name = request.param("name");
     let loaded = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
     let context = KeyContext::parse(&request.query.fields())?.bytes()?;
-    Ok(Reply::of(&show(&loaded, &context)?))
+    Ok(Reply::of(&describe(&loaded, &context)?))
 }
 
 /// Returns the properties of a key, without its secrets.
-fn show(loaded: &Loaded, context: &[u8]) -> Result<KeyResponse, Error> {
+fn describe(loaded: &LoadedKey, context: &[u8]) -> Result<KeyResponse, Error> {
     let key = &loaded.key;
     let info = |mark: Mark| BackupInfo { time: time_text(mark.at_ms), version: mark.version };
     let kdf = if key.has_counter_kdf { "hmac-sha256-counter" } else { "hkdf_sha256" };
+    let keys = if key.key_type == KeyType::Hmac { None } else { Some(describe_versions(loaded, context)?) };
+
     Ok(KeyResponse {
         name: key.name.clone(),
         key_type: key.key_type.into(),
@@ -187,34 +188,38 @@ fn show(loaded: &Loaded, context: &[u8]) -> Result<KeyResponse, Error> {
         convergent_encryption: key.derived.then_some(key.convergent),
         // -1 means that each version of the key has its own version of convergent encryption.
         convergent_encryption_version: key.convergent.then_some(-1),
-        keys: (key.key_type != KeyType::Hmac).then(|| versions(loaded, context)).transpose()?,
+        keys,
     })
 }
 
 /// Returns the creation time of each version that may still decrypt, and for asymmetric keys its public key.
-fn versions(loaded: &Loaded, context: &[u8]) -> Result<Versions, Error> {
+fn describe_versions(loaded: &LoadedKey, context: &[u8]) -> Result<Versions, Error> {
     let key = &loaded.key;
-    let shown = key.versions.range(key.min_decryption_version..).map(|(number, version)| {
+    let mut versions = Versions::new();
+    for (number, version) in key.versions.range(key.min_decryption_version..) {
         if !key.key_type.is_asymmetric() {
-            return Ok((number.to_string(), Either::Left(version.created_ms / 1_000)));
+            versions.insert(number.to_string(), Either::Left(version.created_ms / 1_000));
+            continue;
         }
-        let public = match (key.derived, context) {
-            (false, _) => version.material.public_text(key.key_type)?,
-            (true, []) => String::new(),
-            (true, context) => {
-                let pair = signing::pair_of_context(loaded, *number, context)?;
-                text::encode(&pair.public_key()).to_string()
-            }
+
+        // A key with derivation has a public key only for a context.
+        let public_key = if !key.derived {
+            version.material.public_text(key.key_type)?
+        } else if context.is_empty() {
+            String::new()
+        } else {
+            let pair = signing::derive_pair(loaded, *number, context)?;
+            text::encode(&pair.public_key()).to_string()
         };
         let entry = PublicKey {
             name: key.key_type.curve().unwrap_or(key.key_type.name()).to_owned(),
-            public_key: public,
+            public_key,
             certificate_chain: version.certificate_chain(),
             creation_time: time_text(version.created_ms),
         };
-        Ok((number.to_string(), Either::Right(entry)))
-    });
-    shown.collect()
+        versions.insert(number.to_string(), Either::Right(entry));
+    }
+    Ok(versions)
 }
 
 /// `POST keys/NAME`. An existing key is not changed.
@@ -229,27 +234,40 @@ pub fn create(
 ) -> Result<Plan<KeyResponse>, Error> {
     let name = request.param("name");
     key::check_name(name)?;
-    let mut made = wanted(name, payload)?;
+    let mut new_key = parse_new_key(name, payload)?;
+
     if let Some(found) = key::load(ctx, mount, name)? {
         let (_, _, settings) = payload.split();
-        let warnings = lasting_warnings(&found.key, &settings.parse()?);
-        return Ok(Reply { warnings, ..Reply::of(&show(&found, &[])?) }.into());
+        let warnings = irreversible_setting_warnings(&found.key, &settings.parse()?);
+        return Ok(Reply { warnings, ..Reply::of(&describe(&found, &[])?) }.into());
     }
-    made.rotate(ctx)?;
-    changed(ctx, mount, 0, made)
+
+    new_key.rotate(ctx)?;
+    put_and_describe(ctx, mount, 0, new_key)
 }
 
 /// Returns a warning for each setting that the request tries to turn off, although it cannot be turned off.
 /// Such a request still succeeds, as in Vault, whose clients send all settings.
-fn lasting_warnings(key: &Key, given: &KeySettings) -> Vec<String> {
-    [("exportable", key.exportable, given.exportable), ("allow_plaintext_backup", key.allow_plaintext_backup, given.allow_plaintext_backup)].into_iter().filter(|(_, is_on, given)| *is_on && *given == Some(false)).map(|(field, ..)| {
-format!("{field} stays true and cannot be turned off, because the key may have been copied already: deny export/, byok-export/ and backup/ by policy, or encrypt the data with a new key")
-        })
-        .collect()
+fn irreversible_setting_warnings(key: &Key, given: &KeySettings) -> Vec<String> {
+    let settings = [
+        ("exportable", key.exportable, given.exportable),
+        ("allow_plaintext_backup", key.allow_plaintext_backup, given.allow_plaintext_backup),
+    ];
+
+    let mut warnings = Vec::new();
+    for (field, is_on, wanted) in settings {
+        if is_on && wanted == Some(false) {
+            warnings.push(format!(
+                "{field} stays true and cannot be turned off, because the key may have been copied already: \
+                 deny export/, byok-export/ and backup/ by policy, or encrypt the data with a new key"
+            ));
+        }
+    }
+    warnings
 }
 
 /// Builds the key that a request's body describes, without any version yet.
-pub fn wanted(name: &str, payload: Payload<'_, CreateRequest>) -> Result<Key, Error> {
+pub fn parse_new_key(name: &str, payload: Payload<'_, CreateRequest>) -> Result<Key, Error> {
     let (new, generation, settings) = payload.parse()?;
     let key_type =
         text::choice_ignoring_case(&new.key_type, KeyType::Aes256Gcm).ok_or_else(KeyType::unknown)?;
@@ -258,6 +276,7 @@ pub fn wanted(name: &str, payload: Payload<'_, CreateRequest>) -> Result<Key, Er
     key.derived = new.derived;
     key.convergent = generation.convergent_encryption;
     settings.apply(&mut key);
+
     key.key_size = match (key_type.family(), generation.key_size) {
         (Family::Hmac, 0) => 32,
         (Family::Hmac, bytes) if HMAC_KEY_BYTES.contains(&bytes) => usize::try_from(bytes).unwrap_or(32),
@@ -280,14 +299,14 @@ fn auto_rotate_period(body: &Map<String, Value>, name: &str) -> Result<Option<u6
 }
 
 /// Writes the key, and returns its new properties.
-fn changed(
+fn put_and_describe(
     ctx: &mut Context<'_>,
     mount: &Mount,
     revision: u64,
     key: Key,
 ) -> Result<Plan<KeyResponse>, Error> {
     let txn = key::put(ctx, mount, revision, &key)?;
-    let reply = Reply::of(&show(&Loaded::new(key, 0), &[])?);
+    let reply = Reply::of(&describe(&LoadedKey::new(key, 0), &[])?);
     Ok(Plan { txn, reply })
 }
 
@@ -307,10 +326,23 @@ pub fn configure(
         found.ok_or_else(|| Error::invalid(format!("no existing key named {name} could be found")))?;
     let mut key = found.key.clone();
     let (given, settings) = payload.parse()?;
-    let mut warnings = lasting_warnings(&key, &settings);
+    let mut warnings = irreversible_setting_warnings(&key, &settings);
 
+    set_min_versions(&mut key, &given, &mut warnings)?;
+    if let Some(allowed) = given.deletion_allowed {
+        key.deletion_allowed = allowed;
+    }
+    settings.apply(&mut key);
+
+    let mut plan = put_and_describe(ctx, mount, found.revision, key)?;
+    plan.reply.warnings = warnings;
+    Ok(plan)
+}
+
+/// Applies `min_decryption_version` and `min_encryption_version`, and checks them against the key's versions.
+fn set_min_versions(key: &mut Key, given: &ConfigRequest, warnings: &mut Vec<String>) -> Result<(), Error> {
     let latest = key.latest_version;
-    let version = |given: Option<i64>, what: &str| {
+    let parse_version = |given: Option<i64>, what: &str| {
         let Some(given) = given else { return Ok(None) };
         let number = u32::try_from(given)
             .map_err(|_| Error::invalid(format!("min {what} version cannot be negative")))?;
@@ -322,13 +354,14 @@ pub fn configure(
         Ok(Some(number))
     };
 
-    if let Some(number) = version(given.min_decryption_version, "decryption")? {
+    if let Some(number) = parse_version(given.min_decryption_version, "decryption")? {
         if number == 0 {
             warnings.push("transit key numbering starts at 1; forcing minimum to 1".to_owned());
         }
         // Refuse a number that was skipped after a promotion. A script that keeps the newest few versions by
         // subtracting from the latest number would otherwise disable all versions but one.
-        let is_skipped = Some(number) <= key.skipped_until && !key.versions.contains_key(&number);
+        let is_skipped =
+            key.skipped_until.is_some_and(|until| number <= until) && !key.versions.contains_key(&number);
         if is_skipped && number > key.min_decryption_version {
             return Err(Error::invalid(format!(
                 "version {number} was skipped after a promotion: name the oldest version that is still needed"
@@ -336,7 +369,7 @@ pub fn configure(
         }
         key.min_decryption_version = number.max(1);
     }
-    if let Some(number) = version(given.min_encryption_version, "encryption")? {
+    if let Some(number) = parse_version(given.min_encryption_version, "encryption")? {
         key.min_encryption_version = number;
     }
 
@@ -354,14 +387,7 @@ pub fn configure(
     if key.min_available_version > key.min_encryption_version {
         return Err(Error::invalid("min encryption version should not be less than min available version"));
     }
-
-    if let Some(allowed) = given.deletion_allowed {
-        key.deletion_allowed = allowed;
-    }
-    settings.apply(&mut key);
-    let mut plan = changed(ctx, mount, found.revision, key)?;
-    plan.reply.warnings = warnings;
-    Ok(plan)
+    Ok(())
 }
 
 /// `POST keys/NAME/rotate`.
@@ -377,8 +403,9 @@ pub fn rotate(
     let found = key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid("key not found"))?;
     let mut key = found.key.clone();
     key.rotate(ctx)?;
+
     let has_skipped = key.skipped_until != found.key.skipped_until;
-    let mut plan = changed(ctx, mount, found.revision, key)?;
+    let mut plan = put_and_describe(ctx, mount, found.revision, key)?;
     if has_skipped {
         let warning =
             "This site was promoted, so the version numbers that the old site may have used were skipped";
@@ -424,7 +451,7 @@ pub fn trim(
 
     key.min_available_version = wanted;
     key.versions.retain(|number, _| *number >= wanted);
-    changed(ctx, mount, found.revision, key)
+    put_and_describe(ctx, mount, found.revision, key)
 }
 
 /// `DELETE keys/NAME/soft-delete`.
@@ -449,23 +476,23 @@ fn set_soft_deleted(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    aside: bool,
+    soft_deleted: bool,
 ) -> Result<Plan<KeyResponse>, Error> {
     let found = key::load(ctx, mount, name)?.ok_or(Error::NotFound)?;
     let mut key = found.key.clone();
-    if key.soft_deleted == aside {
-        let was = if aside {
+    if key.soft_deleted == soft_deleted {
+        let warning = if soft_deleted {
             "key was already marked as soft deleted"
         } else {
             "key was not marked as soft deleted"
         };
-        let mut reply = Reply::of(&show(&found, &[])?);
-        reply.warnings.push(was.to_owned());
+        let mut reply = Reply::of(&describe(&found, &[])?);
+        reply.warnings.push(warning.to_owned());
         return Ok(reply.into());
     }
 
-    key.soft_deleted = aside;
-    changed(ctx, mount, found.revision, key)
+    key.soft_deleted = soft_deleted;
+    put_and_describe(ctx, mount, found.revision, key)
 }
 
 /// `DELETE keys/NAME`.
@@ -482,10 +509,10 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         )));
     }
 
-    let mut txn: Txn = mount.guarded_txn(ctx);
-    let at = key::record_key(ctx.barrier, mount, name);
-    txn.require(at.clone(), found.revision);
-    txn.delete(at);
-    schedule::note(ctx, &mut txn, mount, name, None)?;
+    let mut txn = mount.guarded_txn(ctx);
+    let storage_key = key::record_key(ctx.barrier, mount, name);
+    txn.require(storage_key.clone(), found.revision);
+    txn.delete(storage_key);
+    schedule::set_due(ctx, &mut txn, mount, name, None)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }

@@ -47,25 +47,25 @@ pub const CONFIG: ObjectType = ObjectType {
 /// Describes a stored key as an object, with a fingerprint for each piece of key material that it holds.
 fn read(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let key: Key = source.parse()?;
-    let mut keys = Vec::new();
+    let mut fingerprints = Vec::new();
     for (number, version) in &key.versions {
-        keys.push(fingerprint(&(number, version.identity())));
+        fingerprints.push(fingerprint(&(number, version.identity())));
         // The private key has its own fingerprint, because it is also lost if only its public key replaces
         // it.
         if key.key_type.is_asymmetric() && version.material.has_secret() {
-            keys.push(fingerprint(&(number, version.identity(), "private")));
+            fingerprints.push(fingerprint(&(number, version.identity(), "private")));
         }
     }
 
-    let mut shown = json!({
+    let mut summary = json!({
         "type": key.key_type.name(),
         "latest_version": key.latest_version,
         "min_available_version": key.min_available_version,
     });
     if let Some(number) = key.skipped_until {
-        shown["skipped_until"] = number.into();
+        summary["skipped_until"] = number.into();
     }
-    Ok(vec![Object::new("key", format!("keys/{}", key.name), &key, shown).with_keys(keys)])
+    Ok(vec![Object::new("key", format!("keys/{}", key.name), &key, summary).with_keys(fingerprints)])
 }
 
 /// Puts an earlier state of a key back. If the present key is a state of the same key, it keeps its settings
@@ -73,12 +73,15 @@ fn read(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mount = earlier.mount()?;
     let mut key = earlier.parse::<Key>()?;
-    let mut warnings = Vec::new();
     let present = key::load(ctx, mount, &key.name)?;
-    if let Some(present) = present.as_ref().filter(|present| present.key.agrees_with(&key)) {
-        let former = std::mem::replace(&mut key, present.key.clone());
-        key.min_available_version = key.min_available_version.min(former.min_available_version);
-        key.add_versions(&former);
+
+    let mut warnings = Vec::new();
+    if let Some(present) = &present
+        && present.key.agrees_with(&key)
+    {
+        let earlier_key = std::mem::replace(&mut key, present.key.clone());
+        key.min_available_version = key.min_available_version.min(earlier_key.min_available_version);
+        key.add_versions(&earlier_key);
         if key.min_available_version < present.key.min_available_version {
             warnings.push(format!(
                 "versions below {} decrypt again once you lower min_decryption_version at {}{}/config",
@@ -99,71 +102,77 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     let mount = difference.mount.ok_or_else(stored::unknown)?;
     let restored = difference.load_restored::<Key>(ctx)?.map(|found| found.value);
 
-    if let Some(key) = restored.as_ref().filter(|_| difference.has_ended()) {
-        let lost = match difference.trashed {
+    if let Some(key) = &restored
+        && difference.has_ended()
+    {
+        let advice = match difference.trashed {
             Some(_) => "",
             None => {
                 ". If it had newer versions, restore a later backup before you rotate it: else their numbers are used again"
             }
         };
         difference.warnings.push(format!(
-            "{}keys/{} was deleted after the backup, and comes back{lost}",
+            "{}keys/{} was deleted after the backup, and comes back{advice}",
             mount.path(),
             key.name
         ));
     }
 
-    let present =
-        difference.load_last_known::<Key>(ctx)?.filter(|_| !planted::is(Bug::KeyVersionsRolledBack));
-    let Some(present) = present else { return Ok(()) };
+    let Some(present) = difference.load_last_known::<Key>(ctx)? else { return Ok(()) };
+    if planted::is(Bug::KeyVersionsRolledBack) {
+        return Ok(());
+    }
 
-    let (merged, kept) = match restored {
+    let (merged, kept_versions) = match restored {
         None => (present.clone(), present.versions.len()),
         Some(restored) if restored.agrees_with(&present) => {
-            let merged = unite(&restored, &present, difference.is_present_newer);
-            let switches = [
-                ("soft-deleted", merged.soft_deleted && !restored.soft_deleted),
-                ("exportable", merged.exportable && !restored.exportable),
-            ];
-            for (state, _) in switches.into_iter().filter(|(_, is_new)| *is_new) {
-                difference.warnings.push(format!("{}keys/{} stays {state}", mount.path(), merged.name));
-            }
-
-            let usable = restored.versions.range(restored.min_decryption_version..);
-            let ended = usable.filter(|(number, _)| **number < merged.min_decryption_version).count();
-            difference.count(Outcome::StaysEnded, VERSIONS, ended as u64);
-            let kept =
+            let merged = merge_states(&restored, &present, difference.is_present_newer);
+            report_kept_settings(difference, mount, &restored, &merged);
+            let kept_versions =
                 merged.versions.keys().filter(|number| !restored.versions.contains_key(number)).count();
-            (merged, kept)
+            (merged, kept_versions)
         }
         // Two different keys have had this name. The newer one keeps the name, and the older one is stored
         // under another name.
         Some(restored) => {
-            let kept = present.versions.len();
+            let kept_versions = present.versions.len();
             let (newer, mut older) =
                 if difference.is_present_newer { (present, restored) } else { (restored, present) };
-            older.name = difference.name_aside(
-                ctx,
-                "keys",
-                &older.name,
-                &older.version(older.latest_version)?.identity(),
-            );
+            let identity = older.version(older.latest_version)?.identity();
+            older.name = difference.name_aside(ctx, "keys", &older.name, &identity);
             older.auto_rotate_period_s = 0;
             if key::load(ctx, mount, &older.name)?.is_none() {
                 txn.append(key::put(ctx, mount, 0, &older)?);
             }
-            (newer, kept)
+            (newer, kept_versions)
         }
     };
 
-    difference.count(Outcome::Kept, VERSIONS, kept as u64);
+    difference.count(Outcome::Kept, VERSIONS, kept_versions as u64);
     txn.append(key::put(ctx, mount, 0, &merged)?);
     Ok(())
 }
 
+/// Reports the settings of `merged` that the backup's key did not have, and that the restore does not undo.
+fn report_kept_settings(difference: &mut Difference<'_>, mount: &Mount, restored: &Key, merged: &Key) {
+    let mut warn = |state: &str| {
+        difference.warnings.push(format!("{}keys/{} stays {state}", mount.path(), merged.name));
+    };
+    if merged.soft_deleted && !restored.soft_deleted {
+        warn("soft-deleted");
+    }
+    if merged.exportable && !restored.exportable {
+        warn("exportable");
+    }
+
+    let usable_in_backup = restored.versions.range(restored.min_decryption_version..);
+    let disabled = usable_in_backup.filter(|(number, _)| **number < merged.min_decryption_version).count();
+    difference.count(Outcome::StaysEnded, VERSIONS, disabled as u64);
+}
+
 /// Merges two states of one key. Versions that either state added are kept, and so are the settings that take
 /// versions out of use.
-fn unite(restored: &Key, present: &Key, is_present_newer: bool) -> Key {
+fn merge_states(restored: &Key, present: &Key, is_present_newer: bool) -> Key {
     let (mut key, older) =
         if is_present_newer { (present.clone(), restored) } else { (restored.clone(), present) };
     if !is_present_newer {
@@ -178,8 +187,8 @@ fn unite(restored: &Key, present: &Key, is_present_newer: bool) -> Key {
     }
 
     key.add_versions(older);
-    (key.deletion_allowed, key.auto_rotate_period_s) =
-        (restored.deletion_allowed, restored.auto_rotate_period_s);
+    key.deletion_allowed = restored.deletion_allowed;
+    key.auto_rotate_period_s = restored.auto_rotate_period_s;
     key
 }
 
@@ -190,14 +199,17 @@ fn export_paths(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> 
         let found =
             stored::load::<Key>(ctx.view, ctx.barrier, &key::record_key(ctx.barrier, mount, &name), 0)?;
         let Some(key) = found.map(|found| found.value).filter(|key| key.exportable) else { continue };
-        let ways = [
-            ("export/encryption-key", key.key_type.encrypts()),
-            ("export/signing-key", key.key_type.signs()),
-            ("export/hmac-key", true),
-            ("backup", key.allow_plaintext_backup),
-        ];
-        paths
-            .extend(ways.into_iter().filter(|(_, is_open)| *is_open).map(|(way, _)| format!("{way}/{name}")));
+
+        if key.key_type.encrypts() {
+            paths.push(format!("export/encryption-key/{name}"));
+        }
+        if key.key_type.signs() {
+            paths.push(format!("export/signing-key/{name}"));
+        }
+        paths.push(format!("export/hmac-key/{name}"));
+        if key.allow_plaintext_backup {
+            paths.push(format!("backup/{name}"));
+        }
     }
     Ok(paths)
 }

@@ -23,21 +23,21 @@ pub struct Next {
 
 /// Adds the writes to `txn` that store when the key `name` is due for rotation. `None` means that the key is
 /// not rotated automatically.
-pub fn note(
+pub fn set_due(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
     name: &str,
     due_ms: Option<u64>,
 ) -> Result<(), Error> {
-    let at = DUE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
+    let due_key = DUE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
     let Some(at_ms) = due_ms else {
-        if ctx.view.stamp(&at)?.is_some() {
-            txn.delete(at);
+        if ctx.view.stamp(&due_key)?.is_some() {
+            txn.delete(due_key);
         }
         return Ok(());
     };
-    stored::put(ctx, txn, &at, name, &Due { name: name.to_owned(), at_ms }, 0)?;
+    stored::put(ctx, txn, &due_key, name, &Due { name: name.to_owned(), at_ms }, 0)?;
 
     // Make the leader search for the earliest time again. This write also fails a concurrent search, which
     // cannot see this key yet and would move the time past it. Requiring the record's revision would not.

@@ -12,9 +12,9 @@ use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-use crate::batch::Answer;
+use crate::batch::{Answer, OnItemError};
 use crate::encryption::{BYTES_PER_STEP, KeyContext, KeyVersion, derive};
-use crate::key::{self, Loaded};
+use crate::key::{self, LoadedKey};
 use crate::text::Base64;
 use crate::{batch, text};
 
@@ -38,7 +38,7 @@ enum ProofKind {
     Hmac,
 }
 
-/// Each item of a batch has its own.
+/// The data to sign, verify or authenticate. Each item of a batch has its own message.
 #[derive(Request)]
 pub struct Message {
     /// The data, in base64.
@@ -51,7 +51,7 @@ impl Message {
     }
 }
 
-/// What `sign`, `verify` and `hmac` take for all items.
+/// The fields that `sign`, `verify` and `hmac` read once for all items of a batch.
 #[derive(Request)]
 #[api(ignored = "name urlalgorithm key_version")]
 pub struct HashOptions<'a> {
@@ -107,30 +107,16 @@ pub struct Authenticated {
     hmac: String,
 }
 
-/// Parses and validates the signature settings of a request. `in_path` is the hash that the path names, or
+/// Parses and validates the signature settings of a request. `hash_in_path` is the hash that the path names, or
 /// empty.
-fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result<Scheme, Error> {
+fn parse_scheme(key_type: KeyType, hash_in_path: &str, body: &Map<String, Value>) -> Result<Scheme, Error> {
     let options = HashOptions::parse(body)?;
-    let hash = HashAlgorithm::of(in_path, [&options.hash_algorithm, &options.algorithm])?;
+    let hash = HashAlgorithm::of(hash_in_path, [&options.hash_algorithm, &options.algorithm])?;
     let given = SchemeOptions::parse(body)?;
 
     let marshaling = text::choice_ignoring_case(&given.marshaling_algorithm, Marshaling::Asn1)
         .ok_or_else(|| Error::invalid("invalid marshaling type: must be asn1 or jws"))?;
-    let salt = match given.salt_length.to_ascii_lowercase().as_str() {
-        "" | "auto" => Salt::Auto,
-        "hash" => Salt::AsHash,
-        // Go represents `auto` as 0 and `hash` as -1, and clients in Go send these numbers.
-        number => match number.parse::<isize>() {
-            Ok(0) => Salt::Auto,
-            Ok(-1) => Salt::AsHash,
-            Ok(bytes @ 1..) => Salt::Bytes(bytes.unsigned_abs()),
-            _ => {
-                return Err(Error::invalid(
-                    "salt_length must be \"auto\" (0), \"hash\" (-1) or a number of bytes",
-                ));
-            }
-        },
-    };
+    let salt = parse_salt(&given.salt_length)?;
     let padding = match text::choice_ignoring_case(&given.signature_algorithm, SignatureAlgorithm::Pss) {
         Some(SignatureAlgorithm::Pss) => Padding::Pss(salt),
         Some(SignatureAlgorithm::Pkcs1v15) => Padding::Pkcs1v15,
@@ -149,6 +135,20 @@ fn scheme(key_type: KeyType, in_path: &str, body: &Map<String, Value>) -> Result
     Ok(Scheme { hash, prehashed, padding, marshaling })
 }
 
+fn parse_salt(salt_length: &str) -> Result<Salt, Error> {
+    match salt_length.to_ascii_lowercase().as_str() {
+        "" | "auto" => Ok(Salt::Auto),
+        "hash" => Ok(Salt::AsHash),
+        // Go represents `auto` as 0 and `hash` as -1, and clients in Go send these numbers.
+        number => match number.parse::<isize>() {
+            Ok(0) => Ok(Salt::Auto),
+            Ok(-1) => Ok(Salt::AsHash),
+            Ok(bytes @ 1..) => Ok(Salt::Bytes(bytes.unsigned_abs())),
+            _ => Err(Error::invalid("salt_length must be \"auto\" (0), \"hash\" (-1) or a number of bytes")),
+        },
+    }
+}
+
 /// `sign/NAME` and `sign/NAME/HASH`.
 ///
 /// # Errors
@@ -160,18 +160,19 @@ pub fn sign(
     payload: Payload<'_, SignRequest>,
 ) -> Result<Reply<Answer<Signed>>, Error> {
     let body = payload.json();
-    let loaded = key::expect(ctx, mount, request.param("name"))?;
-    let scheme = scheme(loaded.key.key_type, request.param("hash"), body)?;
+    let loaded = key::load_usable(ctx, mount, request.param("name"))?;
+    let scheme = parse_scheme(loaded.key.key_type, request.param("hash"), body)?;
     let version = KeyVersion::parse(body)?.usable(&loaded.key)?;
-    batch::answer(ctx, body, false, |ctx, item| {
+
+    batch::answer(ctx, body, OnItemError::KeepStatus, |ctx, item| {
         let input = Message::parse(item)?.bytes();
-        sign_one(ctx, &loaded, version, scheme, item, &input)
+        sign_item(ctx, &loaded, version, scheme, item, &input)
     })
 }
 
-fn sign_one(
+fn sign_item(
     ctx: &mut Context<'_>,
-    loaded: &Loaded,
+    loaded: &LoadedKey,
     version: u32,
     scheme: Scheme,
     item: &Map<String, Value>,
@@ -184,27 +185,31 @@ fn sign_one(
 
     let mut public_key = None;
     let signature = if loaded.key.derived {
-        let pair = derived_pair(loaded, version, item)?;
+        let pair = derive_pair_for_item(loaded, version, item)?;
         public_key = Some(text::encode(&pair.public_key()).to_string());
         pair.sign(input)
     } else {
-        loaded.ready(version)?.sign(scheme, input, ctx.rng)?
+        loaded.prepared(version)?.sign(scheme, input, ctx.rng)?
     };
 
     let signature = match scheme.marshaling {
-        Marshaling::Asn1 => text::marked(version, &signature),
-        Marshaling::Jws => text::marked_for_urls(version, &signature),
+        Marshaling::Asn1 => text::encode_versioned(version, &signature),
+        Marshaling::Jws => text::encode_versioned_for_urls(version, &signature),
     };
     Ok(Signed { signature, key_version: version, public_key })
 }
 
 /// Derives the key pair for the `context` of a request's item.
-fn derived_pair(loaded: &Loaded, version: u32, item: &Map<String, Value>) -> Result<KeyPair, Error> {
-    pair_of_context(loaded, version, &KeyContext::parse(item)?.bytes()?)
+fn derive_pair_for_item(
+    loaded: &LoadedKey,
+    version: u32,
+    item: &Map<String, Value>,
+) -> Result<KeyPair, Error> {
+    derive_pair(loaded, version, &KeyContext::parse(item)?.bytes()?)
 }
 
 /// Derives the Ed25519 key pair for `context`.
-pub fn pair_of_context(loaded: &Loaded, version: u32, context: &[u8]) -> Result<KeyPair, Error> {
+pub fn derive_pair(loaded: &LoadedKey, version: u32, context: &[u8]) -> Result<KeyPair, Error> {
     let seed = derive(&loaded.key, version, context, SEED_BYTES)?;
     KeyPair::from_seed(&seed)
 }
@@ -217,51 +222,57 @@ pub fn verify(
     payload: Payload<'_, VerifyRequest>,
 ) -> Result<Reply<Answer<Verified>>, Error> {
     let body = payload.json();
-    let in_path = request.param("hash");
-    let loaded = key::expect(ctx, mount, request.param("name"))?;
+    let hash_in_path = request.param("hash");
+    let loaded = key::load_usable(ctx, mount, request.param("name"))?;
     let options = HashOptions::parse(body)?;
-    match what_is_verified(body, options.batch_input)? {
+
+    match proof_kind(body, options.batch_input)? {
         ProofKind::Hmac => {
-            let hash = HashAlgorithm::of(in_path, [&options.hash_algorithm, &options.algorithm])?;
-            batch::answer(ctx, body, false, |ctx, item| verify_hmac(ctx, &loaded, hash, item))
+            let hash = HashAlgorithm::of(hash_in_path, [&options.hash_algorithm, &options.algorithm])?;
+            batch::answer(ctx, body, OnItemError::KeepStatus, |ctx, item| {
+                verify_hmac(ctx, &loaded, hash, item)
+            })
         }
         ProofKind::Signature => {
-            let scheme = scheme(loaded.key.key_type, in_path, body)?;
-            batch::answer(ctx, body, false, |ctx, item| verify_one(ctx, &loaded, scheme, item))
+            let scheme = parse_scheme(loaded.key.key_type, hash_in_path, body)?;
+            batch::answer(ctx, body, OnItemError::KeepStatus, |ctx, item| {
+                verify_signature(ctx, &loaded, scheme, item)
+            })
         }
     }
 }
 
 /// Returns whether the request verifies a `signature` or an `hmac`. All items of a batch must have the same
 /// one.
-fn what_is_verified(body: &Map<String, Value>, batch_input: Option<&Value>) -> Result<ProofKind, Error> {
+fn proof_kind(body: &Map<String, Value>, batch_input: Option<&Value>) -> Result<ProofKind, Error> {
     let items: Vec<&Value> = match batch_input {
         Some(Value::Array(items)) => items.iter().collect(),
         _ => Vec::new(),
     };
-    let has = |name: &str| match items.len() {
+    // Without a batch, the body itself is the only item.
+    let count = |name: &str| match items.len() {
         0 => usize::from(body.get(name).is_some_and(|value| !value.is_null() && *value != "")),
         _ => items.iter().filter(|item| !item[name].is_null()).count(),
     };
 
-    let all = items.len().max(1);
-    match (has("signature"), has("hmac")) {
+    let item_count = items.len().max(1);
+    match (count("signature"), count("hmac")) {
         (0, 0) => Err(Error::invalid("neither a 'signature' nor an 'hmac' were given to verify")),
-        (found, 0) if found == all => Ok(ProofKind::Signature),
-        (0, found) if found == all => Ok(ProofKind::Hmac),
+        (found, 0) if found == item_count => Ok(ProofKind::Signature),
+        (0, found) if found == item_count => Ok(ProofKind::Hmac),
         _ => Err(Error::invalid("provide one of 'signature' or 'hmac', and the same for all of batch_input")),
     }
 }
 
-fn verify_one(
+fn verify_signature(
     ctx: &mut Context<'_>,
-    loaded: &Loaded,
+    loaded: &LoadedKey,
     scheme: Scheme,
     item: &Map<String, Value>,
 ) -> Result<Verified, Error> {
     let key_type = loaded.key.key_type;
     let given = Proof::parse(item)?.signature;
-    let (version, rest) = text::unmark(&loaded.key, &given, "signature")?;
+    let (version, rest) = text::split_version(&loaded.key, &given, "signature")?;
     let signature = match scheme.marshaling {
         Marshaling::Asn1 => text::decode(rest, "signature")?.to_vec(),
         Marshaling::Jws => text::decode_for_urls(rest)?,
@@ -270,10 +281,10 @@ fn verify_one(
 
     ctx.view.spend(key_type.public_steps() + input.len() / BYTES_PER_STEP)?;
     let valid = if loaded.key.derived {
-        let public = derived_pair(loaded, version, item)?.public_key();
+        let public = derive_pair_for_item(loaded, version, item)?.public_key();
         PreparedKey::of_public(key_type, &public)?.verify(scheme, &input, &signature)?
     } else {
-        loaded.ready(version)?.verify(scheme, &input, &signature)?
+        loaded.prepared(version)?.verify(scheme, &input, &signature)?
     };
     Ok(Verified { valid: valid.ok_or_else(|| Error::invalid("supplied signature is invalid"))? })
 }
@@ -286,22 +297,27 @@ pub fn hmac(
     payload: Payload<'_, HmacRequest>,
 ) -> Result<Reply<Answer<Authenticated>>, Error> {
     let body = payload.json();
-    let loaded = key::expect(ctx, mount, request.param("name"))?;
+    let loaded = key::load_usable(ctx, mount, request.param("name"))?;
     let options = HashOptions::parse(body)?;
     let hash = HashAlgorithm::of(request.param("hash"), [&options.algorithm, &options.hash_algorithm])?;
     let version = KeyVersion::parse(body)?.usable(&loaded.key)?;
     let secret = &loaded.key.version(version)?.hmac;
 
-    batch::answer(ctx, body, false, |ctx, item| {
+    batch::answer(ctx, body, OnItemError::KeepStatus, |ctx, item| {
         let Some(Base64(input)) = Message::parse(item)?.input else {
             return Err(Error::invalid("missing input for HMAC"));
         };
-        let mac = hmac_of(ctx, hash, secret, &input)?;
-        Ok(Authenticated { hmac: text::marked(version, &mac) })
+        let mac = compute_hmac(ctx, hash, secret, &input)?;
+        Ok(Authenticated { hmac: text::encode_versioned(version, &mac) })
     })
 }
 
-fn hmac_of(ctx: &Context<'_>, hash: HashAlgorithm, secret: &[u8], input: &[u8]) -> Result<Vec<u8>, Error> {
+fn compute_hmac(
+    ctx: &Context<'_>,
+    hash: HashAlgorithm,
+    secret: &[u8],
+    input: &[u8],
+) -> Result<Vec<u8>, Error> {
     ctx.view.spend(1 + input.len() / BYTES_PER_STEP)?;
     // Vault's oldest key versions have no HMAC key, and anybody could compute an HMAC with an empty key.
     if secret.is_empty() {
@@ -312,13 +328,14 @@ fn hmac_of(ctx: &Context<'_>, hash: HashAlgorithm, secret: &[u8], input: &[u8]) 
 
 fn verify_hmac(
     ctx: &Context<'_>,
-    loaded: &Loaded,
+    loaded: &LoadedKey,
     hash: HashAlgorithm,
     item: &Map<String, Value>,
 ) -> Result<Verified, Error> {
     let given = Proof::parse(item)?.hmac;
-    let (version, rest) = text::unmark(&loaded.key, &given, "HMAC")?;
+    let (version, rest) = text::split_version(&loaded.key, &given, "HMAC")?;
     let given = text::decode(rest, "hmac")?;
-    let mac = hmac_of(ctx, hash, &loaded.key.version(version)?.hmac, &Message::parse(item)?.bytes())?;
+
+    let mac = compute_hmac(ctx, hash, &loaded.key.version(version)?.hmac, &Message::parse(item)?.bytes())?;
     Ok(Verified { valid: mac.ct_eq(&given).into() })
 }

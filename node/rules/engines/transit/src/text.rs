@@ -14,9 +14,9 @@ use crate::key::Key;
 /// The text before the key's version in a ciphertext, signature or HMAC, as in Vault and OpenBao.
 const PREFIX: &str = "vault:v";
 /// The maximum length of the prefix together with the version and its colon.
-const MARK_BYTES_MAX: usize = "vault:v4294967295:".len();
+const PREFIX_BYTES_MAX: usize = "vault:v4294967295:".len();
 
-/// The bytes of a field that has them in base64; `null` counts as empty.
+/// The decoded bytes of a field in base64. `null` counts as empty.
 #[derive(Clone, Default)]
 pub struct Base64(pub Zeroizing<Vec<u8>>);
 
@@ -75,15 +75,15 @@ pub fn encode(bytes: &[u8]) -> Zeroizing<String> {
 }
 
 /// Encodes bytes as base64, after the prefix and the key's version: `vault:v1:...`.
-pub fn marked(version: u32, bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(MARK_BYTES_MAX + bytes.len().div_ceil(3) * 4);
+pub fn encode_versioned(version: u32, bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(PREFIX_BYTES_MAX + bytes.len().div_ceil(3) * 4);
     text.extend([PREFIX, itoa::Buffer::new().format(version), ":"]);
     STANDARD.encode_string(bytes, &mut text);
     text
 }
 
-/// Like `marked`, but in URL-safe base64 without padding, as JWS uses it.
-pub fn marked_for_urls(version: u32, bytes: &[u8]) -> String {
+/// Like [`encode_versioned`], but in URL-safe base64 without padding, as JWS uses it.
+pub fn encode_versioned_for_urls(version: u32, bytes: &[u8]) -> String {
     format!("{PREFIX}{version}:{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
@@ -91,22 +91,16 @@ pub fn marked_for_urls(version: u32, bytes: &[u8]) -> String {
 ///
 /// # Errors
 /// [`Error::Invalid`]: it is malformed, or the key does not have the version, or no longer allows it.
-pub fn unmark<'t>(key: &Key, text: &'t str, what: &str) -> Result<(u32, &'t str), Error> {
-    let text = text.trim();
-    let rest =
-        text.strip_prefix(PREFIX).ok_or_else(|| Error::invalid(format!("invalid {what}: no prefix")))?;
-    let fields = rest.split_once(':');
-    let (version, rest) =
-        fields.ok_or_else(|| Error::invalid(format!("invalid {what}: wrong number of fields")))?;
-
-    let number = version.parse::<u32>();
-    let number = number
-        .map_err(|_| Error::invalid(format!("invalid {what}: version number could not be decoded")))?
-        // The first releases of Vault counted from 0.
-        .max(1);
+pub fn split_version<'t>(key: &Key, text: &'t str, what: &str) -> Result<(u32, &'t str), Error> {
+    let invalid = |why: &str| Error::invalid(format!("invalid {what}: {why}"));
+    let rest = text.trim().strip_prefix(PREFIX).ok_or_else(|| invalid("no prefix"))?;
+    let (version, rest) = rest.split_once(':').ok_or_else(|| invalid("wrong number of fields"))?;
+    let number: u32 = version.parse().map_err(|_| invalid("version number could not be decoded"))?;
+    // The first releases of Vault counted from 0.
+    let number = number.max(1);
 
     if number > key.latest_version {
-        return Err(Error::invalid(format!("invalid {what}: version is too new")));
+        return Err(invalid("version is too new"));
     }
     if number < key.min_decryption_version {
         return Err(Error::invalid("ciphertext or signature version is disallowed by policy (too old)"));
@@ -114,8 +108,7 @@ pub fn unmark<'t>(key: &Key, text: &'t str, what: &str) -> Result<(u32, &'t str)
     Ok((number, rest))
 }
 
-/// # Errors
-/// [`Error::Invalid`]: `text` is not URL-safe base64.
+/// Decodes a signature in URL-safe base64 without padding.
 pub fn decode_for_urls(text: &str) -> Result<Vec<u8>, Error> {
     URL_SAFE_NO_PAD.decode(text).map_err(|_| Error::invalid("invalid base64 signature value"))
 }
