@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use crate::role::CredentialKind::{self, AssumedRole, FederationToken, IamUser, SessionToken};
 use crate::role::{self, Role};
 use crate::root::{self, IAM, Root, STS};
-use crate::statement::{self, Answer, Form};
+use crate::statement::{self, AwsResponse, Form};
 use crate::{NAME, ROLE_RECORDS, USERS, lifetime};
 
 /// The lease group of sessions, for which nothing can be revoked.
@@ -25,7 +25,7 @@ const SESSIONS: &str = "sessions";
 const SESSION_TTL_S: u64 = 3_600;
 const PARAMETER_BYTES_MAX: usize = 2_048;
 
-/// Each type of session reads only its own fields.
+/// The parameters of a session. A field is checked only if the role's type of session uses it.
 #[derive(Request)]
 #[api(ignored = "name")]
 pub struct SessionRequest {
@@ -59,7 +59,7 @@ pub struct Credentials {
 
 /// The data that a lease stores.
 #[derive(Serialize, Deserialize)]
-struct Made {
+struct LeaseData {
     /// The name of the IAM user, or `None` for a session.
     username: Option<String>,
 }
@@ -69,11 +69,8 @@ struct Made {
 enum Memo {
     /// AWS was asked for the policies of the role's groups. The number is the role's revision at that time.
     Groups(u64),
-    Credentials {
-        lease: String,
-        kind: OneOf<CredentialKind>,
-        made: Made,
-    },
+    /// AWS was asked to create the credentials for this lease.
+    Credentials { lease: String, kind: OneOf<CredentialKind>, made: LeaseData },
 }
 
 pub fn create(
@@ -103,7 +100,8 @@ fn intend(
     let found =
         role::load(ctx, mount, name)?.ok_or_else(|| Error::invalid(format!("Role {name:?} not found")))?;
     let mut role = found.value;
-    let root = root::required(ctx, mount)?;
+    let root = root::load_required(ctx, mount)?;
+
     let mut txn = mount.guarded_txn(ctx);
     txn.require(ROLE_RECORDS.key(ctx.barrier, uuid, &[name]), found.revision);
     txn.require(connection::key(ctx.barrier, uuid), root.revision);
@@ -113,19 +111,20 @@ fn intend(
     // changed.
     let is_user = role.credential_type == IamUser;
     if !is_user && !role.iam_groups.is_empty() {
-        let Some((_, told)) = groups.filter(|(revision, _)| *revision == found.revision) else {
-            let asked = role.iam_groups.iter().map(|group| statement::other("group", group)).collect();
-            let change = statement::change(root.system(uuid, IAM), asked, &Memo::Groups(found.revision));
+        let Some((_, groups_result)) = groups.filter(|(revision, _)| *revision == found.revision) else {
+            let statements =
+                role.iam_groups.iter().map(|group| statement::compound("group", group)).collect();
+            let change = statement::change(root.system(uuid, IAM), statements, &Memo::Groups(found.revision));
             return Ok(PlanOutcome::change(Txn::default(), change));
         };
-        add_policies_of_groups(&mut role, told)?;
+        add_group_policies(&mut role, groups_result)?;
     }
 
-    let kind = if role.credential_type == FederationToken { "STS" } else { "IAM" };
-    let username = root.make_name(ctx, kind, request.requester.display_name, name)?;
+    let name_type = if role.credential_type == FederationToken { "STS" } else { "IAM" };
+    let username = root.make_name(ctx, name_type, request.requester.display_name, name)?;
     let (service, group, ttl_s, max_ttl_s, statements) = if is_user {
         let lifetime = lifetime::load(ctx, mount)?.unwrap_or_default();
-        (IAM, USERS, lifetime.ttl_s, lifetime.max_ttl_s, user(&role, name, &username))
+        (IAM, USERS, lifetime.ttl_s, lifetime.max_ttl_s, user_statements(&role, name, &username))
     } else {
         let given = match request.operation {
             Operation::Read => SessionRequest::parse(&request.query.fields())?,
@@ -133,34 +132,30 @@ fn intend(
         };
         let wanted_s = [given.ttl, role.default_sts_ttl].into_iter().find(|ttl_s| *ttl_s > 0);
         let ttl_s = dynamic_user::capped_ttl_s(wanted_s.unwrap_or(SESSION_TTL_S), role.max_sts_ttl, mount);
-        let form = session(&root, &role, &given, &username)?.with("DurationSeconds", &ttl_s.to_string());
-        (STS, SESSIONS, ttl_s, ttl_s, vec![form.done()])
+        let form = session_form(&root, &role, &given, &username)?.with("DurationSeconds", &ttl_s.to_string());
+        (STS, SESSIONS, ttl_s, ttl_s, vec![form.into_statement()])
     };
 
-    let made = Made { username: is_user.then_some(username) };
+    let made = LeaseData { username: is_user.then_some(username) };
     let path = format!("{}{}", mount.path(), request.path);
     let data = json!({ "username": made.username, "outlives_lease": !is_user });
     let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s, data };
     let lease = secret::intend(ctx, &mut txn, mount, &request.requester, new)?.id;
+
     let memo = Memo::Credentials { lease, kind: role.credential_type, made };
     Ok(PlanOutcome::change(txn, statement::change(root.system(uuid, service), statements, &memo)))
 }
 
 /// Adds the policies of the role's groups to the role, because a session cannot be a member of a group.
-fn add_policies_of_groups(role: &mut Role, told: &ChangeResult) -> Result<(), Error> {
-    if let Err(message) = &told.result {
+fn add_group_policies(role: &mut Role, groups_result: &ChangeResult) -> Result<(), Error> {
+    if let Err(message) = &groups_result.result {
         return Err(Error::Upstream(format!("the policies of iam_groups cannot be read: {message}")));
     }
 
     let mut documents = vec![role.policy_document.clone()];
-    for answer in told.answers.iter().map(|text| Answer::of(text)) {
-        role.policy_arns.extend(answer.all("PolicyArn").map(str::to_owned));
-        // IAM percent-encodes policy documents.
-        let plain = |text: &str| match text.starts_with('{') {
-            true => text.to_owned(),
-            false => percent_decode_str(text).decode_utf8_lossy().into_owned(),
-        };
-        documents.extend(answer.all("PolicyDocument").map(plain));
+    for response in groups_result.answers.iter().map(|text| AwsResponse::parse(text)) {
+        role.policy_arns.extend(response.all("PolicyArn").map(str::to_owned));
+        documents.extend(response.all("PolicyDocument").map(decode_policy));
     }
     role.policy_arns.sort_unstable();
     role.policy_arns.dedup();
@@ -171,7 +166,7 @@ fn add_policies_of_groups(role: &mut Role, told: &ChangeResult) -> Result<(), Er
         let parsed = serde_json::from_str::<Map<String, Value>>(document).ok();
         match parsed.and_then(|mut document| document.remove("Statement")) {
             Some(Value::Array(several)) => statements.extend(several),
-            Some(one) => statements.push(one),
+            Some(statement) => statements.push(statement),
             None => return Err(Error::invalid("a policy of the role or of its iam_groups has no Statement")),
         }
     }
@@ -180,19 +175,29 @@ fn add_policies_of_groups(role: &mut Role, told: &ChangeResult) -> Result<(), Er
         return Err(Error::invalid("neither the role nor its iam_groups have a policy"));
     }
 
-    role.policy_document = match statements.is_empty() {
-        true => String::new(),
-        false => json!({ "Version": "2012-10-17", "Statement": statements }).to_string(),
+    role.policy_document = if statements.is_empty() {
+        String::new()
+    } else {
+        json!({ "Version": "2012-10-17", "Statement": statements }).to_string()
     };
     Ok(())
 }
 
+/// Decodes a policy document that IAM has percent-encoded. A document in plain JSON is returned as it is.
+fn decode_policy(document: &str) -> String {
+    if document.starts_with('{') {
+        return document.to_owned();
+    }
+    percent_decode_str(document).decode_utf8_lossy().into_owned()
+}
+
 /// Returns the requests that create an IAM user. The access key comes last, so that no key exists unless all
 /// of the user's restrictions are in place.
-fn user(role: &Role, role_name: &str, username: &str) -> Vec<Zeroizing<String>> {
+fn user_statements(role: &Role, role_name: &str, username: &str) -> Vec<Zeroizing<String>> {
     let form = |action| Form::new(action).with("UserName", username);
     let user = form("CreateUser").with("Path", &role.user_path);
     let mut forms = vec![user.with("PermissionsBoundary", &role.permissions_boundary_arn)];
+
     forms.extend(role.policy_arns.iter().map(|arn| form("AttachUserPolicy").with("PolicyArn", arn)));
     if !role.policy_document.is_empty() {
         forms.push(
@@ -203,43 +208,59 @@ fn user(role: &Role, role_name: &str, username: &str) -> Vec<Zeroizing<String>> 
     if !role.iam_tags.is_empty() {
         forms.push(form("TagUser").with_tags(&role.iam_tags));
     }
+
     forms.push(form("CreateAccessKey"));
-    forms.into_iter().map(Form::done).collect()
+    forms.into_iter().map(Form::into_statement).collect()
 }
 
 /// Builds the STS request for the role's type of session.
-fn session(root: &Root, role: &Role, given: &SessionRequest, name: &str) -> Result<Form, Error> {
-    let with_policies = |action| Form::new(action).with_policies(&role.policy_document, &role.policy_arns);
-    match role.credential_type.known() {
-        Some(AssumedRole) => {
-            let wanted = bounded(given.role_arn.get()?, "role_arn", PARAMETER_BYTES_MAX)?;
-            let arn = match (wanted, &role.role_arns[..]) {
-                (wanted, [only]) if wanted.is_empty() => only.clone(),
-                (wanted, allowed) if allowed.contains(&wanted) => wanted,
-                _ => return Err(Error::invalid("role_arn must be one of the role's role_arns")),
-            };
-            let wanted = bounded(given.role_session_name.get()?, "role_session_name", PARAMETER_BYTES_MAX)?;
-            let wanted = root::normalized(&wanted);
-            let form =
-                with_policies("AssumeRole").with("RoleArn", &arn).with("ExternalId", &role.external_id);
-            Ok(form
-                .with("RoleSessionName", if wanted.is_empty() { name } else { &wanted })
-                .with_tags(&role.session_tags))
-        }
-        _ if root.key.id.is_empty() => Err(Error::invalid(format!(
-            "{} needs an access_key at config/root: it would hand out the rights of the node itself",
-            role.credential_type
-        ))),
-        Some(FederationToken) if role.policy_document.is_empty() && role.policy_arns.is_empty() => {
-            Err(Error::invalid(
-                "must specify at least one of policy_arns or policy_document with federation_token credential_type",
-            ))
-        }
-        Some(FederationToken) => Ok(with_policies("GetFederationToken").with("Name", name)),
-        _ => Ok(Form::new("GetSessionToken")
-            .with("SerialNumber", &role.mfa_serial_number)
-            .with("TokenCode", &bounded(given.mfa_code.get()?, "mfa_code", PARAMETER_BYTES_MAX)?)),
+fn session_form(root: &Root, role: &Role, given: &SessionRequest, name: &str) -> Result<Form, Error> {
+    let kind = &role.credential_type;
+    if *kind == AssumedRole {
+        return assume_role_form(role, given, name);
     }
+
+    if root.key.id.is_empty() {
+        return Err(Error::invalid(format!(
+            "{kind} needs an access_key at config/root: it would hand out the rights of the node itself"
+        )));
+    }
+
+    if *kind == FederationToken {
+        if role.policy_document.is_empty() && role.policy_arns.is_empty() {
+            return Err(Error::invalid(
+                "must specify at least one of policy_arns or policy_document with federation_token credential_type",
+            ));
+        }
+        let form = Form::new("GetFederationToken").with_policies(&role.policy_document, &role.policy_arns);
+        return Ok(form.with("Name", name));
+    }
+
+    let mfa_code = bounded(given.mfa_code.get()?, "mfa_code", PARAMETER_BYTES_MAX)?;
+    Ok(Form::new("GetSessionToken")
+        .with("SerialNumber", &role.mfa_serial_number)
+        .with("TokenCode", &mfa_code))
+}
+
+/// Builds the request that assumes an IAM role. The session is named `default_name` unless the caller names it.
+fn assume_role_form(role: &Role, given: &SessionRequest, default_name: &str) -> Result<Form, Error> {
+    let requested_arn = bounded(given.role_arn.get()?, "role_arn", PARAMETER_BYTES_MAX)?;
+    let arn = match &role.role_arns[..] {
+        [only] if requested_arn.is_empty() => only,
+        allowed if allowed.contains(&requested_arn) => &requested_arn,
+        _ => return Err(Error::invalid("role_arn must be one of the role's role_arns")),
+    };
+
+    let requested_name = bounded(given.role_session_name.get()?, "role_session_name", PARAMETER_BYTES_MAX)?;
+    let requested_name = root::sanitize_name(&requested_name);
+    let session_name = if requested_name.is_empty() { default_name } else { &requested_name };
+
+    Ok(Form::new("AssumeRole")
+        .with_policies(&role.policy_document, &role.policy_arns)
+        .with("RoleArn", arn)
+        .with("ExternalId", &role.external_id)
+        .with("RoleSessionName", session_name)
+        .with_tags(&role.session_tags))
 }
 
 /// Responds with the credentials that AWS has created, or refuses the request if the creation failed.
@@ -249,29 +270,36 @@ fn hand_out(
     changed: &ChangeResult,
     lease: &str,
     kind: &OneOf<CredentialKind>,
-    made: &Made,
+    made: &LeaseData,
 ) -> Result<PlanOutcome<Credentials>, Error> {
-    let answer = Answer::last(changed);
-    let token = answer.first("SessionToken");
-    let ends_ms = answer.first("Expiration").and_then(|ends| fields::moment_ms_of(&json!(ends)));
-    let key = answer.key().filter(|_| *kind == IamUser || token.and(ends_ms).is_some());
-    let (Ok(()), Some((id, secret))) = (&changed.result, key) else {
-        let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has no key".to_owned());
-        // The first request creates the user, so any response means that there is a user to delete.
-        let left = (*kind == IamUser && !changed.answers.is_empty()).then(|| json!(made));
-        let message = format!("AWS did not create the credentials: {reason}");
-        return dynamic_user::give_up(ctx, changed, lease, left, message);
+    let is_user = *kind == IamUser;
+    let response = AwsResponse::last(changed);
+    let token = response.first("SessionToken");
+    let ends_ms = response.first("Expiration").and_then(|ends| fields::moment_ms_of(&json!(ends)));
+
+    // The key of a session is usable only together with its token and its expiry.
+    let is_complete = changed.result.is_ok() && (is_user || (token.is_some() && ends_ms.is_some()));
+    let (id, secret) = match response.key() {
+        Some(key) if is_complete => key,
+        _ => {
+            let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has no key".to_owned());
+            // The first request creates the user, so any response means that there is a user to delete.
+            let to_revoke = if is_user && !changed.answers.is_empty() { Some(json!(made)) } else { None };
+            let message = format!("AWS did not create the credentials: {reason}");
+            return dynamic_user::give_up(ctx, changed, lease, to_revoke, message);
+        }
     };
 
     dynamic_user::answer(ctx, request, lease, secret, ends_ms, |terms| {
         let session_token = token.map(|token| Zeroizing::new(token.to_owned()));
+        let has_security_token = !is_user && *kind != SessionToken;
         Reply::of(&Credentials {
             access_key: id.to_owned(),
             secret_key: Zeroizing::new(secret.to_owned()),
-            security_token: session_token.clone().filter(|_| *kind != IamUser && *kind != SessionToken),
+            security_token: if has_security_token { session_token.clone() } else { None },
             session_token,
-            ttl: (*kind != IamUser).then_some(terms.duration_s),
-            arn: (*kind == AssumedRole).then(|| answer.first("Arn").map(str::to_owned)),
+            ttl: (!is_user).then_some(terms.duration_s),
+            arn: (*kind == AssumedRole).then(|| response.first("Arn").map(str::to_owned)),
         })
     })
 }
@@ -279,14 +307,14 @@ fn hand_out(
 /// Builds the change that deletes a lease's IAM user. Returns `None` for a session, because AWS cannot revoke
 /// a single session.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error> {
-    let made: Made = dynamic_user::lease_data(lease)?;
-    let Some(username) = made.username else { return Ok(None) };
-    let root = connection::of_lease::<Root>(ctx, &lease.mount_uuid)?.value;
+    let data: LeaseData = dynamic_user::lease_data(lease)?;
+    let Some(username) = data.username else { return Ok(None) };
+    let root = connection::load_for_lease::<Root>(ctx, &lease.mount_uuid)?.value;
 
     // For some seconds, IAM may deny that a new user exists. If that were believed, the user would outlast
     // the lease.
     let verb = if ctx.now_ms < lease.issued_ms + INTENT_MS { "delete-new-user" } else { "delete-user" };
-    let statements = vec![statement::other(verb, &username)];
+    let statements = vec![statement::compound(verb, &username)];
     Ok(Some(ExternalChange { statements, ..ExternalChange::login(root.system(&lease.mount_uuid, IAM)) }))
 }
 
@@ -305,7 +333,7 @@ pub fn adopt(
 
     connection::require(ctx, txn, mount)?;
     let username = dynamic_user::foreign_name(foreign)?;
-    if root::normalized(&username) != username {
+    if root::sanitize_name(&username) != username {
         return Err(Error::invalid("it names no IAM user: revoke it on the old server"));
     }
 

@@ -11,7 +11,6 @@
 
 mod credentials;
 mod lifetime;
-mod records;
 mod role;
 mod root;
 mod rotation;
@@ -21,12 +20,12 @@ mod tests;
 
 use conclave_credentials::connection::{self, RETIRED};
 use conclave_credentials::records::{PLAIN_ROLE, needs_connection};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::Operation::{self, Delete, List, Read, Write};
 use conclave_kernel::backend::endpoint::{Handler, on, with_payload};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType, Schedule};
-use conclave_kernel::credential::CredentialType;
+use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
@@ -79,6 +78,21 @@ const ENDPOINTS: &[Endpoint] = &[
         .returns_secret(),
 ];
 
+const ISSUED_AT: &[(Operation, &str)] =
+    &[(Read, "creds/{name}"), (Write, "creds/{name}"), (Read, "sts/{name}"), (Write, "sts/{name}")];
+
+const CREDENTIAL_TYPES: &[CredentialType] = &[
+    CredentialType { name: "iam-user", issued_at: ISSUED_AT, tracking: Tracking::Leased },
+    CredentialType {
+        name: "aws-session",
+        issued_at: ISSUED_AT,
+        tracking: Tracking::Untracked {
+            advice: "unless the role makes IAM users, the session works until it expires: to revoke it, deny older sessions \
+                     in IAM by aws:TokenIssueTime",
+        },
+    },
+];
+
 const RECORD_TYPES: &[RecordType] = &[CONNECTION_RECORDS, LIFETIME_RECORDS, ROLE_RECORDS, RETIRED];
 
 const CONNECTION_RECORDS: RecordType =
@@ -115,7 +129,7 @@ impl Engine for Aws {
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {
-        records::CREDENTIAL_TYPES
+        CREDENTIAL_TYPES
     }
 
     fn leases(&self) -> Option<&dyn Leases> {
@@ -123,7 +137,7 @@ impl Engine for Aws {
     }
 
     fn schedule(&self) -> Option<&dyn Schedule> {
-        Some(&rotation::Unfinished)
+        Some(&rotation::UnfinishedRotations)
     }
 }
 

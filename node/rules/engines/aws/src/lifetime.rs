@@ -18,7 +18,7 @@ pub const OBJECT: ObjectType = ObjectType {
             "configuration",
             "config/lease".to_owned(),
             &lifetime,
-            shown(&lifetime).to_json(),
+            to_response(&lifetime).to_json(),
         )])
     },
     put_back: object::put_unchanged,
@@ -57,10 +57,10 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Lifetime>, Error>
 }
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<LifetimeResponse>, Error> {
-    Ok(Reply::of(&shown(&load(ctx, mount)?.ok_or(Error::NotFound)?)))
+    Ok(Reply::of(&to_response(&load(ctx, mount)?.ok_or(Error::NotFound)?)))
 }
 
-fn shown(lifetime: &Lifetime) -> LifetimeResponse {
+fn to_response(lifetime: &Lifetime) -> LifetimeResponse {
     let text = |seconds: u64| duration::format_s(seconds.cast_signed());
     LifetimeResponse { lease: text(lifetime.ttl_s), lease_max: text(lifetime.max_ttl_s) }
 }

@@ -35,7 +35,7 @@ pub enum CredentialKind {
     SessionToken,
 }
 
-/// As Vault's API has it.
+/// A role, with the fields of Vault's API. The same struct is the request, the response and the stored record.
 #[derive(Default, Serialize, Deserialize, Request, Response)]
 #[api(settings, ignored = "name arn policy")]
 pub struct Role {
@@ -77,10 +77,12 @@ impl Role {
             );
         };
 
-        let shown = self.to_json();
-        let is_set = |name: &&str| ![Value::Null, json!(""), json!(0)].contains(&shown[*name]);
-        for (names, kinds) in ONLY_FOR.iter().filter(|(_, kinds)| !kinds.contains(&kind)) {
-            if let Some(name) = names.split(' ').find(is_set) {
+        let fields = self.to_json();
+        let is_set = |name: &&str| ![Value::Null, json!(""), json!(0)].contains(&fields[*name]);
+        for (names, kinds) in ONLY_FOR {
+            if !kinds.contains(&kind)
+                && let Some(name) = names.split(' ').find(is_set)
+            {
                 let kinds: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
                 return Err(format!("{name} is only valid for the credential_type {}", kinds.join(", ")));
             }
@@ -95,29 +97,28 @@ impl Role {
         if !path.is_empty() && !is_path {
             return Err("user_path must begin and end with /, and have no spaces".into());
         }
-        let boundary: Vec<_> = self.permissions_boundary_arn.splitn(6, ':').collect();
-        if !matches!(boundary[..], [""])
-            && !matches!(boundary[..], ["arn", _, "iam", _, _, name] if name.starts_with("policy/"))
-        {
+        if !self.permissions_boundary_arn.is_empty() && !is_policy_arn(&self.permissions_boundary_arn) {
             return Err("permissions_boundary_arn must be the ARN of an IAM policy".into());
         }
 
-        if [&*self.policy_arns, &*self.iam_groups, &*self.role_arns]
-            .into_iter()
-            .flatten()
-            .any(String::is_empty)
-        {
+        let lists = [&*self.policy_arns, &*self.iam_groups, &*self.role_arns];
+        if lists.into_iter().flatten().any(String::is_empty) {
             return Err("policy_arns, iam_groups and role_arns cannot have empty entries".into());
         }
         let counts =
             [self.policy_arns.len(), self.iam_groups.len(), self.iam_tags.len(), self.session_tags.len()];
-        if counts.iter().any(|count| *count > ITEMS_MAX) || shown.to_string().len() > ROLE_BYTES_MAX {
+        if counts.iter().any(|count| *count > ITEMS_MAX) || fields.to_string().len() > ROLE_BYTES_MAX {
             return Err(format!(
                 "a role has at most {ITEMS_MAX} policies, groups and tags, and {ROLE_BYTES_MAX} bytes"
             ));
         }
         Ok(())
     }
+}
+
+fn is_policy_arn(arn: &str) -> bool {
+    let parts: Vec<_> = arn.splitn(6, ':').collect();
+    matches!(parts[..], ["arn", _, "iam", _, _, resource] if resource.starts_with("policy/"))
 }
 
 /// Validates a policy document and removes its white space, which counts against AWS's size limits. The
@@ -129,12 +130,17 @@ fn compact(document: &str) -> Result<String, Error> {
 
     let mut is_quoted = false;
     let mut is_escaped = false;
-    let is_kept = |sign: &char| {
-        is_quoted ^= *sign == '"' && !is_escaped;
-        is_escaped = *sign == '\\' && !is_escaped;
-        is_quoted || !sign.is_ascii_whitespace()
-    };
-    Ok(document.chars().filter(is_kept).collect())
+    let mut compacted = String::with_capacity(document.len());
+    for character in document.chars() {
+        if character == '"' && !is_escaped {
+            is_quoted = !is_quoted;
+        }
+        is_escaped = character == '\\' && !is_escaped;
+        if is_quoted || !character.is_ascii_whitespace() {
+            compacted.push(character);
+        }
+    }
+    Ok(compacted)
 }
 
 pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Role>>, Error> {

@@ -85,7 +85,7 @@ pub struct RootResponse {
     unsupported: UnsupportedSettings,
 }
 
-/// Always empty: Vault's clients expect them.
+/// Vault's settings that are not supported. A read returns them empty, because Vault's clients expect them.
 #[derive(Default, Response)]
 pub struct UnsupportedSettings {
     disable_automated_rotation: bool,
@@ -121,6 +121,7 @@ impl Key {
     }
 }
 
+/// The stored configuration of a mount.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Root {
     pub key: Key,
@@ -168,20 +169,27 @@ impl Root {
         self.system_with(format!("{mount_uuid}/{service}"), service, &self.key)
     }
 
+    /// Like [`Self::system`], with another access key. `id` names the connection pool.
     pub fn system_with(&self, id: String, service: &str, key: &Key) -> Arc<ExternalSystem> {
         let Settings { region, iam_endpoint, sts_endpoint, sts_region, .. } = &self.settings;
         let (endpoint, region) = match service {
             STS => (sts_endpoint, if sts_region.is_empty() { region } else { sts_region }),
             _ => (iam_endpoint, region),
         };
-        let place = json!({ "service": service, "region": region, "endpoint": endpoint, "max_retries": self.max_retries });
+        let address = json!({
+            "service": service,
+            "region": region,
+            "endpoint": endpoint,
+            "max_retries": self.max_retries,
+        });
+
         Arc::new(ExternalSystem {
             id,
             // No revision is needed, because the other fields contain everything that the driver's sessions
             // depend on.
             revision: 0,
             protocol: Protocol::Aws,
-            url: Zeroizing::new(place.to_string()),
+            url: Zeroizing::new(address.to_string()),
             username: key.id.clone(),
             password: key.secret.clone(),
             next_password: Zeroizing::default(),
@@ -192,9 +200,10 @@ impl Root {
     }
 
     fn username_template(&self) -> &str {
-        Some(self.settings.username_template.as_str())
-            .filter(|own| !own.is_empty())
-            .unwrap_or(USERNAME_TEMPLATE)
+        match self.settings.username_template.as_str() {
+            "" => USERNAME_TEMPLATE,
+            configured => configured,
+        }
     }
 
     /// Returns the template as one line. Vault's manual spreads it over several lines, but no name may
@@ -213,8 +222,8 @@ impl Root {
         caller: &str,
         role: &str,
     ) -> Result<String, Error> {
-        let plain = |text| normalized(text).replace(['=', ','], "_");
-        let fields = [("Type", kind), ("DisplayName", &plain(caller)), ("PolicyName", &plain(role))];
+        let sanitize = |text| sanitize_name(text).replace(['=', ','], "_");
+        let fields = [("Type", kind), ("DisplayName", &sanitize(caller)), ("PolicyName", &sanitize(role))];
         username::generate_from(ctx, &self.template_line(), &fields)
     }
 
@@ -243,23 +252,32 @@ impl Root {
             }
         }
 
-        ["IAM", "STS"].into_iter().try_for_each(|kind| {
+        for kind in ["IAM", "STS"] {
             let fields = [("Type", kind), ("DisplayName", "caller"), ("PolicyName", "role")];
-            username::check_from(ctx, &self.template_line(), &fields)
-        })
+            username::check_from(ctx, &self.template_line(), &fields)?;
+        }
+        Ok(())
     }
 }
 
 /// Replaces each character that AWS does not allow in the names of users and sessions by an underscore.
-pub fn normalized(text: &str) -> String {
+pub fn sanitize_name(text: &str) -> String {
     text.chars()
-        .map(|sign| if sign.is_ascii_alphanumeric() || "+=,.@_-".contains(sign) { sign } else { '_' })
+        .map(
+            |character| {
+                if character.is_ascii_alphanumeric() || "+=,.@_-".contains(character) {
+                    character
+                } else {
+                    '_'
+                }
+            },
+        )
         .collect()
 }
 
 /// Loads the configuration, and fails if there is none. The node's own AWS identity may be able to open its
 /// seal, so it is used only after an operator has configured that.
-pub fn required(ctx: &Context<'_>, mount: &Mount) -> Result<Stored<Root>, Error> {
+pub fn load_required(ctx: &Context<'_>, mount: &Mount) -> Result<Stored<Root>, Error> {
     connection::load(ctx, mount.uuid())?.ok_or_else(|| {
         Error::invalid(
             "write config/root first: with an access key, or without one to use the node's own credentials",
@@ -276,27 +294,34 @@ pub fn put(
     before: Option<&Rotation>,
     root: &Stored<Root>,
 ) -> Result<(), Error> {
-    let engine = NAME.to_owned();
-    let name = connection::NAME.to_owned();
-    let listed = format!("{mount_uuid}/{name}");
-    let item = Item::Record { engine, mount_uuid: mount_uuid.to_owned(), name };
-    let now = root.value.rotation.as_ref();
-    let failure = now.and_then(|now| now.failure.as_ref());
+    let name = connection::NAME;
+    let failing_name = format!("{mount_uuid}/{name}");
+    let item =
+        Item::Record { engine: NAME.to_owned(), mount_uuid: mount_uuid.to_owned(), name: name.to_owned() };
+    let after = root.value.rotation.as_ref();
+    let failure = after.and_then(|after| after.failure.as_ref());
+    let is_due_changed = before.map(|before| before.due_ms) != after.map(|after| after.due_ms);
 
-    // Remove the entries that no longer apply, and then add the new ones.
+    // Remove the entries that no longer apply.
     if let Some(before) = before {
-        if now.is_none_or(|now| now.due_ms != before.due_ms) {
+        if is_due_changed {
             txn.delete(due::key(ctx.barrier, before.due_ms, &item));
         }
-        if let (Some(over), None) = (&before.failure, failure) {
-            failing::unlist(ctx.barrier, txn, Work::Rotation, &listed, over);
+        if let Some(earlier_failure) = &before.failure
+            && failure.is_none()
+        {
+            failing::unlist(ctx.barrier, txn, Work::Rotation, &failing_name, earlier_failure);
         }
     }
-    if let Some(now) = now.filter(|now| before.is_none_or(|before| before.due_ms != now.due_ms)) {
-        due::put(ctx, txn, now.due_ms, &item)?;
+
+    // Add the new entries.
+    if let Some(after) = after
+        && is_due_changed
+    {
+        due::put(ctx, txn, after.due_ms, &item)?;
     }
     if let Some(failure) = failure {
-        failing::list(ctx, txn, Work::Rotation, &listed, failure)?;
+        failing::list(ctx, txn, Work::Rotation, &failing_name, failure)?;
     }
 
     connection::put(ctx, txn, mount_uuid, root.revision, &root.value)
@@ -305,20 +330,20 @@ pub fn put(
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply<RootResponse>, Error> {
     let root = connection::load::<Root>(ctx, mount.uuid())?.ok_or(Error::NotFound)?.value;
     let username_template = root.username_template().to_owned();
-    let shown = RootResponse {
+    let response = RootResponse {
         access_key: root.key.id,
         max_retries: root.max_retries.map_or(-1, u64::cast_signed),
         settings: Settings { username_template, ..root.settings },
         unsupported: UnsupportedSettings::default(),
     };
 
-    let unfinished = root.rotation.map(|rotation| match rotation.failure {
+    let rotation_warning = root.rotation.map(|rotation| match rotation.failure {
         Some(failure) => {
             format!("a rotation of the key is not finished, and is tried again: {}", failure.message)
         }
         None => "a rotation of the key is under way".to_owned(),
     });
-    Ok(Reply { warnings: unfinished.into_iter().collect(), ..Reply::of(&shown) })
+    Ok(Reply { warnings: rotation_warning.into_iter().collect(), ..Reply::of(&response) })
 }
 
 /// Changes the settings that the request contains.
@@ -340,8 +365,9 @@ fn configure(
     is_given: bool,
 ) -> Result<Plan, Error> {
     let (settings, unsupported) = payload.split();
-    let nothing = [Value::Null, json!(""), json!(0), json!("0"), json!([])];
-    let is_set = |name: &&str| unsupported.json().get(*name).is_some_and(|value| !nothing.contains(value));
+    let unset_values = [Value::Null, json!(""), json!(0), json!("0"), json!([])];
+    let is_set =
+        |name: &&str| unsupported.json().get(*name).is_some_and(|value| !unset_values.contains(value));
     if let Some(name) = UNSUPPORTED.split_whitespace().find(is_set) {
         return Err(Error::invalid(format!("{name} is not supported: leave it out")));
     }
@@ -350,7 +376,8 @@ fn configure(
     let mut found = connection::load::<Root>(ctx, mount.uuid())?.unwrap_or_else(new);
     let root = &mut found.value;
     let rotation = root.rotation.clone();
-    let before = (root.key.id.clone(), root.settings.iam_endpoint.clone());
+    let earlier_key_id = root.key.id.clone();
+    let earlier_endpoint = root.settings.iam_endpoint.clone();
 
     let given = settings.parse()?;
     for (given, kept) in [
@@ -366,7 +393,9 @@ fn configure(
     }
 
     // A new key id discards the secret of the old key.
-    if let Some(id) = given.access_key.filter(|id| id.trim() != root.key.id) {
+    if let Some(id) = given.access_key
+        && id.trim() != root.key.id
+    {
         root.key = Key {
             id: id.trim().to_owned(),
             secret: Zeroizing::default(),
@@ -385,16 +414,16 @@ fn configure(
 
     // Another key or endpoint may belong to another account, where earlier work cannot be finished.
     let mut reply = Reply::no_content();
-    if (&before.0, &before.1) != (&root.key.id, &root.settings.iam_endpoint) {
+    if root.key.id != earlier_key_id || root.settings.iam_endpoint != earlier_endpoint {
         if root.rotation.take().is_some() {
-            let left =
+            let warning =
                 "a rotation was not finished, and is given up: delete the keys of its user that nobody has";
-            reply.warnings.push(left.to_owned());
+            reply.warnings.push(warning.to_owned());
         }
         if secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(USERS))? {
-            let left = "IAM users with leases were made with the earlier settings: if the new ones are for another \
+            let warning = "IAM users with leases were made with the earlier settings: if the new ones are for another \
                         account, these users will stay";
-            reply.warnings.push(left.to_owned());
+            reply.warnings.push(warning.to_owned());
         }
     }
     reply.show_warnings();
@@ -407,30 +436,37 @@ fn configure(
 fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     let mut body = body.clone();
     let present = connection::load::<Root>(ctx, mount.uuid())?.map(|found| found.value).unwrap_or_default();
+
     // A rotation by this cluster deletes the other server's key, so that key must not be imported again.
-    if present.rotation.is_some() || (present.key.may_be_rotated() && present.key.since_ms > 0) {
+    let was_rotated_here = present.key.may_be_rotated() && present.key.since_ms > 0;
+    if present.rotation.is_some() || was_rotated_here {
         body.retain(|name, _| name != "access_key" && name != "secret_key");
     }
+
     let mut txn = configure(ctx, mount, Payload::new(&body), false)?.txn;
     Hold::add_imported(ctx, &mut txn, mount.uuid())?;
     Ok(txn)
 }
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
-    let whole: Root = source.parse()?;
-    let mut shown = json!(whole.settings);
-    shown["access_key"] = json!(whole.key.id);
-    shown["max_retries"] = json!(whole.max_retries.map_or(-1, u64::cast_signed));
-    let mut object = Object::new("connection", PATH.to_owned(), &whole, shown);
-    object.rotated_password =
-        whole.key.may_be_rotated().then(|| fingerprint(&(&whole.key.id, &whole.key.secret)));
-    Ok(vec![object.with_password(&Root { key: Key::default(), rotation: None, ..whole })])
+    let root: Root = source.parse()?;
+    let mut summary = json!(root.settings);
+    summary["access_key"] = json!(root.key.id);
+    summary["max_retries"] = json!(root.max_retries.map_or(-1, u64::cast_signed));
+
+    let mut object = Object::new("connection", PATH.to_owned(), &root, summary);
+    if root.key.may_be_rotated() {
+        object.rotated_password = Some(fingerprint(&(&root.key.id, &root.key.secret)));
+    }
+    Ok(vec![object.with_password(&Root { key: Key::default(), rotation: None, ..root })])
 }
 
+/// Puts back earlier settings. The present key and its rotation stay.
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let uuid = earlier.mount()?.uuid();
     let mut txn = Txn::default();
     let mut root = Stored { revision: 0, expires_at_ms: 0, value: earlier.parse::<Root>()? };
+
     let mut before = None;
     if let Some(Stored { revision, value: present, .. }) = connection::load::<Root>(ctx, uuid)? {
         if present.rotation.is_some() && present.settings.iam_endpoint != root.value.settings.iam_endpoint {
@@ -439,7 +475,9 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             ));
         }
         before.clone_from(&present.rotation);
-        (root.revision, root.value.key, root.value.rotation) = (revision, present.key, present.rotation);
+        root.revision = revision;
+        root.value.key = present.key;
+        root.value.rotation = present.rotation;
     }
 
     put(ctx, &mut txn, uuid, before.as_ref(), &root)?;

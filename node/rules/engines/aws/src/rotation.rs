@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::root::{self, IAM, Key, Root, Rotation, Stage};
-use crate::statement::{self, Answer, Form};
+use crate::statement::{self, AwsResponse, Form};
 
 /// Time after the start of a rotation at which a new key that AWS still refuses is given up. A key that was
 /// created later than this does not belong to the rotation.
@@ -31,104 +31,126 @@ const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
 
 /// The request that was sent to AWS.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Asked {
+enum AwsRequest {
     /// Lists the keys, to see whether there is room for a second key.
     Room,
+    /// Creates the new key.
     Create,
     /// Lists the keys, to see whether a key was created.
     Search,
+    /// Logs in with the new key.
     Try,
+    /// Deletes the key that is not needed any more.
     Delete,
 }
 
-/// The time at which the rotation began, which identifies it, and the request that was sent.
-type Memo = (u64, Asked);
+/// The state that is passed to the decision about AWS's response.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Memo {
+    /// When the rotation began, which identifies it. 0 before the rotation is recorded.
+    began_ms: u64,
+    request: AwsRequest,
+}
 
 /// The effect of AWS's response on the rotation.
-enum Next {
+enum Progress {
     /// The stage has changed.
     Continue,
+    /// The rotation is over.
     Done,
     /// The creation failed, so there is no new key.
     Refused(String),
     /// The step failed, and will be retried.
     Failed(String),
     /// The response does not belong to the recorded stage.
-    Overtaken,
+    Outdated,
 }
 
 /// Builds the change for one step of a rotation.
-fn ask(root: &Root, mount_uuid: &str, memo: Memo) -> Box<ExternalChange> {
+fn build_change(root: &Root, mount_uuid: &str, memo: Memo) -> Box<ExternalChange> {
     let stage = root.rotation.as_ref().map(|rotation| &rotation.stage);
-    let (system, statement) = match (memo.1, stage) {
-        (Asked::Create, _) => (root.system(mount_uuid, IAM), Form::new("CreateAccessKey").done()),
-        (_, Some(Stage::Trying(new))) => {
-            (root.system_with(format!("{mount_uuid}/trial"), IAM, new), statement::other("try-key", ""))
+    let (system, statement) = match (memo.request, stage) {
+        (AwsRequest::Create, _) => {
+            (root.system(mount_uuid, IAM), Form::new("CreateAccessKey").into_statement())
         }
-        (_, Some(Stage::Deleting(id))) => (root.system(mount_uuid, IAM), statement::other("delete-key", id)),
-        _ => (root.system(mount_uuid, IAM), Form::new("ListAccessKeys").done()),
+        (_, Some(Stage::Trying(new))) => {
+            (root.system_with(format!("{mount_uuid}/trial"), IAM, new), statement::compound("try-key", ""))
+        }
+        (_, Some(Stage::Deleting(id))) => {
+            (root.system(mount_uuid, IAM), statement::compound("delete-key", id))
+        }
+        _ => (root.system(mount_uuid, IAM), Form::new("ListAccessKeys").into_statement()),
     };
     statement::change(system, vec![statement], &memo)
 }
 
 /// Returns the step that continues a recorded stage. After `Creating`, that is a search, because a key is
 /// never requested twice.
-fn step_of(rotation: &Rotation) -> Memo {
-    let asked = match rotation.stage {
-        Stage::Creating => Asked::Search,
-        Stage::Trying(_) => Asked::Try,
-        Stage::Deleting(_) => Asked::Delete,
+fn next_step(rotation: &Rotation) -> Memo {
+    let request = match rotation.stage {
+        Stage::Creating => AwsRequest::Search,
+        Stage::Trying(_) => AwsRequest::Try,
+        Stage::Deleting(_) => AwsRequest::Delete,
     };
-    (rotation.began_ms, asked)
+    Memo { began_ms: rotation.began_ms, request }
 }
 
 /// Applies AWS's response to the recorded rotation. Once the new key has proven to work, it replaces
 /// `root.key`.
-fn advance(root: &mut Root, (began_ms, asked): Memo, changed: &ChangeResult, now_ms: u64) -> Next {
-    let step = if asked == Asked::Create { Asked::Search } else { asked };
-    let Some(rotation) = root.rotation.as_mut().filter(|rotation| step_of(rotation) == (began_ms, step))
-    else {
-        return Next::Overtaken;
+fn advance(root: &mut Root, memo: Memo, changed: &ChangeResult, now_ms: u64) -> Progress {
+    let Memo { began_ms, request } = memo;
+
+    // The response to the creation belongs to the stage `Creating`, just as the response to a search does.
+    let step =
+        if request == AwsRequest::Create { Memo { request: AwsRequest::Search, ..memo } } else { memo };
+    let Some(rotation) = root.rotation.as_mut().filter(|rotation| next_step(rotation) == step) else {
+        return Progress::Outdated;
     };
 
-    let answer = Answer::last(changed);
+    let response = AwsResponse::last(changed);
     rotation.stage = match (&changed.result, &rotation.stage) {
-        (Err(message), _) if asked == Asked::Create && !changed.is_unanswered => {
+        (Err(message), _) if request == AwsRequest::Create && !changed.is_unanswered => {
             root.rotation = None;
-            return Next::Refused(message.clone());
+            return Progress::Refused(message.clone());
         }
+        // AWS still refuses the new key long after its creation, so the key is given up.
         (Err(_), Stage::Trying(new)) if changed.is_login_refused && now_ms > began_ms + SETTLED_MS => {
             Stage::Deleting(new.id.clone())
         }
-        (Err(message), _) => return Next::Failed(message.clone()),
-        (Ok(()), Stage::Creating) if asked == Asked::Create => match answer.key() {
+        (Err(message), _) => return Progress::Failed(message.clone()),
+        (Ok(()), Stage::Creating) if request == AwsRequest::Create => match response.key() {
             Some((id, secret)) => Stage::Trying(Key {
                 id: id.to_owned(),
                 secret: secret.to_owned().into(),
                 is_given: false,
                 since_ms: now_ms,
             }),
-            None => return Next::Failed("the answer has no key".to_owned()),
+            None => return Progress::Failed("the answer has no key".to_owned()),
         },
+        // The search has listed the keys. A key of this rotation is useless, because its secret is lost.
         (Ok(()), Stage::Creating) => {
             let is_own =
-                |made| fields::moment_ms_of(&json!(made)).is_some_and(|ms| ms <= began_ms + SETTLED_MS);
-            let mut keys = answer.all("AccessKeyId").zip(answer.all("CreateDate"));
-            let Some((lost, _)) = keys.find(|(id, made)| *id != root.key.id && is_own(*made)) else {
+                |created| fields::moment_ms_of(&json!(created)).is_some_and(|ms| ms <= began_ms + SETTLED_MS);
+            let mut keys = response.all("AccessKeyId").zip(response.all("CreateDate"));
+            let Some((lost, _)) = keys.find(|(id, created)| *id != root.key.id && is_own(*created)) else {
                 root.rotation = None;
-                return Next::Done;
+                return Progress::Done;
             };
             Stage::Deleting(lost.to_owned())
         }
-        (Ok(()), Stage::Trying(new)) => Stage::Deleting(std::mem::replace(&mut root.key, new.clone()).id),
+        (Ok(()), Stage::Trying(new)) => {
+            let old = std::mem::replace(&mut root.key, new.clone());
+            Stage::Deleting(old.id)
+        }
         (Ok(()), Stage::Deleting(_)) => {
             root.rotation = None;
-            return Next::Done;
+            return Progress::Done;
         }
     };
-    Next::Continue
+    Progress::Continue
 }
 
+/// Records a failed step, and plans its retry.
 fn note_failure(rotation: &mut Rotation, now_ms: u64, message: &str) {
     let pause_ms = Failure::note(&mut rotation.failure, now_ms, message.to_owned(), PAUSE_MS_MAX);
     // A search now could overtake a creation that is still running.
@@ -153,7 +175,7 @@ fn check_room(root: &Root, listed: Option<&ChangeResult>) -> Result<(), Error> {
     if let Err(message) = &listed.result {
         return Err(Error::Upstream(format!("the key was not rotated: {message}")));
     }
-    if !Answer::last(listed).all("AccessKeyId").eq([root.key.id.as_str()]) {
+    if !AwsResponse::last(listed).all("AccessKeyId").eq([root.key.id.as_str()]) {
         return Err(Error::invalid(
             "the user has a second access key, and AWS allows no third: delete it first",
         ));
@@ -180,7 +202,7 @@ pub fn rotate(
     request: &Request<'_>,
     _: Payload<'_, RotationRequest>,
 ) -> Result<PlanOutcome<RotatedKey>, Error> {
-    let mut found = root::required(ctx, mount)?;
+    let mut found = root::load_required(ctx, mount)?;
     let mut txn = mount.guarded_txn(ctx);
     let uuid = mount.uuid();
     let now_ms = ctx.now_ms;
@@ -189,52 +211,59 @@ pub fn rotate(
     // The first pass asks whether the user has room for a second key.
     let Some(changed) = request.changed() else {
         check_room(&found.value, None)?;
-        return Ok(PlanOutcome::change(Txn::default(), ask(&found.value, uuid, (0, Asked::Room))));
+        return Ok(PlanOutcome::change(
+            Txn::default(),
+            build_change(&found.value, uuid, Memo { began_ms: 0, request: AwsRequest::Room }),
+        ));
     };
 
     // The second pass records the rotation, and asks for the new key.
     let memo: Memo = memo::decode(changed)?;
     let due_ms = now_ms + INTENT_MS;
-    if memo.1 == Asked::Room {
+    if memo.request == AwsRequest::Room {
         check_room(&found.value, Some(changed))?;
         found.value.rotation =
             Some(Rotation { began_ms: now_ms, due_ms, stage: Stage::Creating, failure: None });
         root::put(ctx, &mut txn, uuid, None, &found)?;
-        return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, (now_ms, Asked::Create))));
+        return Ok(PlanOutcome::change(
+            txn,
+            build_change(&found.value, uuid, Memo { began_ms: now_ms, request: AwsRequest::Create }),
+        ));
     }
 
     // Each later pass records its progress, and then takes the next step or responds.
     let next = advance(&mut found.value, memo, changed, now_ms);
     match (&next, &mut found.value.rotation) {
-        (Next::Overtaken, _) => {
+        (Progress::Outdated, _) => {
             return Err(Error::invalid("config/root was changed meanwhile: check its key"));
         }
-        (Next::Failed(message), Some(rotation)) => note_failure(rotation, now_ms, message),
+        (Progress::Failed(message), Some(rotation)) => note_failure(rotation, now_ms, message),
         (_, Some(rotation)) => rotation.due_ms = due_ms,
         (_, None) => {}
     }
     root::put(ctx, &mut txn, uuid, before.as_ref(), &found)?;
 
     let refusal = match (next, &found.value.rotation) {
-        (Next::Refused(message), _) => format!("the key was not rotated: {message}"),
-        (Next::Failed(message), _) => format!("the rotation is not finished, and is tried again: {message}"),
+        (Progress::Refused(message), _) => format!("the key was not rotated: {message}"),
+        (Progress::Failed(message), _) => {
+            format!("the rotation is not finished, and is tried again: {message}")
+        }
         (_, Some(rotation)) => {
-            return Ok(PlanOutcome::change(txn, ask(&found.value, uuid, step_of(rotation))));
+            return Ok(PlanOutcome::change(txn, build_change(&found.value, uuid, next_step(rotation))));
         }
         (_, None) => {
-            let reply = Reply::of(&RotatedKey { access_key: found.value.key.id });
-            return Ok(
-                Plan { txn, reply: Reply { warnings: records::hold_warnings(ctx, mount)?, ..reply } }.into()
-            );
+            let mut reply = Reply::of(&RotatedKey { access_key: found.value.key.id });
+            reply.warnings = records::hold_warnings(ctx, mount)?;
+            return Ok(Plan { txn, reply }.into());
         }
     };
     Ok(PlanOutcome::Denied(txn, Error::Upstream(refusal)))
 }
 
 /// Finishes the rotations that requests have left unfinished.
-pub struct Unfinished;
+pub struct UnfinishedRotations;
 
-impl Schedule for Unfinished {
+impl Schedule for UnfinishedRotations {
     fn fall_due(
         &self,
         ctx: &mut Context<'_>,
@@ -246,29 +275,30 @@ impl Schedule for Unfinished {
     ) -> Result<Step, Error> {
         let mut txn = Txn::default();
         let found = connection::load::<Root>(ctx, mount_uuid)?;
-        let before = found.as_ref().and_then(|found| found.value.rotation.clone());
-        let Some((mut found, before)) = found.zip(before.filter(|before| before.due_ms == entry.due_ms))
-        else {
+        let is_due =
+            |root: &Root| root.rotation.as_ref().is_some_and(|rotation| rotation.due_ms == entry.due_ms);
+        let Some(mut found) = found.filter(|found| is_due(&found.value)) else {
             // The entry is stale: the rotation is over, or is due at another time.
             txn.delete(entry.key.clone());
             return Ok(Step::Commit(txn));
         };
 
+        let before = found.value.rotation.clone();
         let next = match changed {
             Some(changed) => advance(&mut found.value, memo::decode(changed)?, changed, ctx.now_ms),
-            // No response is handled like an outdated response: the recorded stage decides the next request.
-            None => Next::Overtaken,
+            // Without a response, as with an outdated response, the recorded stage decides the next request.
+            None => Progress::Outdated,
         };
-        if let (Next::Failed(message), Some(rotation)) = (&next, &mut found.value.rotation) {
+        if let (Progress::Failed(message), Some(rotation)) = (&next, &mut found.value.rotation) {
             note_failure(rotation, ctx.now_ms, message);
         }
-        if !matches!(next, Next::Overtaken) {
-            root::put(ctx, &mut txn, mount_uuid, Some(&before), &found)?;
+        if !matches!(next, Progress::Outdated) {
+            root::put(ctx, &mut txn, mount_uuid, before.as_ref(), &found)?;
         }
 
         Ok(match (next, &found.value.rotation) {
-            (Next::Continue | Next::Overtaken, Some(rotation)) => {
-                Step::change(txn, ask(&found.value, mount_uuid, step_of(rotation)))
+            (Progress::Continue | Progress::Outdated, Some(rotation)) => {
+                Step::change(txn, build_change(&found.value, mount_uuid, next_step(rotation)))
             }
             _ => Step::Commit(txn),
         })

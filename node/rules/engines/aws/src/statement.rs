@@ -22,33 +22,33 @@ impl Form {
         if value.is_empty() { self } else { Self(format!("{}&{name}={}", self.0, encode(value))) }
     }
 
-    pub fn with_tags(self, tags: &BTreeMap<String, String>) -> Self {
-        tags.iter().zip(1..).fold(self, |Self(form), ((key, value), at)| {
-            Self(format!(
-                "{form}&Tags.member.{at}.Key={}&Tags.member.{at}.Value={}",
-                encode(key),
-                encode(value)
-            ))
-        })
+    pub fn with_tags(mut self, tags: &BTreeMap<String, String>) -> Self {
+        for ((key, value), number) in tags.iter().zip(1..) {
+            let member = format!("Tags.member.{number}");
+            self.0.push_str(&format!("&{member}.Key={}&{member}.Value={}", encode(key), encode(value)));
+        }
+        self
     }
 
     pub fn with_policies(self, document: &str, arns: &[String]) -> Self {
-        let form = self.with("Policy", document);
-        arns.iter()
-            .zip(1..)
-            .fold(form, |form, (arn, at)| form.with(&format!("PolicyArns.member.{at}.arn"), arn))
+        let mut form = self.with("Policy", document);
+        for (arn, number) in arns.iter().zip(1..) {
+            form = form.with(&format!("PolicyArns.member.{number}.arn"), arn);
+        }
+        form
     }
 
-    pub fn done(self) -> Zeroizing<String> {
+    pub fn into_statement(self) -> Zeroizing<String> {
         Zeroizing::new(self.0)
     }
 }
 
 /// Builds a statement for which the driver makes several requests.
-pub fn other(verb: &str, name: &str) -> Zeroizing<String> {
+pub fn compound(verb: &str, name: &str) -> Zeroizing<String> {
     Zeroizing::new(format!("{verb} {name}"))
 }
 
+/// Builds the change that sends `statements` to AWS. `memo` is passed to the decision about the result.
 pub fn change(
     system: Arc<ExternalSystem>,
     statements: Vec<Zeroizing<String>>,
@@ -59,16 +59,16 @@ pub fn change(
 
 /// The texts in one response, by the names of their elements.
 #[derive(Default)]
-pub struct Answer(BTreeMap<String, Vec<Zeroizing<String>>>);
+pub struct AwsResponse(BTreeMap<String, Vec<Zeroizing<String>>>);
 
-impl Answer {
-    pub fn of(text: &str) -> Self {
+impl AwsResponse {
+    pub fn parse(text: &str) -> Self {
         Self(serde_json::from_str(text).unwrap_or_default())
     }
 
     /// Parses the response to the last statement that was carried out.
     pub fn last(changed: &ChangeResult) -> Self {
-        changed.answers.last().map(|text| Self::of(text)).unwrap_or_default()
+        changed.answers.last().map(|text| Self::parse(text)).unwrap_or_default()
     }
 
     pub fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {

@@ -56,7 +56,7 @@ impl Rules {
             (None, Some(expression)) => parse(expression)?,
         };
 
-        if self.window_s()? > opening.room_hours() * HOUR_S {
+        if self.window_s()? > opening.longest_window_hours() * HOUR_S {
             return Err(Error::invalid(
                 "Duration must not extend into the next rotation window or the next UTC day.",
             ));
@@ -78,7 +78,11 @@ impl Rules {
     /// Returns the rules that are equivalent to a period, or `None` unless the period is one or more whole
     /// hours.
     pub fn of_period(seconds: u64) -> Option<Self> {
-        let hours = Some(seconds / HOUR_S).filter(|hours| *hours > 0 && seconds.is_multiple_of(HOUR_S))?;
+        if seconds == 0 || !seconds.is_multiple_of(HOUR_S) {
+            return None;
+        }
+
+        let hours = seconds / HOUR_S;
         Some(if hours.is_multiple_of(DAY_HOURS) {
             Self { automatically_after_days: Some(hours / DAY_HOURS), ..Self::default() }
         } else {
@@ -89,7 +93,7 @@ impl Rules {
 
 impl Opening {
     /// Returns the length of the longest window that ends before both the next window and the next day.
-    fn room_hours(&self) -> u64 {
+    fn longest_window_hours(&self) -> u64 {
         match self {
             Self::Rate { hours } => DAY_HOURS.min(*hours),
             Self::Times { hours, .. } => {
@@ -101,9 +105,11 @@ impl Opening {
 }
 
 /// Returns when the next window of a rate opens after a rotation at `last_ms`, in Unix milliseconds.
-pub fn next_of_rate(hours: u64, last_ms: u64) -> u64 {
-    let unit_ms = if hours.is_multiple_of(DAY_HOURS) { DAY_HOURS } else { 1 } * HOUR_S * 1_000;
-    last_ms.saturating_add(hours * HOUR_S * 1_000) / unit_ms * unit_ms
+pub fn next_opening_ms(hours: u64, last_ms: u64) -> u64 {
+    const HOUR_MS: u64 = HOUR_S * 1_000;
+    let exact_ms = last_ms.saturating_add(hours * HOUR_MS);
+    let rounding_ms = if hours.is_multiple_of(DAY_HOURS) { DAY_HOURS * HOUR_MS } else { HOUR_MS };
+    exact_ms - exact_ms % rounding_ms
 }
 
 fn rate(hours: u64) -> Result<Opening, Error> {
@@ -118,22 +124,31 @@ fn rate(hours: u64) -> Result<Opening, Error> {
 /// Parses a `ScheduleExpression`. AWS's six cron fields are converted to the usual five.
 fn parse(expression: &str) -> Result<Opening, Error> {
     let call = expression.strip_suffix(')').and_then(|call| call.split_once('('));
-    let (name, inside) = call.filter(|_| expression.len() <= EXPRESSION_BYTES_MAX).unwrap_or_default();
+    let (name, arguments) = match call {
+        Some(call) if expression.len() <= EXPRESSION_BYTES_MAX => call,
+        _ => ("", ""),
+    };
+    let arguments: Vec<&str> = arguments.split_whitespace().collect();
+    // A count that is no number becomes 0, which `rate` refuses.
     let count = |text| number(text, 0, u64::from(u32::MAX)).unwrap_or_default();
 
-    match (name, &inside.split_whitespace().collect::<Vec<_>>()[..]) {
+    match (name, &arguments[..]) {
         ("rate", [hours, "hour" | "hours"]) => rate(count(hours)),
         ("rate", [days, "day" | "days"]) => rate(count(days) * DAY_HOURS),
         ("cron", ["0", hours, days, months, weekdays, "*"]) if (*days == "?") != (*weekdays == "?") => {
-            let hours = hours_of(hours).ok_or_else(|| {
+            let hours = parse_hours(hours).ok_or_else(|| {
                 Error::invalid(format!(
                     "The hours of a cron() expression must be 0 to 23, and {HOURS_MIN} or more apart."
                 ))
             })?;
-            let weekdays = weekdays_of(weekdays)
+            let weekdays = convert_weekdays(weekdays)
                 .ok_or_else(|| Error::invalid("The days of the week are 1 to 7, or SUN to SAT."))?;
             let listed = hours.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
-            let cron = format!("0 {listed} {} {} {weekdays}", with_ends(days, 31), with_ends(months, 12));
+            let cron = format!(
+                "0 {listed} {} {} {weekdays}",
+                with_range_ends(days, 31),
+                with_range_ends(months, 12)
+            );
             Ok(Opening::Times { cron, hours })
         }
         _ => Err(Error::invalid(
@@ -151,7 +166,7 @@ fn number(text: &str, least: u64, most: u64) -> Option<u64> {
 
 /// Parses the hours field of a cron expression: `8`, `2,14`, or `4/12` for every twelve hours from four
 /// o'clock. Returns `None` if the field is malformed, or if two hours are less than `HOURS_MIN` apart.
-fn hours_of(field: &str) -> Option<Vec<u64>> {
+fn parse_hours(field: &str) -> Option<Vec<u64>> {
     let hour = |text| number(text, 0, DAY_HOURS - 1);
     let mut hours: Vec<u64> = match field.split_once('/') {
         Some((first, step)) => {
@@ -162,11 +177,12 @@ fn hours_of(field: &str) -> Option<Vec<u64>> {
     };
 
     hours.sort_unstable();
-    hours.windows(2).all(|pair| pair[1] - pair[0] >= HOURS_MIN).then_some(hours)
+    let are_far_apart = hours.windows(2).all(|pair| pair[1] - pair[0] >= HOURS_MIN);
+    are_far_apart.then_some(hours)
 }
 
 /// Spells out the end of each range that has only a start and a step, such as `1/3`.
-fn with_ends(field: &str, last: u64) -> String {
+fn with_range_ends(field: &str, last: u64) -> String {
     let item = |item: &str| match item.split_once('/') {
         Some((first, step)) if first != "*" && !first.contains('-') => format!("{first}-{last}/{step}"),
         _ => item.replace('?', "*"),
@@ -175,11 +191,13 @@ fn with_ends(field: &str, last: u64) -> String {
 }
 
 /// Converts AWS's day-of-week field to cron's. AWS counts the days from 1, and cron from 0.
-fn weekdays_of(field: &str) -> Option<String> {
+fn convert_weekdays(field: &str) -> Option<String> {
     let day = |text: &str| {
         let named = WEEKDAYS.iter().position(|name| name.eq_ignore_ascii_case(text));
         named.map(|day| day as u64).or_else(|| Some(number(text, 1, 7)? - 1))
     };
+
+    // `L` alone is the last day of the week, `6#2` the second Friday of the month, and `6L` its last Friday.
     let item = |item: &str| match (item, item.split_once('#'), item.split_once('-')) {
         ("?" | "*", ..) => Some("*".to_owned()),
         ("L", ..) => Some("6".to_owned()),

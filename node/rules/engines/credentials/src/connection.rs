@@ -68,7 +68,7 @@ pub fn put<T: Serialize>(
 
 /// Loads the connection that revokes a mount's leases: the configured connection, or else the retired one.
 /// Fails if there is neither.
-pub fn of_lease<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Result<Stored<T>, Error> {
+pub fn load_for_lease<T: DeserializeOwned>(ctx: &Context<'_>, mount_uuid: &str) -> Result<Stored<T>, Error> {
     if let Some(found) = load(ctx, mount_uuid)? {
         return Ok(found);
     }
@@ -85,7 +85,7 @@ pub fn keep_retired<T: Serialize + DeserializeOwned>(
     mount_uuid: &str,
 ) -> Result<(), Error> {
     let retired = retired_key(ctx.barrier, mount_uuid);
-    if of_lease::<T>(ctx, mount_uuid).is_ok() || txn.writes.iter().any(|write| write.key == retired) {
+    if load_for_lease::<T>(ctx, mount_uuid).is_ok() || txn.writes.iter().any(|write| write.key == retired) {
         return Ok(());
     }
 

@@ -13,9 +13,9 @@ use serde_json::{Map, Value};
 
 const CONSUMERS_MAX: usize = 1_000;
 /// A consumer that has not reported for this long is forgotten. Consumers report every day.
-const SEEN_MS: u64 = 3 * 24 * 60 * 60 * 1_000;
-/// A report that changes nothing is recorded at most this often.
-const NOTED_MS: u64 = 12 * 60 * 60 * 1_000;
+const FORGOTTEN_AFTER_MS: u64 = 3 * 24 * 60 * 60 * 1_000;
+/// A report that changes nothing is stored at most this often.
+const REFRESH_MS: u64 = 12 * 60 * 60 * 1_000;
 
 /// The consumers of one secret, by name.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -44,11 +44,11 @@ impl Consumers {
         }
 
         let known = self.0.get(&name);
-        if known.is_some_and(|known| known.version == version && now_ms < known.seen_ms + NOTED_MS) {
+        if known.is_some_and(|known| known.version == version && now_ms < known.seen_ms + REFRESH_MS) {
             return Ok(false);
         }
 
-        self.0.retain(|_, consumer| now_ms < consumer.seen_ms + SEEN_MS);
+        self.0.retain(|_, consumer| now_ms < consumer.seen_ms + FORGOTTEN_AFTER_MS);
         if self.0.len() >= CONSUMERS_MAX && !self.0.contains_key(&name) {
             return Err(Error::invalid(format!(
                 "more than {CONSUMERS_MAX} consumers report for this secret"

@@ -52,6 +52,7 @@ pub struct NewUser {
     /// The id of the lease.
     pub lease: String,
     pub username: String,
+    /// The secrets that the caller receives.
     pub given: Secrets,
 }
 
@@ -110,11 +111,13 @@ pub fn hand_out(
     let user = DynamicUser { username: new.username, secrets: new.given };
     let Secrets { password, rsa_private_key, private_key, .. } = &user.secrets;
     let secret = [password, rsa_private_key, private_key].into_iter().find_map(Option::as_ref);
-    answer(ctx, request, &new.lease, secret.map_or("", |secret| secret.as_str()), None, |_| Reply::of(&user))
+    let secret = secret.map_or("", |secret| secret.as_str());
+    answer(ctx, request, &new.lease, secret, None, |_| Reply::of(&user))
 }
 
 /// Activates the lease and builds the response. If the lease has ended in the meantime, denies the request
-/// and schedules the revocation. `ends_ms` is when the secret expires by itself, if it does.
+/// and schedules the revocation. `handed_out` is the secret, of which the lease keeps a keyed hash.
+/// `ends_ms` is when the secret expires by itself, if it does.
 pub fn answer<T>(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
@@ -137,27 +140,30 @@ pub fn answer<T>(
 
 /// Refuses a request whose secret was not created, for a system that reports which steps succeeded.
 ///
-/// `made` is the lease data for the things that were created and must be revoked, or `None` if there are
+/// `created` is the lease data for the things that were created and must be revoked, or `None` if there are
 /// none. Revoking only those means that no revocation waits for a permission that the creation lacked, or
 /// deletes something that had the same name before.
 pub fn give_up<T>(
     ctx: &mut Context<'_>,
     changed: &ChangeResult,
     lease: &str,
-    made: Option<Value>,
+    created: Option<Value>,
     message: String,
 ) -> Result<PlanOutcome<T>, Error> {
     let mut txn = Txn::default();
     // Without a response, the creation may still be running, and a revocation now could overtake it. The
     // intent falls due by itself once the creation must be over.
-    let found = secret::find(ctx.view, ctx.barrier, lease)?.filter(|_| !changed.is_unanswered);
-    match (found, made) {
-        (None, _) => {}
-        (Some(found), None) => secret::forget(ctx, &mut txn, &found),
-        (Some(mut found), Some(data)) => {
-            (found.lease.data, found.lease.state) = (data, State::Ending);
-            let now_ms = ctx.now_ms;
-            secret::change_due(ctx, &mut txn, &mut found, now_ms)?;
+    if let Some(mut found) = secret::find(ctx.view, ctx.barrier, lease)?
+        && !changed.is_unanswered
+    {
+        match created {
+            None => secret::forget(ctx, &mut txn, &found),
+            Some(data) => {
+                found.lease.data = data;
+                found.lease.state = State::Ending;
+                let now_ms = ctx.now_ms;
+                secret::change_due(ctx, &mut txn, &mut found, now_ms)?;
+            }
         }
     }
 
@@ -167,6 +173,7 @@ pub fn give_up<T>(
     Ok(PlanOutcome::Denied(txn, error))
 }
 
+/// Returns the error for a failed creation. If the system did not respond, it says that the user may exist.
 fn upstream_error(changed: &ChangeResult, message: String) -> Error {
     if changed.is_unanswered {
         return Error::Upstream(format!(

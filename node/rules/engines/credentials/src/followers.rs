@@ -5,7 +5,7 @@
 //! them even if the leader is lost.
 //!
 //! ```text
-//! EngineRecord [mount, "followers", role]   which they are. It outlasts the role, which may be created again
+//! EngineRecord [mount, "followers", role]   the list of followers. It outlasts the role, which may be created again
 //! ```
 
 use conclave_kernel::backend::{Class, RecordType};
@@ -39,11 +39,10 @@ pub fn add(
     role: &str,
     item: &Item,
 ) -> Result<(), Error> {
-    let Item::Record { engine, mount_uuid: own_uuid, name } = item else { return Err(stored::unknown()) };
-    let engine = engine.clone();
-    let own_uuid = own_uuid.clone();
-    let name = name.clone();
-    let new = Follower { engine, mount_uuid: own_uuid, name };
+    let Item::Record { engine, mount_uuid: follower_mount, name } = item else {
+        return Err(stored::unknown());
+    };
+    let new = Follower { engine: engine.clone(), mount_uuid: follower_mount.clone(), name: name.clone() };
 
     let (revision, mut followers) = load(ctx, mount_uuid, role)?;
     followers.retain(|follower| *follower != new);

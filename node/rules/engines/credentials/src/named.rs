@@ -11,16 +11,21 @@ pub const NAME_BYTES_MAX: usize = 256;
 ///
 /// # Errors
 /// [`Error::NotFound`]: there are no names. Also the errors of [`stored::names_below`].
-pub fn list(ctx: &Context<'_>, mount: &Mount, row: &RecordType, query: &Query) -> Result<Reply<Keys>, Error> {
-    let below = row.key(ctx.barrier, mount.uuid(), &[]);
-    let names = stored::names_below(ctx.view, ctx.barrier, &below, ctx.now_ms)?;
+pub fn list(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    record_type: &RecordType,
+    query: &Query,
+) -> Result<Reply<Keys>, Error> {
+    let prefix = record_type.key(ctx.barrier, mount.uuid(), &[]);
+    let names = stored::names_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms)?;
     Ok(Reply::of(&Keys { keys: paging::page(names, query)? }))
 }
 
 /// Deletes a record. Succeeds even if the record does not exist.
-pub fn delete(ctx: &Context<'_>, mount: &Mount, row: &RecordType, name: &str) -> Plan {
+pub fn delete(ctx: &Context<'_>, mount: &Mount, record_type: &RecordType, name: &str) -> Plan {
     let mut txn = mount.guarded_txn(ctx);
-    txn.delete(row.key(ctx.barrier, mount.uuid(), &[name]));
+    txn.delete(record_type.key(ctx.barrier, mount.uuid(), &[name]));
     Plan { txn, reply: Reply::no_content() }
 }
 

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::connection;
 
+/// The references of a record, each with the API path of the object that has it.
 pub type References = Result<Vec<(String, Reference)>, Error>;
 
 /// The object type of a role that is stored with the API's fields and contains no secret.
@@ -52,14 +53,16 @@ pub fn restored_and_newer<T: DeserializeOwned>(
     ctx: &Context<'_>,
     difference: &Difference<'_>,
 ) -> Result<Option<(T, T)>, Error> {
-    let restored = difference.load_restored(ctx)?.filter(|_| difference.is_present_newer);
-    Ok(restored.map(|found| found.value).zip(difference.load_last_known(ctx)?))
+    let restored = difference.load_restored(ctx)?.map(|found| found.value);
+    let last_known = difference.load_last_known(ctx)?;
+    if difference.is_present_newer { Ok(restored.zip(last_known)) } else { Ok(None) }
 }
 
 /// Whether the present password is newer than the restored password. The times at which they were set (0 if
 /// unknown) are compared too, because the present password may itself have come from an older backup.
 pub fn is_newer(difference: &Difference<'_>, present_ms: u64, restored_ms: u64) -> bool {
-    difference.is_present_newer && !(1..restored_ms).contains(&present_ms)
+    let was_set_earlier = present_ms != 0 && present_ms < restored_ms;
+    difference.is_present_newer && !was_set_earlier
 }
 
 /// Warns that a restore leaves the object at `path` as it is.
@@ -73,8 +76,12 @@ pub fn warn_kept(difference: &mut Difference<'_>, path: &str) {
 /// Returns a warning if the mount is on hold, for the response to a request that has rotated a credential in
 /// another system.
 pub fn hold_warnings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
-    let hold = Hold::load(ctx.view, ctx.barrier)?.filter(|hold| hold.covers(mount.uuid()));
+    let is_held = Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.covers(mount.uuid()));
+    if !is_held {
+        return Ok(Vec::new());
+    }
+
     let warning = "This mount is on hold, but the credential was replaced in the real system. If the original \
                    cluster still runs, the one that it has no longer works: rotate or configure it there again.";
-    Ok(hold.map(|_| warning.to_owned()).into_iter().collect())
+    Ok(vec![warning.to_owned()])
 }

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use crate::aws_schedule::{Opening, Rules, next_of_rate};
+use crate::aws_schedule::{Opening, Rules, next_opening_ms};
 
 const MS_PER_S: u64 = 1_000;
 /// Shortest rotation window in seconds, as in Vault.
@@ -96,8 +96,8 @@ impl Schedule {
     /// Returns the seconds between two rotations, if the schedule is a period or a rate.
     pub fn period_s(&self) -> Option<u64> {
         match self {
-            Self::Period { seconds } => Some(*seconds).filter(|seconds| *seconds > 0),
-            Self::Times { .. } => None,
+            Self::Period { seconds: 0 } | Self::Times { .. } => None,
+            Self::Period { seconds } => Some(*seconds),
             Self::Aws(rules) => match rules.opening() {
                 Ok(Opening::Rate { hours }) => Some(hours * 3_600),
                 _ => None,
@@ -150,7 +150,9 @@ impl Schedule {
             Self::Times { cron, .. } => parse(cron)?,
             Self::Aws(rules) => match rules.opening()? {
                 Opening::Rate { hours } => {
-                    return Ok(next_of_rate(hours, last_ms.saturating_sub(ahead_ms)).saturating_add(ahead_ms));
+                    return Ok(
+                        next_opening_ms(hours, last_ms.saturating_sub(ahead_ms)).saturating_add(ahead_ms)
+                    );
                 }
                 Opening::Times { cron, .. } => parse(&cron)?,
             },

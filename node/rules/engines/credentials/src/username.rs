@@ -20,7 +20,7 @@ pub const RANDOM_MAX: usize = 128;
 /// The marker for an unknown character. Markers are control characters, which no name contains.
 pub const UNKNOWN: char = '\u{3}';
 /// Maximum number of loop iterations in a template.
-const ROUNDS_MAX: u64 = 100;
+const ITERATIONS_MAX: u64 = 100;
 const MS_PER_S: u64 = 1_000;
 
 /// Generates a username. In the display name, which callers can choose, and in the role's name, each
@@ -34,7 +34,8 @@ pub fn generate(
     display_name: &str,
     role: &str,
 ) -> Result<String, Error> {
-    let (display_name, role) = (harmless(display_name), harmless(role));
+    let display_name = harmless(display_name);
+    let role = harmless(role);
     generate_from(ctx, template, &[("DisplayName", &display_name), ("RoleName", &role)])
 }
 
@@ -50,14 +51,14 @@ pub fn generate_from(
 
     let mut uuid = [0; 16];
     ctx.rng.fill_bytes(&mut uuid);
-    let drawn = TemplateInputs {
+    let inputs = TemplateInputs {
         uuid: uuid::Builder::from_random_bytes(uuid).into_uuid().to_string(),
         characters: base62::random(RANDOM_MAX, ctx.rng),
         seconds: (ctx.now_ms / MS_PER_S).to_string(),
         millis: ctx.now_ms.to_string(),
     };
 
-    let name = run_with(template, fields, drawn)?;
+    let name = run_with(template, fields, inputs)?;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_harmless) {
         return Err(Error::invalid(format!(
             "username_template must make names of 1 to {NAME_BYTES_MAX} letters, digits and signs of -_.@+:"
@@ -71,19 +72,19 @@ pub fn generate_from(
 ///
 /// # Errors
 /// [`Error::Invalid`]: the template is invalid.
-pub fn run(template: &str, display_name: &str, role: &str, drawn: TemplateInputs) -> Result<String, Error> {
-    run_with(template, &[("DisplayName", display_name), ("RoleName", role)], drawn)
+pub fn run(template: &str, display_name: &str, role: &str, inputs: TemplateInputs) -> Result<String, Error> {
+    run_with(template, &[("DisplayName", display_name), ("RoleName", role)], inputs)
 }
 
-fn run_with(template: &str, fields: &[(&str, &str)], drawn: TemplateInputs) -> Result<String, Error> {
+fn run_with(template: &str, fields: &[(&str, &str)], inputs: TemplateInputs) -> Result<String, Error> {
     let data: BTreeMap<_, _> =
         fields.iter().map(|(name, text)| ((*name).to_owned(), Value::from(*text))).collect();
-    let made = functions(Template::new("username"), drawn)
+    let result = with_functions(Template::new("username"), inputs)
         .missing_key(MissingKey::Error)
-        .max_range_iters(ROUNDS_MAX)
+        .max_range_iters(ITERATIONS_MAX)
         .parse(template)
         .and_then(|template| template.execute_to_string(&Value::from(data)));
-    made.map_err(|error| Error::invalid(format!("invalid username_template: {error}")))
+    result.map_err(|error| Error::invalid(format!("invalid username_template: {error}")))
 }
 
 /// Checks that a template produces a different name each time. Otherwise a new user would replace an earlier
@@ -105,10 +106,12 @@ pub fn check_from(ctx: &mut Context<'_>, template: &str, fields: &[(&str, &str)]
     Ok(())
 }
 
+/// Whether a character can stand in a statement without quotes or escaping.
 pub fn is_harmless(character: char) -> bool {
     character.is_ascii_alphanumeric() || "-_.@+:".contains(character)
 }
 
+/// Replaces each character that is not [`is_harmless`] by a hyphen.
 pub fn harmless(text: &str) -> String {
     text.chars().map(|character| if is_harmless(character) { character } else { '-' }).collect()
 }
@@ -124,59 +127,74 @@ pub struct TemplateInputs {
     pub millis: String,
 }
 
-/// Returns `made`, which a template function has computed from `text`. If `text` contains markers, the real
+/// Returns `result`, which a template function has computed from `text`. If `text` contains markers, the real
 /// result is unknown, so as many `UNKNOWN` markers are returned instead.
-fn derived(text: &str, made: String) -> Value {
-    if text.contains(char::is_control) { UNKNOWN.to_string().repeat(made.len()).into() } else { made.into() }
+fn result_or_unknown(text: &str, result: String) -> Value {
+    if text.contains(char::is_control) {
+        return UNKNOWN.to_string().repeat(result.len()).into();
+    }
+    result.into()
 }
 
 /// Adds the functions that Vault offers in username templates.
-fn functions(template: Template, drawn: TemplateInputs) -> Template {
-    let (characters, used) = (drawn.characters, AtomicUsize::new(0));
-    let millis = drawn.millis.clone();
+fn with_functions(template: Template, inputs: TemplateInputs) -> Template {
+    let TemplateInputs { uuid, characters, seconds, millis } = inputs;
+    let characters_used = AtomicUsize::new(0);
+    let timestamp_millis = millis.clone();
+
     template
-        .func("timestamp", move |args| Ok(timestamp(&millis, last(args)?).into()))
-        .func("random", move |args| {
-            let length = args.first().and_then(Value::as_int).and_then(|length| usize::try_from(length).ok());
-            let length = length.filter(|length| (1..=RANDOM_MAX).contains(length));
-            let from = used.fetch_add(length.unwrap_or_default(), Ordering::Relaxed);
-            let drawn = length.and_then(|length| characters.get(from..from.saturating_add(length)));
-            drawn.map(Value::from).ok_or_else(|| wrong("random makes 1 to 128 characters"))
-        })
-        .func("uuid", move |_| Ok(drawn.uuid.as_str().into()))
+        .func("timestamp", move |args| Ok(timestamp(&timestamp_millis, text_argument(args)?).into()))
+        .func("random", move |args| random(args, &characters, &characters_used))
+        .func("uuid", move |_| Ok(uuid.as_str().into()))
         .func("truncate", |args| {
             let (length, text) = length_and_text(args)?;
             Ok(text.chars().take(length).collect::<String>().into())
         })
-        .func("truncate_sha256", |args| {
-            /// Number of hash characters that replace the part that was cut off.
-            const HASH: usize = 8;
-            let (length, text) = length_and_text(args)?;
-            if length <= HASH {
-                return Err(wrong("truncate_sha256 needs a length above 8"));
-            }
-            if text.chars().count() <= length {
-                return Ok(text.into());
-            }
-
-            let kept: String = text.chars().take(length - HASH).collect();
-            let cut: String = text.chars().skip(length - HASH).collect();
-            let hash = derived(&cut, hex::encode(Sha256::digest(&cut))[..HASH].to_owned());
-            Ok(format!("{kept}{}", hash.as_str().unwrap_or_default()).into())
-        })
-        .func("uppercase", |args| Ok(last(args)?.to_uppercase().into()))
-        .func("lowercase", |args| Ok(last(args)?.to_lowercase().into()))
+        .func("truncate_sha256", truncate_sha256)
+        .func("uppercase", |args| Ok(text_argument(args)?.to_uppercase().into()))
+        .func("lowercase", |args| Ok(text_argument(args)?.to_lowercase().into()))
         .func("replace", |args| match args {
             [Value::String(from), Value::String(to), Value::String(text)] => {
                 Ok(text.replace(&**from, to).into())
             }
-            _ => Err(wrong("replace needs two texts")),
+            _ => Err(template_error("replace needs two texts")),
         })
-        .func("sha256", |args| Ok(derived(last(args)?, hex::encode(Sha256::digest(last(args)?)))))
-        .func("base64", |args| Ok(derived(last(args)?, STANDARD.encode(last(args)?))))
-        .func("hex", |args| Ok(derived(last(args)?, hex::encode(last(args)?))))
-        .func("unix_time", move |_| Ok(drawn.seconds.as_str().into()))
-        .func("unix_time_millis", move |_| Ok(drawn.millis.as_str().into()))
+        .func("sha256", |args| {
+            Ok(result_or_unknown(text_argument(args)?, hex::encode(Sha256::digest(text_argument(args)?))))
+        })
+        .func("base64", |args| {
+            Ok(result_or_unknown(text_argument(args)?, STANDARD.encode(text_argument(args)?)))
+        })
+        .func("hex", |args| Ok(result_or_unknown(text_argument(args)?, hex::encode(text_argument(args)?))))
+        .func("unix_time", move |_| Ok(seconds.as_str().into()))
+        .func("unix_time_millis", move |_| Ok(millis.as_str().into()))
+}
+
+/// Implements `random N`: takes the next N of the random `characters`, of which `used` are taken already.
+fn random(args: &[Value], characters: &str, used: &AtomicUsize) -> Result<Value, TemplateError> {
+    let out_of_range = || template_error("random makes 1 to 128 characters");
+    let length =
+        length_argument(args).filter(|length| (1..=RANDOM_MAX).contains(length)).ok_or_else(out_of_range)?;
+    let start = used.fetch_add(length, Ordering::Relaxed);
+    characters.get(start..start.saturating_add(length)).map(Value::from).ok_or_else(out_of_range)
+}
+
+/// Implements `truncate_sha256 N`: shortens a text to N characters, which end in a hash of the part that was
+/// cut off.
+fn truncate_sha256(args: &[Value]) -> Result<Value, TemplateError> {
+    const HASH_CHARACTERS: usize = 8;
+    let (length, text) = length_and_text(args)?;
+    if length <= HASH_CHARACTERS {
+        return Err(template_error("truncate_sha256 needs a length above 8"));
+    }
+    if text.chars().count() <= length {
+        return Ok(text.into());
+    }
+
+    let kept: String = text.chars().take(length - HASH_CHARACTERS).collect();
+    let cut: String = text.chars().skip(length - HASH_CHARACTERS).collect();
+    let hash = result_or_unknown(&cut, hex::encode(Sha256::digest(&cut))[..HASH_CHARACTERS].to_owned());
+    Ok(format!("{kept}{}", hash.as_str().unwrap_or_default()).into())
 }
 
 /// Formats a time in Unix milliseconds with a Go layout such as `20060102`. If the time consists of markers,
@@ -190,17 +208,22 @@ fn timestamp(millis: &str, layout: &str) -> String {
     }
 }
 
-fn wrong(message: &str) -> TemplateError {
+fn template_error(message: &str) -> TemplateError {
     TemplateError::Exec(message.to_owned())
 }
 
-fn last(args: &[Value]) -> Result<&str, TemplateError> {
-    args.last().and_then(Value::as_str).ok_or_else(|| wrong("a text is missing"))
+/// Returns a function's last argument, which is where a pipeline puts its text.
+fn text_argument(args: &[Value]) -> Result<&str, TemplateError> {
+    args.last().and_then(Value::as_str).ok_or_else(|| template_error("a text is missing"))
+}
+
+fn length_argument(args: &[Value]) -> Option<usize> {
+    usize::try_from(args.first()?.as_int()?).ok()
 }
 
 fn length_and_text(args: &[Value]) -> Result<(usize, &str), TemplateError> {
-    let length = args.first().and_then(Value::as_int).and_then(|length| usize::try_from(length).ok());
-    Ok((length.ok_or_else(|| wrong("a length is missing"))?, last(args)?))
+    let length = length_argument(args).ok_or_else(|| template_error("a length is missing"))?;
+    Ok((length, text_argument(args)?))
 }
 
 #[cfg(test)]

@@ -17,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::connection::{Connection, EncodedSecret};
-use crate::statement::decoded;
+use crate::statement::decode_statements;
 
 /// How far certificates are backdated, for clocks that are behind.
-const EARLIER_MS: i64 = 30_000;
+const BACKDATE_MS: i64 = 30_000;
 
 /// The values of `credential_type`.
 #[derive(Clone, Copy, PartialEq, Eq, Choice)]
@@ -70,7 +70,7 @@ pub struct CredentialSettings {
     credential_config: CredentialConfig,
 }
 
-/// Each type of credential has some of these.
+/// The `credential_config` of a response. Each type of credential sets only its own members.
 #[derive(Default, Response)]
 pub struct CredentialConfig {
     #[api(omit_empty)]
@@ -131,7 +131,7 @@ impl Credential {
                 if !matches!(format.as_str(), "" | "pkcs8") {
                     return Err(Error::invalid("credential_config: format must be pkcs8"));
                 }
-                *bits = number(&mut given, "key_bits", &[2_048, 3_072, 4_096])?.unwrap_or(*bits);
+                *bits = take_number(&mut given, "key_bits", &[2_048, 3_072, 4_096])?.unwrap_or(*bits);
             }
             Self::ClientCertificate(issuer) => issuer.configure(&mut given)?,
         }
@@ -184,17 +184,17 @@ impl Credential {
     /// # Errors
     /// [`Error::Invalid`]: the statements would create a user that nobody can log in as, or that anybody can.
     pub fn check_statements(&self, name: &str, statements: &[String]) -> Result<(), Error> {
-        let statements = decoded(statements);
-        let names = |wanted: &str| statements.iter().any(|statement| statement.contains(wanted));
+        let statements = decode_statements(statements);
+        let mentions = |wanted: &str| statements.iter().any(|statement| statement.contains(wanted));
         match self {
             Self::Password { .. } => Ok(()),
-            _ if names("{{password}}") => {
+            _ if mentions("{{password}}") => {
                 let kind = self.kind().name();
                 Err(Error::invalid(format!(
                     "{name} must not name {{{{password}}}}: there is none with {kind}"
                 )))
             }
-            Self::RsaPrivateKey { .. } if !names("{{public_key}}") => {
+            Self::RsaPrivateKey { .. } if !mentions("{{public_key}}") => {
                 Err(Error::invalid(format!("{name} must tell the database the {{{{public_key}}}}")))
             }
             _ => Ok(()),
@@ -279,6 +279,7 @@ impl Credential {
 }
 
 impl Issuer {
+    /// Updates the settings from `credential_config`, and removes the fields that it knows from `given`.
     fn configure(&mut self, given: &mut BTreeMap<String, String>) -> Result<(), Error> {
         for (field, kept) in [
             ("common_name_template", &mut self.common_name_template),
@@ -301,9 +302,10 @@ impl Issuer {
             "ed25519" => (0, &[]),
             _ => return Err(Error::invalid("credential_config: key_type must be rsa, ec or ed25519")),
         };
-        let bits = number(given, "key_bits", sizes)?.unwrap_or(self.key_bits);
+        let bits = take_number(given, "key_bits", sizes)?.unwrap_or(self.key_bits);
         self.key_bits = if sizes.contains(&bits) { bits } else { default };
-        let bits = number(given, "signature_bits", &[256, 384, 512])?;
+
+        let bits = take_number(given, "signature_bits", &[256, 384, 512])?;
         self.signature_bits = bits.unwrap_or(self.signature_bits);
 
         Authority::parse(&self.ca_cert, &self.ca_private_key).map(drop)
@@ -319,13 +321,14 @@ impl Issuer {
         }
     }
 
+    /// Generates a key, and a certificate for it that names the user and expires at `until_ms`.
     fn issue(&self, ctx: &mut Context<'_>, username: &str, until_ms: i64) -> Result<Secrets, Error> {
         let key_type = self.key_type();
         let key = Material::generate(ctx, key_type, 0)?;
         let client = ClientCertificateParams {
             common_name: username,
             public_key: &key.public_der(key_type)?,
-            not_before_ms: i64::try_from(ctx.agreed_ms).unwrap_or_default() - EARLIER_MS,
+            not_before_ms: i64::try_from(ctx.agreed_ms).unwrap_or_default() - BACKDATE_MS,
             not_after_ms: until_ms,
             hash: match self.signature_bits {
                 256 => Some(HashAlgorithm::Sha2_256),
@@ -334,11 +337,11 @@ impl Issuer {
                 _ => None,
             },
         };
-        let issued = Authority::parse(&self.ca_cert, &self.ca_private_key)?.issue(ctx, &client)?;
+        let certificate = Authority::parse(&self.ca_cert, &self.ca_private_key)?.issue(ctx, &client)?;
 
         let (private, kind) = x509::private_pem(key_type, &key)?;
         Ok(Secrets {
-            client_certificate: Some(Zeroizing::new(pem::write("CERTIFICATE", &issued))),
+            client_certificate: Some(Zeroizing::new(pem::write("CERTIFICATE", &certificate))),
             private_key: Some(private),
             private_key_type: Some(Zeroizing::new(kind.to_owned())),
             ..Secrets::default()
@@ -356,7 +359,11 @@ fn rsa_type(bits: u32) -> KeyType {
 
 /// Removes `field` from `given`, and parses it as one of the `allowed` numbers, or as any number if `allowed`
 /// is empty. Returns `None` if the field is absent, empty or 0.
-fn number(given: &mut BTreeMap<String, String>, field: &str, allowed: &[u32]) -> Result<Option<u32>, Error> {
+fn take_number(
+    given: &mut BTreeMap<String, String>,
+    field: &str,
+    allowed: &[u32],
+) -> Result<Option<u32>, Error> {
     let Some(text) = given.remove(field).filter(|text| !matches!(text.as_str(), "" | "0")) else {
         return Ok(None);
     };

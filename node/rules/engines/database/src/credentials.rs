@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::connection::{self, Connection};
 use crate::credential::Credential;
-use crate::statement::decoded;
+use crate::statement::decode_statements;
 use crate::{CONNECTION_RECORDS, NAME, ROLE_RECORDS, dialect, role};
 
 /// How much longer than its lease a user can log in, to allow for clocks that differ.
@@ -59,6 +59,7 @@ fn intend(
         role.ok_or_else(|| Error::invalid(format!("unknown role: {name}")))?;
     let mut txn = mount.guarded_txn(ctx);
     txn.require(ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]), revision);
+
     let found = connection::load(ctx, mount.uuid(), &role.db_name)?;
     let Stored { value: connection, revision, .. } =
         found.ok_or_else(|| connection::unknown(&role.db_name))?;
@@ -76,13 +77,13 @@ fn intend(
     };
 
     // The lease stores everything that the revocation will need.
-    let creation = decoded(&role.creation_statements);
+    let creation = decode_statements(&role.creation_statements);
     let user = User {
         username: username.clone(),
         role: name.to_owned(),
         db_name: role.db_name,
         revocation_statements: match role.revocation_statements {
-            own if own.is_empty() => dialect.revocation_of(&creation),
+            own if own.is_empty() => dialect.default_revocation(&creation),
             own => own,
         },
         places: distinct(dialect.places(&creation)),
@@ -95,6 +96,7 @@ fn intend(
         ttl_s = if ttl_s > 0 { ttl_s } else { mount.effective_default_lease_s() };
         max_ttl_s = dynamic_user::capped_ttl_s(ttl_s, role.max_ttl_s, mount);
     }
+
     let new = NewSecret {
         engine: NAME,
         path: format!("{}creds/{name}", mount.path()),
@@ -105,18 +107,19 @@ fn intend(
     };
     let found = secret::intend(ctx, &mut txn, mount, &request.requester, new)?;
 
-    let ends = ends(ctx, found.lease.expires_ms)?;
-    let made = role.credential.make(ctx, &connection, &username, ends.as_millisecond())?;
+    let expiry = user_expiry(ctx, found.lease.expires_ms)?;
+    let credential = role.credential.make(ctx, &connection, &username, expiry.as_millisecond())?;
+
     let user = dialect::User {
         name: &username,
-        password: &made.encoded.password,
-        public_key: &made.encoded.public_key,
-        expiration: &text_of(ends),
+        password: &credential.encoded.password,
+        public_key: &credential.encoded.public_key,
+        expiration: &format_time(expiry),
     };
     let statements = dialect.create(user, &creation)?;
-    let new = NewUser { lease: found.id, username, given: made.given };
+    let new = NewUser { lease: found.id, username, given: credential.given };
     let change = new.made_by(connection.system(revision)?, statements);
-    let change = ExternalChange { unhashed: made.encoded.unhashed, ..change };
+    let change = ExternalChange { unhashed: credential.encoded.unhashed, ..change };
     Ok(PlanOutcome::change(txn, Box::new(change)))
 }
 
@@ -133,6 +136,7 @@ pub fn adopt(
     let name =
         foreign.path.strip_prefix("creds/").ok_or_else(|| Error::invalid("its path must be creds/ROLE"))?;
     let role = role::load(ctx, mount.uuid(), name)?.map(|found| found.value).unwrap_or_default();
+
     // Old leases name only the role.
     let db_name = lenient::text(foreign.internal, "db_name")?
         .filter(|own| !own.is_empty())
@@ -140,6 +144,7 @@ pub fn adopt(
     let found = connection::load(ctx, mount.uuid(), &db_name)?;
     let Stored { value: connection, revision, .. } = found.ok_or_else(|| connection::unknown(&db_name))?;
     txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&db_name]), revision);
+
     // Operators often remove a role from `allowed_roles` while its leases run out, so the role's own
     // connection is accepted in any case.
     if db_name != role.db_name && !connection.allows(name) {
@@ -155,7 +160,7 @@ pub fn adopt(
     }
 
     let revocation_statements = match role.revocation_statements {
-        own if own.is_empty() => dialect.revocation_of(&decoded(&role.creation_statements)),
+        own if own.is_empty() => dialect.default_revocation(&decode_statements(&role.creation_statements)),
         own => own,
     };
     // The role may have changed since the user was created, so its statements do not tell the user's places.
@@ -169,9 +174,13 @@ pub fn adopt(
     })
 }
 
-fn of(ctx: &Context<'_>, lease: &SecretLease) -> Result<(User, Stored<Connection>), Error> {
+/// Returns the user of a lease, and the connection to its database.
+fn load_user_and_connection(
+    ctx: &Context<'_>,
+    lease: &SecretLease,
+) -> Result<(User, Stored<Connection>), Error> {
     let user: User = dynamic_user::lease_data(lease)?;
-    let connection = connection::of_lease(ctx, &lease.mount_uuid, &user.db_name, &lease.group)?;
+    let connection = connection::load_for_lease(ctx, &lease.mount_uuid, &user.db_name, &lease.group)?;
     Ok((user, connection))
 }
 
@@ -183,28 +192,28 @@ fn distinct(mut places: Vec<String>) -> Vec<String> {
 
 /// Builds the change that ends the access of a lease's user, and drops the user.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
-    let (user, Stored { value: connection, revision, .. }) = of(ctx, lease)?;
+    let (user, Stored { value: connection, revision, .. }) = load_user_and_connection(ctx, lease)?;
     let role = role::load(ctx, &lease.mount_uuid, &user.role)?.map(|role| role.value).unwrap_or_default();
-    let kept = decoded(&user.revocation_statements);
-    let todays = decoded(&role.revocation_statements);
+    let lease_statements = decode_statements(&user.revocation_statements);
+    let role_statements = decode_statements(&role.revocation_statements);
     let dialect = connection.dialect()?;
 
     // If the lease does not record where the user was created, take the places that any statement names.
     let are_places_certain = !user.places.is_empty();
     let mut places = user.places;
     if !are_places_certain {
-        let hints = [&decoded(&role.creation_statements), &kept, &todays];
+        let hints = [&decode_statements(&role.creation_statements), &lease_statements, &role_statements];
         places = distinct(hints.into_iter().flat_map(|statements| dialect.places(statements)).collect());
     }
 
     // Prefer the role's current statements, because an operator may have corrected them.
-    let given = if todays.is_empty() { kept } else { todays };
+    let statements = if role_statements.is_empty() { lease_statements } else { role_statements };
     let dropped = dialect::User { name: &user.username, ..dialect::User::default() };
     Ok(ExternalChange {
-        statements: dialect.drop_user(dropped, &given)?,
+        statements: dialect.drop_user(dropped, &statements)?,
         revokes: vec![RevokedUser { name: user.username, places, are_places_certain }],
         // A revocation that has failed before runs alone, so that it does not hold up the others again.
-        shares_transactions: lease.failure.is_none() && dialect.drops_together(&given),
+        shares_transactions: lease.failure.is_none() && dialect.drops_together(&statements),
         ..ExternalChange::login(connection.system(revision)?)
     })
 }
@@ -227,14 +236,15 @@ pub fn renewal(
     lease: &SecretLease,
     expires_ms: u64,
 ) -> Result<Option<ExternalChange>, Error> {
-    let (user, Stored { value: connection, revision, .. }) = of(ctx, lease)?;
+    let (user, Stored { value: connection, revision, .. }) = load_user_and_connection(ctx, lease)?;
     let role = role::load(ctx, &lease.mount_uuid, &user.role)?;
     let role =
         role.ok_or_else(|| Error::invalid(format!("the role {:?} of this lease is gone", user.role)))?;
 
-    let expiration = text_of(ends(ctx, expires_ms)?);
+    let expiration = format_time(user_expiry(ctx, expires_ms)?);
     let renewed = dialect::User { name: &user.username, expiration: &expiration, ..dialect::User::default() };
-    let statements = connection.dialect()?.set_expiration(renewed, &decoded(&role.value.renew_statements))?;
+    let statements =
+        connection.dialect()?.set_expiration(renewed, &decode_statements(&role.value.renew_statements))?;
     if statements.is_empty() {
         return Ok(None);
     }
@@ -243,7 +253,7 @@ pub fn renewal(
 
 /// Returns when a lease's user expires by the database's clock, including the grace time. The cluster's time
 /// may be ahead of that clock.
-fn ends(ctx: &Context<'_>, expires_ms: u64) -> Result<Timestamp, Error> {
+fn user_expiry(ctx: &Context<'_>, expires_ms: u64) -> Result<Timestamp, Error> {
     let lasts_ms = expires_ms.saturating_sub(ctx.now_ms).saturating_add(GRACE_MS);
     let at = i64::try_from(ctx.agreed_ms.saturating_add(lasts_ms)).ok();
     let at = at.and_then(|at| Timestamp::from_millisecond(at).ok());
@@ -251,6 +261,6 @@ fn ends(ctx: &Context<'_>, expires_ms: u64) -> Result<Timestamp, Error> {
 }
 
 /// Formats a time in UTC, in a form that databases parse.
-fn text_of(at: Timestamp) -> String {
+fn format_time(at: Timestamp) -> String {
     at.strftime("%Y-%m-%d %H:%M:%S+0000").to_string()
 }

@@ -2,25 +2,24 @@
 
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::backend::Engine as _;
-use conclave_kernel::{Context, Error, Mount, PlanOutcome, Request};
+use conclave_kernel::{Context, Error, Mount, Plan, Request};
 
 use crate::announcement::announcement;
-use crate::static_role::event::established;
+use crate::static_role::event::load_established;
 use crate::{Database, static_role};
 
 /// Adds a request's event to its plan, if the request has succeeded and has done something.
-pub fn announced(
+pub fn announce(
     ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
-    mut outcome: PlanOutcome,
-) -> Result<PlanOutcome, Error> {
-    let PlanOutcome::Ready(plan) = &mut outcome else { return Ok(outcome) };
+    plan: &mut Plan,
+) -> Result<(), Error> {
     let has_acted = !plan.txn.is_empty() || request.changed().is_some();
-    let Some((area, name)) = request.path.split_once('/').filter(|_| has_acted && plan.reply.status < 300)
-    else {
-        return Ok(outcome);
-    };
+    if !has_acted || plan.reply.status >= 300 {
+        return Ok(());
+    }
+    let Some((area, name)) = request.path.split_once('/') else { return Ok(()) };
 
     // `read_at` is the path that a watcher must be allowed to read. It is never `creds`, because a watcher
     // that reads the changed path would create another user each time.
@@ -33,14 +32,13 @@ pub fn announced(
         ("roles", Write) => ("role-update", "roles"),
         ("roles", Delete) => ("role-delete", "roles"),
         ("creds", Read) => ("creds-create", "roles"),
-        (static_role::AREA, Write) if established(ctx, mount.uuid(), name)?.is_some() => {
+        (static_role::AREA, Write) if load_established(ctx, mount.uuid(), name)?.is_some() => {
             ("static-role-update", area)
         }
         (static_role::AREA, Delete) => ("static-role-delete", area),
-        _ => return Ok(outcome),
+        _ => return Ok(()),
     };
-    announcement(operation, area, read_at, name).put(ctx, &mut plan.txn, mount.uuid())?;
-    Ok(outcome)
+    announcement(operation, area, read_at, name).put(ctx, &mut plan.txn, mount.uuid())
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! The `database` engine: creates short-lived database users, each for one caller.
 //!
 //! ```text
-//! EngineRecord [mount, "config", name]   a database, and how to log in there                (connection.rs)
-//!              [mount, "retired", id]    one that was deleted, until its last user is gone
+//! EngineRecord [mount, "config", name]   a database, and how to log in there                (connection/)
+//!              [mount, "retired", id]    a deleted connection, until its last user is gone
 //!              [mount, "roles", name]    which users can be made, and how                   (role.rs)
 //!              [mount, "static-roles", name]  a user whose password is replaced on schedule  (static_role/)
-//!              [mount, "followers", name]     secrets that its credentials are written to    (followers.rs)
+//!              [mount, "followers", name]     secrets that its credentials are written to    (conclave_credentials::followers)
 //! ```
 //!
 //! A user is recorded before it is created (`conclave_kernel::lease::secret`). `creds/ROLE` (credentials.rs)
@@ -192,13 +192,13 @@ impl Engine for Database {
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-        let (row, name) = match path.split_once('/') {
+        let (record_type, name) = match path.split_once('/') {
             Some((connection::AREA, name)) => (&CONNECTION_RECORDS, name),
             Some((role::AREA, name)) => (&ROLE_RECORDS, name),
             Some((static_role::AREA, name)) => (&STATIC_ROLE_RECORDS, name),
             _ => return Ok(false),
         };
-        Ok(ctx.view.stamp(&row.key(ctx.barrier, mount.uuid(), &[name]))?.is_none())
+        Ok(ctx.view.stamp(&record_type.key(ctx.barrier, mount.uuid(), &[name]))?.is_none())
     }
 
     fn sudo_reason(&self, path: &str, body: &Map<String, Value>) -> Option<&'static str> {
@@ -207,13 +207,14 @@ impl Engine for Database {
     }
 
     fn since_format_of_write(&self, path: &str, body: &Map<String, Value>) -> Option<u32> {
-        let is_on = |field| lenient::boolean(body, field).ok().flatten();
-        let is_newer = role::has_encoded_statements(body)
-            || [is_on("skip_import_rotation"), is_on("skip_static_role_import_rotation")]
-                .contains(&Some(true))
-            || is_on("verify_password") == Some(false)
+        let flag = |field| lenient::boolean(body, field).ok().flatten();
+        let skips_import_rotation = flag("skip_import_rotation") == Some(true)
+            || flag("skip_static_role_import_rotation") == Some(true);
+        let needs_format_7 = role::has_encoded_statements(body)
+            || skips_import_rotation
+            || flag("verify_password") == Some(false)
             || (path.starts_with("config/") && connection::has_newer_settings(body));
-        is_newer.then_some(7)
+        needs_format_7.then_some(7)
     }
 
     /// Deletes a retired connection that has no leases left. If there is none, schedules password checks for
@@ -224,10 +225,10 @@ impl Engine for Database {
         _table: &MountTable,
         mount: &Mount,
     ) -> Result<Option<Txn>, Error> {
-        match connection::clear_retired(ctx, mount)? {
-            None => verification::plan_for_earlier(ctx, mount),
-            piece => Ok(piece),
+        if let Some(txn) = connection::clear_retired(ctx, mount)? {
+            return Ok(Some(txn));
         }
+        verification::plan_missing_checks(ctx, mount)
     }
 
     fn handle(
@@ -236,8 +237,11 @@ impl Engine for Database {
         mount: &Mount,
         request: &Request<'_>,
     ) -> Result<PlanOutcome, Error> {
-        let outcome = endpoint::route(ENDPOINTS, ctx, mount, request)?;
-        event::announced(ctx, mount, request, outcome)
+        let mut outcome = endpoint::route(ENDPOINTS, ctx, mount, request)?;
+        if let PlanOutcome::Ready(plan) = &mut outcome {
+            event::announce(ctx, mount, request, plan)?;
+        }
+        Ok(outcome)
     }
 
     fn static_credentials(

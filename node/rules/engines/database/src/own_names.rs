@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! v-{{ .DisplayName | truncate 8 }}-{{ .RoleName }}-{{ random 20 }}-{{ unix_time }}
-//! v-????????-reader-********************-##########       ? any   * drawn   # a digit of a time
+//! v-????????-reader-********************-##########       ? any   * random   # a digit of a time
 //! ```
 //!
 //! A name that fits such a shape is the cluster's own if it contains an existing role, and enough random
@@ -18,31 +18,36 @@ use conclave_credentials::username::{
 use conclave_kernel::{Error, View};
 
 /// The marker for a random character.
-const DRAWN: char = '\u{1}';
+const RANDOM: char = '\u{1}';
 /// The marker for a digit of a time.
 const DIGIT: char = '\u{2}';
 /// Minimum number of random characters in a name that counts as the cluster's own.
-const DRAWN_MIN: usize = 8;
+const RANDOM_MIN: usize = 8;
 /// The cost of running a template, as the number of records that could be read in the same time.
-const STEPS: usize = 15;
+const TEMPLATE_STEPS: usize = 15;
 /// Digits of a time in seconds, until the year 2286.
 const TIME_DIGITS: usize = 10;
 
 /// Who created a user, judged by the username.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
+    /// The cluster has created the user.
     Own,
     /// The template can produce the name, but somebody else may have chosen it.
     Unknown,
+    /// The template cannot produce the name.
     Other,
 }
 
 /// The names that a template can produce, with markers for the unknown characters, grouped by length.
 type Shapes = BTreeMap<usize, BTreeSet<String>>;
 
+/// The shapes of the usernames that the cluster can generate for one connection.
 pub struct OwnNames {
-    of_roles: Shapes,
-    of_any_role: Shapes,
+    /// The shapes for the roles that exist.
+    for_existing_roles: Shapes,
+    /// The shapes for a role of any name.
+    for_any_role: Shapes,
 }
 
 impl OwnNames {
@@ -53,29 +58,27 @@ impl OwnNames {
     /// [`Error::Invalid`]: a template is invalid. [`Error::View`]: the work is too slow for the threads that
     /// answer requests, and must be repeated on another thread.
     pub fn new(view: &dyn View, template: &str, roles: &[(String, String)]) -> Result<Self, Error> {
-        let (mut of_roles, mut of_any_role) = (Shapes::new(), Shapes::new());
+        let mut for_existing_roles = Shapes::new();
         for (role, own_template) in roles {
             let template = if own_template.is_empty() { template } else { own_template };
-            add(view, &mut of_roles, template, &harmless(role))?;
+            add_shapes(view, &mut for_existing_roles, template, &harmless(role))?;
         }
 
         // A user's role may have been deleted, so also try unknown role names of growing length.
+        let mut for_any_role = Shapes::new();
         for length in 0..=NAME_BYTES_MAX {
             let role = UNKNOWN.to_string().repeat(length);
-            if !add(view, &mut of_any_role, template, &role)? {
+            if !add_shapes(view, &mut for_any_role, template, &role)? {
                 break;
             }
         }
-        Ok(Self { of_roles, of_any_role })
+        Ok(Self { for_existing_roles, for_any_role })
     }
 
     pub fn origin(&self, name: &str) -> Origin {
-        let shapes = |shapes: &'_ Shapes, fits: &dyn Fn(&str) -> bool| {
-            shapes.get(&name.len()).is_some_and(|shapes| shapes.iter().any(|shape| fits(shape)))
-        };
-        if shapes(&self.of_roles, &|shape| fits(shape, name) && is_drawn(shape, name)) {
+        if fitting_shapes(&self.for_existing_roles, name).any(|shape| looks_random(shape, name)) {
             Origin::Own
-        } else if shapes(&self.of_any_role, &|shape| fits(shape, name)) {
+        } else if fitting_shapes(&self.for_any_role, name).next().is_some() {
             Origin::Unknown
         } else {
             Origin::Other
@@ -85,32 +88,38 @@ impl OwnNames {
 
 /// Adds a role's shapes for callers' display names of growing length, until the length makes no difference.
 /// Returns whether any shape was new.
-fn add(view: &dyn View, shapes: &mut Shapes, template: &str, role: &str) -> Result<bool, Error> {
-    let (mut before, mut is_news) = (None, false);
+fn add_shapes(view: &dyn View, shapes: &mut Shapes, template: &str, role: &str) -> Result<bool, Error> {
+    let mut previous_shape = None;
+    let mut has_added = false;
     for length in 0..=NAME_BYTES_MAX {
-        view.spend(STEPS)?;
-        let drawn = |text: &str| text.replace('*', &DRAWN.to_string());
-        let marks = TemplateInputs {
-            uuid: drawn("********-****-****-****-************"),
-            characters: drawn(&"*".repeat(RANDOM_MAX)),
+        view.spend(TEMPLATE_STEPS)?;
+        let mark_random = |text: &str| text.replace('*', &RANDOM.to_string());
+        let markers = TemplateInputs {
+            uuid: mark_random("********-****-****-****-************"),
+            characters: mark_random(&"*".repeat(RANDOM_MAX)),
             seconds: DIGIT.to_string().repeat(TIME_DIGITS),
             millis: DIGIT.to_string().repeat(TIME_DIGITS + 3),
         };
-        let shape = username::run(template, &UNKNOWN.to_string().repeat(length), role, marks)?;
-        if before.as_ref() == Some(&shape) || shape.len() > NAME_BYTES_MAX {
+
+        let shape = username::run(template, &UNKNOWN.to_string().repeat(length), role, markers)?;
+        if previous_shape.as_ref() == Some(&shape) || shape.len() > NAME_BYTES_MAX {
             break;
         }
-        is_news |= shapes.entry(shape.len()).or_default().insert(shape.clone());
-        before = Some(shape);
+        has_added |= shapes.entry(shape.len()).or_default().insert(shape.clone());
+        previous_shape = Some(shape);
     }
-    Ok(is_news)
+    Ok(has_added)
+}
+
+fn fitting_shapes<'a>(shapes: &'a Shapes, name: &'a str) -> impl Iterator<Item = &'a String> {
+    shapes.get(&name.len()).into_iter().flatten().filter(move |shape| fits(shape, name))
 }
 
 /// Whether a name matches a shape of the same length. Case is ignored, because a database may have changed
 /// it.
 fn fits(shape: &str, name: &str) -> bool {
     shape.chars().zip(name.chars()).all(|(mark, character)| match mark {
-        DRAWN => character.is_ascii_alphanumeric(),
+        RANDOM => character.is_ascii_alphanumeric(),
         DIGIT => character.is_ascii_digit(),
         UNKNOWN => is_harmless(character),
         known => known.eq_ignore_ascii_case(&character),
@@ -118,18 +127,19 @@ fn fits(shape: &str, name: &str) -> bool {
 }
 
 /// Whether the name has enough random characters, of mixed enough kinds, that it cannot be a word.
-fn is_drawn(shape: &str, name: &str) -> bool {
-    let at = |wanted: &'static [char]| {
-        shape
-            .chars()
-            .zip(name.chars())
-            .filter(move |(mark, _)| wanted.contains(mark))
-            .map(|(_, character)| character)
-    };
-    let kinds =
-        [char::is_ascii_lowercase, char::is_ascii_uppercase, char::is_ascii_digit as fn(&char) -> bool];
-    let kinds = kinds.iter().filter(|is| at(&[DRAWN, DIGIT]).any(|character| is(&character))).count();
-    at(&[DRAWN]).count() >= DRAWN_MIN && kinds > 1
+fn looks_random(shape: &str, name: &str) -> bool {
+    let random_count = shape.chars().zip(name.chars()).filter(|(mark, _)| *mark == RANDOM).count();
+    let generated: Vec<char> = shape
+        .chars()
+        .zip(name.chars())
+        .filter(|(mark, _)| matches!(*mark, RANDOM | DIGIT))
+        .map(|(_, character)| character)
+        .collect();
+
+    let classes: [fn(&char) -> bool; 3] =
+        [char::is_ascii_lowercase, char::is_ascii_uppercase, char::is_ascii_digit];
+    let class_count = classes.into_iter().filter(|is_in_class| generated.iter().any(is_in_class)).count();
+    random_count >= RANDOM_MIN && class_count > 1
 }
 
 #[cfg(test)]
@@ -161,7 +171,7 @@ mod tests {
             "mongodb-database-plugin",
         ];
         for plugin in plugins {
-            let template = dialect::of(plugin).unwrap().username_template();
+            let template = dialect::find(plugin).unwrap().username_template();
             let of = |roles: &[(String, String)]| {
                 OwnNames::new(&Harness::new(crate::ENGINES).view, template, roles).unwrap()
             };
@@ -177,7 +187,7 @@ mod tests {
 
     #[test]
     fn names_that_people_think_up_are_never_the_clusters() {
-        let template = dialect::of("mysql-database-plugin").unwrap().username_template();
+        let template = dialect::find("mysql-database-plugin").unwrap().username_template();
         let names = ["root", "v-app", "v-root-app-replicationaccountab-", "v-root-app-AAAAAAAAAAAAAAAAAAAA"];
         use Origin::{Other, Unknown};
         assert_eq!(origins(template, &["app"], &names), [Other, Other, Unknown, Other]);

@@ -37,19 +37,20 @@ use crate::{CONNECTION_RECORDS, NAME, ROLE_RECORDS, STATIC_ROLE_RECORDS};
 /// Maximum number of users that one request drops.
 const DROPPED_MAX: usize = 100;
 /// Maximum number of names in each list of the report.
-const TOLD_MAX: usize = 1_000;
+const REPORTED_MAX: usize = 1_000;
 
 /// The memo of a result: the users that the database has listed, or the users that it was asked to drop.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum DatabaseResponse {
     Users(Vec<ExternalUser>),
-    Dropped(Dropped),
+    Removal(Removal),
 }
 
-/// Users that were to be dropped.
+/// The users that the database was asked to drop.
 #[derive(Serialize, Deserialize)]
-struct Dropped {
+struct Removal {
+    /// The ids of the leases that record the users.
     leases: Vec<String>,
     /// The report for the client: a [`DatabaseReconciliation`] as JSON.
     told: Value,
@@ -58,6 +59,7 @@ struct Dropped {
 /// The users of a database that none of the cluster's records mentions.
 #[derive(Default)]
 struct UnmanagedUsers {
+    /// Users that the cluster has created.
     orphans: Vec<ExternalUser>,
     /// Users that either the cluster or somebody else may have created.
     unknown: Vec<ExternalUser>,
@@ -70,10 +72,10 @@ pub fn reconcile(
     payload: Payload<'_, ReconcileRequest>,
 ) -> Result<PlanOutcome<DatabaseReconciliation>, Error> {
     let name = request.param("name");
-    let revokes = payload.parse()?.revoke;
+    let should_revoke = payload.parse()?.revoke;
     let found = connection::load(ctx, mount.uuid(), name)?.ok_or_else(|| connection::unknown(name))?;
     let is_held = hold::is_held(ctx, mount.uuid())?;
-    if revokes && is_held && request.changed().is_none() {
+    if should_revoke && is_held && request.changed().is_none() {
         return Err(Error::invalid(
             "this mount is held, so users without a lease here may be those of another cluster: drop them only \
              when that is gone, after 'conclave operator activate'",
@@ -91,18 +93,18 @@ pub fn reconcile(
     }
 
     match memo::decode(changed)? {
-        DatabaseResponse::Dropped(dropped) => finish(ctx, &dropped, changed),
+        DatabaseResponse::Removal(removal) => finish(ctx, &removal, changed),
         DatabaseResponse::Users(users) => {
-            let mut unmanaged = compare(ctx, mount, &found.value, users)?;
+            let mut unmanaged = find_unmanaged(ctx, mount, &found.value, users)?;
             // On a held mount, a user without a lease may belong to the other cluster.
             if is_held {
                 unmanaged.unknown.append(&mut unmanaged.orphans);
             }
 
             let names = |users: &[ExternalUser]| -> Vec<String> {
-                users.iter().take(TOLD_MAX).map(|user| user.name.clone()).collect()
+                users.iter().take(REPORTED_MAX).map(|user| user.name.clone()).collect()
             };
-            let told = DatabaseReconciliation {
+            let report = DatabaseReconciliation {
                 orphans: names(&unmanaged.orphans),
                 orphan_count: unmanaged.orphans.len(),
                 unknown: names(&unmanaged.unknown),
@@ -111,10 +113,10 @@ pub fn reconcile(
                 pending: Vec::new(),
             };
 
-            if !revokes || unmanaged.orphans.is_empty() {
-                return Ok(Plan::from(Reply::of(&told)).into());
+            if !should_revoke || unmanaged.orphans.is_empty() {
+                return Ok(Plan::from(Reply::of(&report)).into());
             }
-            begin(ctx, mount, &found, unmanaged.orphans, told)
+            begin(ctx, mount, &found, unmanaged.orphans, report)
         }
     }
 }
@@ -125,7 +127,7 @@ fn begin(
     mount: &Mount,
     found: &Stored<Connection>,
     mut orphans: Vec<ExternalUser>,
-    mut told: DatabaseReconciliation,
+    mut report: DatabaseReconciliation,
 ) -> Result<PlanOutcome<DatabaseReconciliation>, Error> {
     let connection = &found.value;
     let mut txn = mount.guarded_txn(ctx);
@@ -155,10 +157,10 @@ fn begin(
         leases.push(recorded.id);
     }
 
-    told.revoked = orphans.into_iter().map(|orphan| orphan.name).collect();
+    report.revoked = orphans.into_iter().map(|orphan| orphan.name).collect();
     let change = ExternalChange {
         revokes,
-        memo: memo::encode(&Dropped { leases, told: told.to_json() }),
+        memo: memo::encode(&Removal { leases, told: report.to_json() }),
         ..ExternalChange::login(connection.system(found.revision)?)
     };
     Ok(PlanOutcome::change(txn, Box::new(change)))
@@ -168,11 +170,11 @@ fn begin(
 /// each user separately.
 fn finish(
     ctx: &mut Context<'_>,
-    dropped: &Dropped,
+    removal: &Removal,
     changed: &ChangeResult,
 ) -> Result<PlanOutcome<DatabaseReconciliation>, Error> {
     let mut txn = Txn::default();
-    for id in &dropped.leases {
+    for id in &removal.leases {
         match secret::find(ctx.view, ctx.barrier, id)? {
             Some(found) if changed.result.is_ok() => {
                 secret::finish_ending(ctx, &mut txn, found, &changed.result)?;
@@ -182,27 +184,27 @@ fn finish(
         }
     }
 
-    let mut told = DatabaseReconciliation::from_json(&dropped.told).map_err(|_| stored::unknown())?;
+    let mut report = DatabaseReconciliation::from_json(&removal.told).map_err(|_| stored::unknown())?;
     let mut warnings = Vec::new();
     if let Err(message) = &changed.result {
-        told.pending = std::mem::take(&mut told.revoked);
+        report.pending = std::mem::take(&mut report.revoked);
         warnings.push(format!(
             "The database did not drop all users at once: each is tried again, and sys/leases?type=irrevocable will name \
              those that stay: {message}"
         ));
     }
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&told) } }.into())
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } }.into())
 }
 
 /// Finds the users whose names the cluster may have generated, and that none of its records mentions.
-fn compare(
+fn find_unmanaged(
     ctx: &Context<'_>,
     mount: &Mount,
     connection: &Connection,
     users: Vec<ExternalUser>,
 ) -> Result<UnmanagedUsers, Error> {
     let mut roles = Vec::new();
-    each(ctx, mount.uuid(), &ROLE_RECORDS, |name, role: Role| {
+    for_each_record(ctx, mount.uuid(), &ROLE_RECORDS, |name, role: Role| {
         if role.db_name == connection.name {
             let own_template = role.credential.username_template().unwrap_or_default();
             roles.push((name, own_template.to_owned()));
@@ -222,25 +224,25 @@ fn compare(
     }
 
     if !unmanaged.orphans.is_empty() || !unmanaged.unknown.is_empty() {
-        let known = known(ctx)?;
-        let is_strange = |user: &ExternalUser| !known.contains(&user.name.to_ascii_lowercase());
-        unmanaged.orphans.retain(is_strange);
-        unmanaged.unknown.retain(is_strange);
+        let known = known_usernames(ctx)?;
+        let is_unmanaged = |user: &ExternalUser| !known.contains(&user.name.to_ascii_lowercase());
+        unmanaged.orphans.retain(is_unmanaged);
+        unmanaged.unknown.retain(is_unmanaged);
     }
     Ok(unmanaged)
 }
 
 /// Returns the names of all users that any database mount knows, because several mounts may use the same
 /// server. The names are in lower case, because a database may have changed their case.
-fn known(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
+fn known_usernames(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
     let mut known = BTreeSet::new();
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     for mount in table.iter().filter(|mount| mount.engine_type() == NAME) {
         let mut add = |name: &str| known.insert(name.to_ascii_lowercase());
-        each(ctx, mount.uuid(), &CONNECTION_RECORDS, |_, connection: Connection| {
+        for_each_record(ctx, mount.uuid(), &CONNECTION_RECORDS, |_, connection: Connection| {
             add(&connection.username());
         })?;
-        each(ctx, mount.uuid(), &STATIC_ROLE_RECORDS, |_, role: StaticRole| {
+        for_each_record(ctx, mount.uuid(), &STATIC_ROLE_RECORDS, |_, role: StaticRole| {
             add(&role.username);
             add(&role.alternate_username);
         })?;
@@ -254,14 +256,14 @@ fn known(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
 }
 
 /// Calls `visit` with the name and value of each record of one type in a mount.
-fn each<T: DeserializeOwned>(
+fn for_each_record<T: DeserializeOwned>(
     ctx: &Context<'_>,
     mount_uuid: &str,
-    row: &RecordType,
+    record_type: &RecordType,
     mut visit: impl FnMut(String, T),
 ) -> Result<(), Error> {
-    let below = row.key(ctx.barrier, mount_uuid, &[]);
-    scan(ctx.view, &below, None, |key, record| {
+    let prefix = record_type.key(ctx.barrier, mount_uuid, &[]);
+    scan(ctx.view, &prefix, None, |key, record| {
         let opened = ctx.barrier.open(key, &record.sealed)?;
         visit(opened.path, serde_json::from_slice(&opened.payload).map_err(|_| stored::unknown())?);
         Ok(ControlFlow::Continue(()))

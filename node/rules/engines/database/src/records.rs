@@ -35,8 +35,11 @@ pub const ROLE: ObjectType =
 
 fn read_role(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let mut role: Role = source.parse()?;
-    let object = Object::new("role", format!("roles/{}", source.name()), &role, role::shown(&role).to_json());
+    let object =
+        Object::new("role", format!("roles/{}", source.name()), &role, role::to_response(&role).to_json());
     let Credential::ClientCertificate(issuer) = &mut role.credential else { return Ok(vec![object]) };
+
+    // The history stores the role without the CA's private key.
     issuer.ca_private_key = Zeroizing::default();
     Ok(vec![object.with_password(&role)])
 }
@@ -47,7 +50,8 @@ fn put_back_role(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack
     let mut role: Role = earlier.parse()?;
     match (&mut role.credential, earlier.present::<Role>(ctx)?.map(|present| present.credential)) {
         (Credential::ClientCertificate(issuer), Some(Credential::ClientCertificate(present))) => {
-            (issuer.ca_cert, issuer.ca_private_key) = (present.ca_cert, present.ca_private_key);
+            issuer.ca_cert = present.ca_cert;
+            issuer.ca_private_key = present.ca_private_key;
         }
         (Credential::ClientCertificate(issuer), _) if issuer.ca_private_key.is_empty() => {
             return Err(Error::invalid(
@@ -70,16 +74,17 @@ fn put_back_role(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack
 /// Returns the references of a role or static role: its connection, and its password policy if it has one.
 pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>, area: &str) -> References {
     #[derive(Deserialize)]
-    struct Needs {
+    struct Dependencies {
         db_name: String,
         #[serde(default)]
         credential: Credential,
     }
 
-    let Needs { db_name, credential } = source.parse()?;
+    let Dependencies { db_name, credential } = source.parse()?;
     let from = api_path(mounts, source, &format!("{area}/{}", source.name()));
     let exists = connection::load(ctx, source.mount_uuid, &db_name)?.is_some();
     let path = api_path(mounts, source, &format!("{}/{db_name}", connection::AREA));
+
     let mut references = vec![(from.clone(), Reference::object("connection", path, exists))];
     if let Credential::Password { policy } = credential {
         references.extend(needs_password_policy(ctx, from, &policy)?);
@@ -87,8 +92,9 @@ pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>, a
     Ok(references)
 }
 
+/// Lists the paths below the mount at which the passwords of static roles are read.
 fn static_paths(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Error> {
-    let below = STATIC_ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
-    let names = stored::names_below(ctx.view, ctx.barrier, &below, 0)?;
+    let prefix = STATIC_ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    let names = stored::names_below(ctx.view, ctx.barrier, &prefix, 0)?;
     Ok(names.iter().map(|name| format!("static-creds/{name}")).collect())
 }

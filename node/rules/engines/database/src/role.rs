@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::credential::{Credential, CredentialKind, CredentialSettings};
-use crate::statement::{decoded, statements};
+use crate::statement::{decode_statements, statements};
 use crate::{ROLE_RECORDS, STATIC_ROLE_RECORDS};
 
 pub const AREA: &str = "roles";
@@ -90,10 +90,11 @@ pub fn read(
     request: &Request<'_>,
 ) -> Result<Reply<RoleResponse>, Error> {
     let found = load(ctx, mount.uuid(), request.param("name"))?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&shown(&found.value)))
+    Ok(Reply::of(&to_response(&found.value)))
 }
 
-pub fn shown(role: &Role) -> RoleResponse {
+/// Returns the response to a read, which contains no secrets.
+pub fn to_response(role: &Role) -> RoleResponse {
     RoleResponse {
         db_name: role.db_name.clone(),
         creation_statements: role.creation_statements.clone(),
@@ -106,10 +107,15 @@ pub fn shown(role: &Role) -> RoleResponse {
     }
 }
 
-/// Returns a transaction which requires that no record of type `row` has this name. Roles and static roles
+/// Returns a transaction which requires that no record of `record_type` has this name. Roles and static roles
 /// must not share a name.
-pub fn require_free(ctx: &Context<'_>, mount: &Mount, row: &RecordType, name: &str) -> Result<Txn, Error> {
-    let key = row.key(ctx.barrier, mount.uuid(), &[name]);
+pub fn require_free(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    record_type: &RecordType,
+    name: &str,
+) -> Result<Txn, Error> {
+    let key = record_type.key(ctx.barrier, mount.uuid(), &[name]);
     let mut txn = mount.guarded_txn(ctx);
     if ctx.view.stamp(&key)?.is_some() {
         return Err(Error::invalid("Role and Static Role names must be unique"));
@@ -147,8 +153,9 @@ pub fn write(
     role.credential.configure(&given.credential_type, given.credential_config)?;
     role.credential.check_statements("creation_statements", &role.creation_statements)?;
     if let Some(template) = role.credential.username_template() {
-        let made = username::generate(ctx, template, "", name);
-        made.map_err(|error| Error::invalid(format!("common_name_template: {error}")))?;
+        // Generating a name shows whether the template is valid.
+        let sample_name = username::generate(ctx, template, "", name);
+        sample_name.map_err(|error| Error::invalid(format!("common_name_template: {error}")))?;
     }
 
     let key = ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[name]);
@@ -181,7 +188,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 pub fn has_encoded_statements(body: &Map<String, Value>) -> bool {
     let names = body.keys().filter(|name| name.ends_with("_statements"));
     names.filter_map(|name| statements(body, name).ok().flatten()).any(|written| {
-        let meant = decoded(&written);
-        meant != written && meant.iter().any(|statement| statement.contains('{'))
+        let plain = decode_statements(&written);
+        plain != written && plain.iter().any(|statement| statement.contains('{'))
     })
 }

@@ -25,7 +25,7 @@ struct Memo {
 }
 
 impl Memo {
-    fn kept_with(self, change: ExternalChange) -> Box<ExternalChange> {
+    fn attach_to(self, change: ExternalChange) -> Box<ExternalChange> {
         let memo = memo::encode(&self);
         Box::new(ExternalChange { memo, secrets: vec![self.password], ..change })
     }
@@ -46,14 +46,15 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         return Ok(PlanOutcome::change(txn, change));
     };
 
+    // Each later pass has the result of setting the password, or of the login with it.
     let memo: Memo = memo::decode(changed)?;
     if let Err(message) = &changed.result {
-        let what = match memo.is_login {
-            true if changed.is_login_refused => "the new password does not log in, so the old one is kept",
-            true => {
-                "the new password is set but could not be tried, so the old one is kept beside it: rotate again"
-            }
-            false => "failed to update user",
+        let what = if !memo.is_login {
+            "failed to update user"
+        } else if changed.is_login_refused {
+            "the new password does not log in, so the old one is kept"
+        } else {
+            "the new password is set but could not be tried, so the old one is kept beside it: rotate again"
         };
         return Err(Error::Upstream(format!("{what}: {message}")));
     }
@@ -71,7 +72,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     connection.take_next_password(ctx.now_ms);
     if !memo.is_login {
         let login = ExternalChange::login(connection.system(revision + 1)?);
-        return Ok(PlanOutcome::change(Txn::default(), Memo { is_login: true, ..memo }.kept_with(login)));
+        return Ok(PlanOutcome::change(Txn::default(), Memo { is_login: true, ..memo }.attach_to(login)));
     }
 
     stored::put(ctx, &mut txn, &key, name, &connection, 0)?;
@@ -96,6 +97,7 @@ fn begin(
     let encoded = connection.encode_password(ctx, &password)?;
     let statements = &connection.root_rotation_statements;
     let change = connection.set_password(revision, &connection.username(), encoded, statements)?;
+
     connection.next_password = password.to_string();
-    Ok(Memo { password, is_login: false }.kept_with(change))
+    Ok(Memo { password, is_login: false }.attach_to(change))
 }

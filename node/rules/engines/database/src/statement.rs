@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 /// Maximum total size of the statements in one field, in bytes.
 pub const STATEMENTS_BYTES_MAX: usize = 64 * 1024;
 
-/// Parses a field of statements, which is a list or a single text. The statements are not yet [`decoded`].
+/// Parses a field of statements, which is a list or a single text. [`decode_statements`] is not applied.
 /// Unlike in other list fields, a text is not split at commas.
 pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<String>>, Invalid> {
     let given = match body.get(name) {
@@ -30,57 +30,64 @@ pub fn statements(body: &Map<String, Value>, name: &str) -> Result<Option<Vec<St
 
 /// Decodes stored statements. Vault also accepts each statement as a JSON list, and either form in Base64.
 /// Statements are stored and shown undecoded, because clients compare what they read with what they wrote.
-pub fn decoded(written: &[String]) -> Vec<String> {
-    let list = |text: String| serde_json::from_str::<Vec<String>>(&text).unwrap_or_else(|_| vec![text]);
-    let all = written.iter().flat_map(|text| list(from_base64(text)));
-    all.filter(|statement| !statement.trim().is_empty()).collect()
+pub fn decode_statements(written: &[String]) -> Vec<String> {
+    let split_list = |text: String| serde_json::from_str::<Vec<String>>(&text).unwrap_or_else(|_| vec![text]);
+    let statements = written.iter().flat_map(|text| split_list(from_base64(text)));
+    statements.filter(|statement| !statement.trim().is_empty()).collect()
 }
 
 /// Decodes `written` if it is the Base64 of a text, and otherwise returns it as it is. A leading byte order
 /// mark, which some editors add, is removed.
 pub fn from_base64(written: &str) -> String {
-    const MARK: char = '\u{feff}';
-    let written = written.trim_start_matches(MARK);
+    const BYTE_ORDER_MARK: char = '\u{feff}';
+    let written = written.trim_start_matches(BYTE_ORDER_MARK);
     let bytes = STANDARD.decode(written.trim().replace(['\r', '\n'], "")).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
-    let text = text.filter(|text| text.chars().all(|one| one.is_whitespace() || !one.is_control()));
-    text.as_deref().unwrap_or(written).trim_start_matches(MARK).to_owned()
+    // A word such as `ROLLBACK` is valid Base64 too, but does not decode to readable text.
+    let text = text
+        .filter(|text| text.chars().all(|character| character.is_whitespace() || !character.is_control()));
+    text.as_deref().unwrap_or(written).trim_start_matches(BYTE_ORDER_MARK).to_owned()
 }
 
 /// Replaces each name in double braces by its value from `values`. Unknown names are left as they are.
 ///
 /// # Errors
 /// [`Error::Invalid`]: a value has characters that cannot be escaped at its place in the statement.
-pub fn filled(statement: &str, values: &[(&str, &str)]) -> Result<Zeroizing<String>, Error> {
-    fill(statement, values, false)
+pub fn fill(statement: &str, values: &[(&str, &str)]) -> Result<Zeroizing<String>, Error> {
+    fill_text(statement, values, false)
 }
 
 /// Fills in one statement. `is_code` means that the statement is nested in another, like the body of a `DO`.
-fn fill(statement: &str, values: &[(&str, &str)], is_code: bool) -> Result<Zeroizing<String>, Error> {
+fn fill_text(statement: &str, values: &[(&str, &str)], is_code: bool) -> Result<Zeroizing<String>, Error> {
     let mut text = Zeroizing::new(String::with_capacity(statement.len() + 256));
     let mut quote = None;
     let mut rest = statement;
     while let Some(first) = rest.chars().next() {
-        let named = values.iter().find(|(name, _)| {
-            let named = rest.strip_prefix("{{").and_then(|rest| rest.strip_prefix(name));
-            named.is_some_and(|rest| rest.starts_with("}}"))
+        let placeholder = values.iter().find(|(name, _)| {
+            let after_name = rest.strip_prefix("{{").and_then(|rest| rest.strip_prefix(name));
+            after_name.is_some_and(|rest| rest.starts_with("}}"))
         });
-        if let Some((name, value)) = named {
+        if let Some((name, value)) = placeholder {
             write_value(&mut text, quote, name, value)?;
-            rest = &rest[name.len() + 4..];
+            rest = &rest[name.len() + "{{}}".len()..];
             continue;
         }
 
         // Comments and dollar-quoted code are filled in as a whole, so their quotes do not affect `quote`.
         if quote.is_none() {
             if let Some((comment, next)) = split_comment(rest) {
-                text.push_str(&filled_comment(comment, values));
+                text.push_str(&fill_comment(comment, values));
                 rest = next;
                 continue;
             }
+
+            // A dollar sign within an identifier opens no quote.
             let is_in_name = text.ends_with(|before: char| before.is_alphanumeric() || before == '_');
-            if let Some((tag, inside, next)) = split_code(rest).filter(|_| !is_code && !is_in_name) {
-                write_code(&mut text, tag, &fill(inside, values, true)?)?;
+            if !is_code
+                && !is_in_name
+                && let Some((tag, inside, next)) = split_code(rest)
+            {
+                write_code(&mut text, tag, &fill_text(inside, values, true)?)?;
                 rest = next;
                 continue;
             }
@@ -138,15 +145,18 @@ fn split_comment(text: &str) -> Option<(&str, &str)> {
     // MySQL and MariaDB execute the contents of comments that begin with `!` or `M!`.
     let inside =
         text.strip_prefix("/*").filter(|inside| !inside.starts_with('!') && !inside.starts_with("M!"))?;
-    Some(text.split_at(inside.find("*/").map_or(text.len(), |end| end + 4)))
+    Some(text.split_at(inside.find("*/").map_or(text.len(), |end| end + "/**/".len())))
 }
 
 /// Fills in only the plain values, because any other value could end the comment.
-fn filled_comment(comment: &str, values: &[(&str, &str)]) -> Zeroizing<String> {
-    let plain = values.iter().filter(|(_, value)| is_plain(value));
-    plain.fold(Zeroizing::new(comment.to_owned()), |text, (name, value)| {
-        Zeroizing::new(text.replace(&format!("{{{{{name}}}}}"), value))
-    })
+fn fill_comment(comment: &str, values: &[(&str, &str)]) -> Zeroizing<String> {
+    let mut text = Zeroizing::new(comment.to_owned());
+    for (name, value) in values {
+        if is_plain(value) {
+            text = Zeroizing::new(text.replace(&format!("{{{{{name}}}}}"), value));
+        }
+    }
+    text
 }
 
 /// If `text` begins with one of PostgreSQL's dollar quotes, `$$` or `$name$`, returns the quote, the quoted
@@ -190,11 +200,11 @@ mod tests {
             ("SELECT \"{{password}}\", {{other}}, {{ name }}", "SELECT \"a\"\"b\", {{other}}, {{ name }}"),
             ("VALID UNTIL '{{expiration}}'", "VALID UNTIL '2026-12-24 10:00:00+0000'"),
         ] {
-            assert_eq!(filled(statement, &values).unwrap().as_str(), expect);
+            assert_eq!(fill(statement, &values).unwrap().as_str(), expect);
         }
-        assert!(filled("DROP ROLE {{name}}", &values).is_err());
-        assert_eq!(filled("DROP ROLE {{name}}", &[("name", "v-a-b")]).unwrap().as_str(), "DROP ROLE v-a-b");
-        assert!(filled("'{{name}}'", &[("name", "a\\")]).is_err());
+        assert!(fill("DROP ROLE {{name}}", &values).is_err());
+        assert_eq!(fill("DROP ROLE {{name}}", &[("name", "v-a-b")]).unwrap().as_str(), "DROP ROLE v-a-b");
+        assert!(fill("'{{name}}'", &[("name", "a\\")]).is_err());
     }
 
     #[test]
@@ -211,7 +221,7 @@ mod tests {
             ("ROLLBACK".to_owned(), vec!["ROLLBACK"]),
             ("+get".to_owned(), vec!["+get"]),
         ] {
-            assert_eq!(decoded(&[written]), expect);
+            assert_eq!(decode_statements(&[written]), expect);
         }
     }
 
@@ -228,10 +238,9 @@ mod tests {
             ("a$b$ '{{password}}' $1$", "a$b$ 'a''b\"' $1$"),
             ("DO $$ '{{password}}' $$", "DO $$ 'a''b\"' $$"),
         ] {
-            assert_eq!(filled(statement, &values).unwrap().as_str(), expect);
+            assert_eq!(fill(statement, &values).unwrap().as_str(), expect);
         }
-        let dollars =
-            |statement| filled(statement, &[("password", "a$$b$")]).ok().map(|text| text.to_string());
+        let dollars = |statement| fill(statement, &[("password", "a$$b$")]).ok().map(|text| text.to_string());
         assert_eq!(dollars("DO $$ '{{password}}' $$"), None);
         assert_eq!(dollars("$x$ '{{password}}x$' $x$"), None);
         assert_eq!(dollars("$x$ isn't {{password}}$x$").as_deref(), Some("$x$ isn't a$$b$$x$"));
@@ -241,7 +250,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_value_ends_a_text(value in "[a-z'\"` ;$-]{0,12}") {
-            if let Ok(text) = filled("'{{x}}'", &[("x", &value)]) {
+            if let Ok(text) = fill("'{{x}}'", &[("x", &value)]) {
                 let inside = text[1..text.len() - 1].replace("''", "");
                 prop_assert!(!inside.contains('\''), "{}", text.as_str());
             }

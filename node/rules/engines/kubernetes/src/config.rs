@@ -55,7 +55,7 @@ pub struct Config {
     token: Zeroizing<String>,
 }
 
-/// What can be read. An empty text stands for what the node's pod has.
+/// The settings that a read returns. An empty text means that the value of the node's pod is used.
 #[derive(Default, Serialize, Deserialize, Response)]
 pub struct Settings {
     kubernetes_host: String,
@@ -73,6 +73,8 @@ impl Config {
 
     /// Builds the change that sends `statements` to the API server.
     pub fn change(&self, mount_uuid: &str, statements: Vec<String>) -> ExternalChange {
+        // A username tells the driver that it may fall back on the token and the CA of the node's pod.
+        let username = if self.settings.disable_local_ca_jwt { "" } else { "pod" };
         let system = ExternalSystem {
             id: mount_uuid.to_owned(),
             // No revision is needed, because the other fields contain everything that the driver's sessions
@@ -80,7 +82,7 @@ impl Config {
             revision: 0,
             protocol: Protocol::Kubernetes,
             url: Zeroizing::new(self.url()),
-            username: if self.settings.disable_local_ca_jwt { "" } else { "pod" }.to_owned(),
+            username: username.to_owned(),
             password: self.token.clone(),
             next_password: Zeroizing::default(),
             tls: TlsSettings {
@@ -100,8 +102,8 @@ impl Config {
 
     fn check(&self) -> Result<(), Error> {
         let is_plain = |url: Url| {
-            let has_more = url.query().or(url.fragment()).is_some() || url.authority().contains('@');
-            matches!(url.scheme(), "http" | "https") && !has_more
+            let has_extra_parts = url.query().or(url.fragment()).is_some() || url.authority().contains('@');
+            matches!(url.scheme(), "http" | "https") && !has_extra_parts
         };
         let url = self.url();
         let authorities = &self.settings.kubernetes_ca_cert;
@@ -132,6 +134,7 @@ pub fn write(
     configure(ctx, mount, payload, false)
 }
 
+/// Applies a write or an import. Omitted settings keep their values.
 fn configure(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -176,9 +179,9 @@ fn move_warnings(
     if after.url() == before.url() || !secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(OBJECTS))? {
         return Ok(Vec::new());
     }
-    let left = "service accounts with leases were made at the earlier kubernetes_host: if the new one is \
+    let warning = "service accounts with leases were made at the earlier kubernetes_host: if the new one is \
                 another cluster, they will stay";
-    Ok(vec![left.to_owned()])
+    Ok(vec![warning.to_owned()])
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
@@ -188,6 +191,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<P
             mount.path()
         )));
     }
+
     let mut txn = mount.guarded_txn(ctx);
     txn.delete(connection::key(ctx.barrier, mount.uuid()));
     Ok(Plan { txn, reply: Reply::no_content() })
@@ -200,9 +204,9 @@ fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Valu
 }
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
-    let whole: Config = source.parse()?;
-    let object = Object::new("connection", PATH.to_owned(), &whole, &whole.settings);
-    Ok(vec![object.with_password(&Config { token: Zeroizing::default(), ..whole })])
+    let config: Config = source.parse()?;
+    let object = Object::new("connection", PATH.to_owned(), &config, &config.settings);
+    Ok(vec![object.with_password(&Config { token: Zeroizing::default(), ..config })])
 }
 
 /// Returns the ignored CA of stored settings, for `doctor`.
@@ -223,15 +227,13 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
 /// Merges the configuration in a restore. A token and CA certificates that were configured since the backup
 /// are kept, if they are for the same API server.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
-    match records::restored_and_newer::<Config>(ctx, difference)? {
-        Some((restored, newer)) if restored.url() == newer.url() => {
-            difference.count(
-                Outcome::Kept,
-                "tokens for Kubernetes",
-                u64::from(restored.token != newer.token),
-            );
-            difference.put(ctx, txn, &newer)
-        }
-        _ => Ok(()),
+    let Some((restored, newer)) = records::restored_and_newer::<Config>(ctx, difference)? else {
+        return Ok(());
+    };
+    if restored.url() != newer.url() {
+        return Ok(());
     }
+
+    difference.count(Outcome::Kept, "tokens for Kubernetes", u64::from(restored.token != newer.token));
+    difference.put(ctx, txn, &newer)
 }

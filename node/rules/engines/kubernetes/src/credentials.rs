@@ -46,17 +46,18 @@ pub struct Token {
 
 /// The data that a lease stores.
 #[derive(Serialize, Deserialize)]
-struct Made {
+struct LeaseData {
     /// The API paths of the lease's objects, in the order of their creation.
     paths: Vec<String>,
 }
 
+/// A token that is being created, and what its response needs.
 #[derive(Serialize, Deserialize)]
 struct NewToken {
     lease: String,
     namespace: String,
     account: String,
-    made: Made,
+    made: LeaseData,
     warnings: Vec<String>,
 }
 
@@ -69,7 +70,7 @@ enum Memo {
 }
 
 impl Memo {
-    fn kept_with(&self, change: ExternalChange) -> Box<ExternalChange> {
+    fn attach_to(&self, change: ExternalChange) -> Box<ExternalChange> {
         Box::new(ExternalChange { memo: memo::encode(self), ..change })
     }
 }
@@ -87,26 +88,33 @@ pub fn create(
     }
 }
 
-fn last_answer(changed: &ChangeResult) -> Value {
+/// Parses the API server's response to the last statement that was carried out.
+fn last_response(changed: &ChangeResult) -> Value {
     changed.answers.last().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
-fn namespace_of(wanted: String, role: &Role) -> Result<String, Error> {
+/// Returns the namespace that the request names, or else the only namespace that the role allows.
+fn choose_namespace(requested: String, role: &Role) -> Result<String, Error> {
+    if role::is_object_name(&requested) {
+        return Ok(requested);
+    }
+    if !requested.is_empty() {
+        return Err(Error::invalid("kubernetes_namespace is not the name of a namespace"));
+    }
+
     match &role.allowed_kubernetes_namespaces[..] {
-        _ if role::is_object_name(&wanted) => Ok(wanted),
-        _ if !wanted.is_empty() => Err(Error::invalid("kubernetes_namespace is not the name of a namespace")),
         [only] if only != "*" && role.allowed_kubernetes_namespace_selector.is_empty() => Ok(only.clone()),
         _ => Err(Error::invalid("'kubernetes_namespace' is required unless the role has a single namespace")),
     }
 }
 
 /// Returns whether the role allows the namespace, or `None` if the namespace's labels must be fetched first.
-/// `told` is the API server's response with those labels.
-fn allows(
+/// `namespace_result` is the API server's response with those labels.
+fn allows_namespace(
     ctx: &Context<'_>,
     role: &Role,
     namespace: &str,
-    told: Option<&ChangeResult>,
+    namespace_result: Option<&ChangeResult>,
 ) -> Result<Option<bool>, Error> {
     let is_listed = role.allowed_kubernetes_namespaces.iter().any(|name| name == "*" || name == namespace);
     let selector = &role.allowed_kubernetes_namespace_selector;
@@ -114,23 +122,27 @@ fn allows(
         return Ok(Some(is_listed));
     }
 
-    let Some(told) = told else { return Ok(None) };
-    if let Err(message) = &told.result {
+    let Some(namespace_result) = namespace_result else { return Ok(None) };
+    if let Err(message) = &namespace_result.result {
         return Err(Error::Upstream(format!("the labels of the namespace cannot be read: {message}")));
     }
-    let metadata = &last_answer(told)["metadata"];
+    let metadata = &last_response(namespace_result)["metadata"];
     Ok(Some(metadata["name"] == namespace && Selector::parse(ctx, selector)?.matches(&metadata["labels"])))
 }
 
 /// Returns the lease's lifetime in seconds, and a warning if the lifetime was capped.
-fn ttl_of(given_s: u64, role: &Role, mount: &Mount) -> (u64, Option<String>) {
+fn choose_ttl(given_s: u64, role: &Role, mount: &Mount) -> (u64, Option<String>) {
     let wanted = [given_s, role.token_default_ttl];
     let wanted_s =
         wanted.into_iter().find(|ttl_s| *ttl_s > 0).unwrap_or_else(|| mount.effective_default_lease_s());
     let ttl_s = dynamic_user::capped_ttl_s(wanted_s, role.token_max_ttl, mount);
-    let [wanted, allowed] = [wanted_s, ttl_s].map(|seconds| duration::format_s(seconds.cast_signed()));
-    let capped = format!("ttl of {wanted} is greater than the maximum of {allowed}; capping accordingly");
-    (ttl_s, (ttl_s < wanted_s).then_some(capped))
+    if ttl_s >= wanted_s {
+        return (ttl_s, None);
+    }
+
+    let wanted = duration::format_s(wanted_s.cast_signed());
+    let allowed = duration::format_s(ttl_s.cast_signed());
+    (ttl_s, Some(format!("ttl of {wanted} is greater than the maximum of {allowed}; capping accordingly")))
 }
 
 /// Plans the lease as an intent, together with the change that creates the objects and the token.
@@ -139,7 +151,7 @@ fn intend(
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, TokenRequest>,
-    told: Option<&ChangeResult>,
+    namespace_result: Option<&ChangeResult>,
 ) -> Result<PlanOutcome<Token>, Error> {
     let name = request.param("name");
     let uuid = mount.uuid();
@@ -147,6 +159,7 @@ fn intend(
         .ok_or_else(|| Error::invalid(format!("role '{name}' does not exist")))?;
     let config = connection::load::<Config>(ctx, uuid)?;
     let config = config.ok_or_else(|| Error::invalid("there is no API server: write config first"))?;
+
     let mut txn = mount.guarded_txn(ctx);
     txn.require(ROLE_RECORDS.key(ctx.barrier, uuid, &[name]), role.revision);
     txn.require(connection::key(ctx.barrier, uuid), config.revision);
@@ -154,10 +167,10 @@ fn intend(
     let config = config.value;
 
     let given = payload.parse()?;
-    let namespace = namespace_of(given.kubernetes_namespace, &role)?;
-    let Some(is_allowed) = allows(ctx, &role, &namespace, told)? else {
+    let namespace = choose_namespace(given.kubernetes_namespace, &role)?;
+    let Some(is_allowed) = allows_namespace(ctx, &role, &namespace, namespace_result)? else {
         let question = config.change(uuid, vec![objects::namespace_request(&namespace)]);
-        return Ok(PlanOutcome::change(Txn::default(), Memo::Namespace.kept_with(question)));
+        return Ok(PlanOutcome::change(Txn::default(), Memo::Namespace.attach_to(question)));
     };
     if !is_allowed {
         return Err(Error::invalid(
@@ -166,7 +179,7 @@ fn intend(
         ));
     }
 
-    let (ttl_s, capped) = ttl_of(given.ttl, &role, mount);
+    let (ttl_s, ttl_warning) = choose_ttl(given.ttl, &role, mount);
     let (account, group, token_ttl_s) = match role.service_account_name.as_str() {
         // Deleting the account invalidates its token, so the lease may be shorter than the shortest token.
         "" => {
@@ -180,19 +193,30 @@ fn intend(
         existing => (existing.to_owned(), TOKENS, ttl_s),
     };
 
-    let wanted = objects::of(ctx, &role, &namespace, &account, given.cluster_role_binding)?;
-    let (mut statements, paths): (Vec<_>, _) = wanted.into_iter().map(|one| (one.creation, one.path)).unzip();
+    let new_objects = objects::for_lease(ctx, &role, &namespace, &account, given.cluster_role_binding)?;
+    let (mut statements, paths): (Vec<_>, _) =
+        new_objects.into_iter().map(|object| (object.creation, object.path)).unzip();
     let audiences = if given.audiences.is_empty() { role.token_default_audiences.0 } else { given.audiences };
     statements.push(objects::token_request(&namespace, &account, token_ttl_s, &audiences));
 
-    let made = Made { paths };
+    let made = LeaseData { paths };
     let path = format!("{}creds/{name}", mount.path());
-    let data = json!({ "paths": made.paths, "username": (group == OBJECTS).then_some(&account), "outlives_lease": group == TOKENS });
+    let data = json!({
+        "paths": made.paths,
+        "username": (group == OBJECTS).then_some(&account),
+        "outlives_lease": group == TOKENS,
+    });
     let new = NewSecret { engine: NAME, path, group, ttl_s, max_ttl_s: ttl_s, data };
     let lease = secret::intend(ctx, &mut txn, mount, &request.requester, new)?.id;
-    let memo =
-        Memo::Token(NewToken { lease, namespace, account, made, warnings: capped.into_iter().collect() });
-    Ok(PlanOutcome::change(txn, memo.kept_with(config.change(uuid, statements))))
+
+    let memo = Memo::Token(NewToken {
+        lease,
+        namespace,
+        account,
+        made,
+        warnings: ttl_warning.into_iter().collect(),
+    });
+    Ok(PlanOutcome::change(txn, memo.attach_to(config.change(uuid, statements))))
 }
 
 /// Responds with the token that Kubernetes has created, or refuses the request if the creation failed.
@@ -202,15 +226,15 @@ fn hand_out(
     changed: &ChangeResult,
     mut new: NewToken,
 ) -> Result<PlanOutcome<Token>, Error> {
-    let status = &last_answer(changed)["status"];
+    let status = &last_response(changed)["status"];
     let ends_ms = fields::moment_ms_of(&status["expirationTimestamp"]);
     let (Ok(()), Some(token), Some(_)) = (&changed.result, status["token"].as_str(), ends_ms) else {
         let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has none".to_owned());
         // Each created object has one response. Only those objects must be deleted.
         new.made.paths.truncate(changed.answers.len());
-        let left = (!new.made.paths.is_empty()).then(|| json!(new.made));
+        let to_revoke = if new.made.paths.is_empty() { None } else { Some(json!(new.made)) };
         let message = format!("Kubernetes did not create the token: {reason}");
-        return dynamic_user::give_up(ctx, changed, &new.lease, left, message);
+        return dynamic_user::give_up(ctx, changed, &new.lease, to_revoke, message);
     };
 
     let data = Token {
@@ -227,15 +251,15 @@ fn hand_out(
 /// Builds the change that deletes a lease's objects. Returns `None` if there are none, because Kubernetes
 /// cannot revoke a single token of an account that stays.
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<ExternalChange>, Error> {
-    let Made { paths } = dynamic_user::lease_data(lease)?;
+    let LeaseData { paths } = dynamic_user::lease_data(lease)?;
     if paths.is_empty() {
         return Ok(None);
     }
-    let config = connection::of_lease::<Config>(ctx, &lease.mount_uuid)?.value;
+    let config = connection::load_for_lease::<Config>(ctx, &lease.mount_uuid)?.value;
     Ok(Some(config.change(&lease.mount_uuid, vec![objects::deletion(&paths)])))
 }
 
-/// What Vault keeps with a lease.
+/// The internal data of a lease in Vault: the objects that were created for it.
 #[derive(Request)]
 struct ForeignObjects {
     service_account_namespace: String,
@@ -269,16 +293,20 @@ pub fn adopt(
         if !role::is_object_name(name) || !role::is_object_name(&namespace) {
             return Err(Error::invalid("it names no object of Kubernetes: revoke it on the old server"));
         }
-        paths.push(format!("{}/{name}", objects::collection(kind, &namespace).1));
+        let (_, collection) = objects::collection(kind, &namespace);
+        paths.push(format!("{collection}/{name}"));
     }
 
     let has_objects = !paths.is_empty();
     if has_objects {
         connection::require(ctx, txn, mount)?;
     }
+
+    let group = if has_objects { OBJECTS } else { TOKENS };
+    let username = has_objects.then_some(account);
     Ok(Adopted {
-        group: if has_objects { OBJECTS } else { TOKENS }.to_owned(),
-        data: json!({ "paths": paths, "username": has_objects.then_some(account), "outlives_lease": !has_objects }),
+        group: group.to_owned(),
+        data: json!({ "paths": paths, "username": username, "outlives_lease": !has_objects }),
         handed_out: dynamic_user::foreign_secret(foreign, "service_account_token"),
         ..Adopted::default()
     })

@@ -13,7 +13,6 @@ mod config;
 mod credentials;
 mod manifest;
 mod objects;
-mod records;
 mod role;
 #[cfg(test)]
 mod tests;
@@ -25,7 +24,7 @@ use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
-use conclave_kernel::credential::CredentialType;
+use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
@@ -59,6 +58,22 @@ const ENDPOINTS: &[Endpoint] = &[
     )
     .at_leader()
     .shares_no_record(),
+];
+
+const CREDENTIAL_TYPES: &[CredentialType] = &[
+    CredentialType {
+        name: "kubernetes-account",
+        issued_at: &[(Write, "creds/{name}")],
+        tracking: Tracking::Leased,
+    },
+    CredentialType {
+        name: "kubernetes-token",
+        issued_at: &[(Write, "creds/{name}")],
+        tracking: Tracking::Untracked {
+            advice: "if the role has a service_account_name, the token works until it expires: to revoke it, delete that \
+                     account and create it again",
+        },
+    },
 ];
 
 const RECORD_TYPES: &[RecordType] = &[CONNECTION_RECORDS, ROLE_RECORDS, RETIRED];
@@ -98,7 +113,7 @@ impl Engine for Kubernetes {
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {
-        records::CREDENTIAL_TYPES
+        CREDENTIAL_TYPES
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {

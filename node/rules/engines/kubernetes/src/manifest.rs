@@ -57,10 +57,11 @@ enum Operator {
     DoesNotExist,
 }
 
+/// Parses the JSON or YAML `text` of a field. The error message shows `example`, and never the text.
 fn parse<T: DeserializeOwned>(ctx: &Context<'_>, text: &str, field: &str, example: &str) -> Result<T, Error> {
-    let wrong = |why: &str| Error::invalid(format!("failed to parse '{field}': {why}"));
+    let malformed = |why: &str| Error::invalid(format!("failed to parse '{field}': {why}"));
     if text.len() > TEXT_BYTES_MAX {
-        return Err(wrong(&format!("it has at most {TEXT_BYTES_MAX} bytes")));
+        return Err(malformed(&format!("it has at most {TEXT_BYTES_MAX} bytes")));
     }
     ctx.view.spend(text.len() / BYTES_PER_STEP)?;
 
@@ -73,11 +74,11 @@ fn parse<T: DeserializeOwned>(ctx: &Context<'_>, text: &str, field: &str, exampl
 
     // YAML anchors are refused, because they can expand a short text into a huge one.
     if text.split('&').skip(1).any(|rest| !rest.starts_with(char::is_whitespace)) {
-        return Err(wrong("anchors of YAML are not supported"));
+        return Err(malformed("anchors of YAML are not supported"));
     }
     yaml_serde::from_str(text).map_err(|error| {
         let line = error.location().map(|at| format!(" (see line {})", at.line())).unwrap_or_default();
-        wrong(&format!("it must be YAML or JSON such as {example}, without unknown fields{line}"))
+        malformed(&format!("it must be YAML or JSON such as {example}, without unknown fields{line}"))
     })
 }
 
@@ -90,10 +91,11 @@ impl Selector {
     pub fn parse(ctx: &Context<'_>, text: &str) -> Result<Self, Error> {
         let field = "allowed_kubernetes_namespace_selector";
         let selector: Self = parse(ctx, text, field, r#"{"matchLabels": {"team": "shop"}}"#)?;
-        let is_whole = |one: &Expression| {
-            matches!(one.operator, Operator::In | Operator::NotIn) != one.values.is_empty()
+        let is_valid = |expression: &Expression| match expression.operator {
+            Operator::In | Operator::NotIn => !expression.values.is_empty(),
+            Operator::Exists | Operator::DoesNotExist => expression.values.is_empty(),
         };
-        if !selector.match_expressions.iter().all(is_whole) {
+        if !selector.match_expressions.iter().all(is_valid) {
             return Err(Error::invalid(format!(
                 "{field}: In and NotIn need values, and other operators take none"
             )));

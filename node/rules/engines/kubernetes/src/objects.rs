@@ -10,6 +10,7 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// A Kubernetes object that is to be created.
 pub struct Object {
+    /// The statement that creates the object.
     pub creation: String,
     /// The API path that the object will have.
     pub path: String,
@@ -19,15 +20,15 @@ pub struct Object {
 pub fn collection(kind: &str, namespace: &str) -> (String, String) {
     let (root, version) =
         if kind == "ServiceAccount" { ("api", "v1".into()) } else { ("apis", format!("{RBAC}/v1")) };
-    let within = if kind.starts_with("Cluster") { String::new() } else { format!("/namespaces/{namespace}") };
-    let path = format!("/{root}/{version}{within}/{}s", kind.to_ascii_lowercase());
+    let scope = if kind.starts_with("Cluster") { String::new() } else { format!("/namespaces/{namespace}") };
+    let path = format!("/{root}/{version}{scope}/{}s", kind.to_ascii_lowercase());
     (version, path)
 }
 
 /// Returns the objects that a lease needs, in the order of their creation: a service account, a role unless
-/// an existing role is bound, and a binding. All have this name. An existing service account needs no
+/// an existing role is bound, and a binding. All are named `name`. An existing service account needs no
 /// objects.
-pub fn of(
+pub fn for_lease(
     ctx: &Context<'_>,
     role: &Role,
     namespace: &str,
@@ -44,25 +45,27 @@ pub fn of(
         Object { creation: format!("POST {collection} {body}"), path: format!("{collection}/{name}") }
     };
 
-    let (mut objects, kind) = (Vec::new(), role.kubernetes_role_type.as_str());
     if is_cluster_wide && role.kubernetes_role_type != RoleKind::ClusterRole {
         return Err(Error::invalid("a ClusterRoleBinding cannot ref a Role"));
     }
     if !role.service_account_name.is_empty() {
-        return Ok(objects);
+        return Ok(Vec::new());
     }
 
     // The account comes first, so that an existing account of the same name fails the change before it is
     // granted any permissions.
-    objects.push(object("ServiceAccount", json!({})));
-    let mut bound = role.kubernetes_role_name.as_str();
-    if bound.is_empty() {
+    let mut objects = vec![object("ServiceAccount", json!({}))];
+
+    let kind = role.kubernetes_role_type.as_str();
+    let mut role_name = role.kubernetes_role_name.as_str();
+    if role_name.is_empty() {
         objects.push(object(kind, json!({ "rules": manifest::rules(ctx, &role.generated_role_rules)? })));
-        bound = name;
+        role_name = name;
     }
+
     let binding = json!({
         "subjects": [{ "kind": "ServiceAccount", "name": name, "namespace": namespace }],
-        "roleRef": { "apiGroup": RBAC, "kind": kind, "name": bound },
+        "roleRef": { "apiGroup": RBAC, "kind": kind, "name": role_name },
     });
     objects.push(object(if is_cluster_wide { "ClusterRoleBinding" } else { "RoleBinding" }, binding));
     Ok(objects)
@@ -81,5 +84,7 @@ pub fn namespace_request(namespace: &str) -> String {
 /// Returns the statement that deletes a lease's objects. The binding is deleted first, because the API server
 /// caches a valid token for some seconds, but not its permissions.
 pub fn deletion(paths: &[String]) -> String {
-    paths.iter().rev().fold("DELETE".to_owned(), |statement, path| format!("{statement} {path}"))
+    let mut words = vec!["DELETE"];
+    words.extend(paths.iter().rev().map(String::as_str));
+    words.join(" ")
 }

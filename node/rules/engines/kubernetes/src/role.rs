@@ -26,7 +26,7 @@ pub enum RoleKind {
     ClusterRole,
 }
 
-/// As Vault's API has it.
+/// A role, with the fields of Vault's API. The same struct is the request, the response and the stored record.
 #[derive(Default, Serialize, Deserialize, Request, Response)]
 #[api(settings, ignored = "name")]
 pub struct Role {
@@ -68,11 +68,11 @@ pub struct RoleResponse {
 /// Whether a namespace or a service account can have this name. The check matters because the name becomes
 /// part of an API path.
 pub fn is_object_name(name: &str) -> bool {
-    let is_plain = |sign: char| sign.is_ascii_lowercase() || sign.is_ascii_digit();
+    let is_plain = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
     name.len() <= OBJECT_NAME_BYTES_MAX
         && name.starts_with(is_plain)
         && name.ends_with(is_plain)
-        && name.chars().all(|sign| is_plain(sign) || "-.".contains(sign))
+        && name.chars().all(|character| is_plain(character) || "-.".contains(character))
 }
 
 impl Role {
@@ -82,10 +82,11 @@ impl Role {
 
     /// Generates the name that a new service account, its binding and its role share.
     pub fn make_name(&self, ctx: &mut Context<'_>, caller: &str, role: &str) -> Result<String, Error> {
-        let plain =
-            |text: &str| text.to_ascii_lowercase().replace(|sign: char| !sign.is_ascii_alphanumeric(), "-");
-        let name =
-            username::generate(ctx, self.name_template(), &plain(caller), &plain(role)).map_err(renamed)?;
+        let sanitize = |text: &str| {
+            text.to_ascii_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "-")
+        };
+        let name = username::generate(ctx, self.name_template(), &sanitize(caller), &sanitize(role))
+            .map_err(rename_template_field)?;
         if !is_object_name(&name) {
             return Err(Error::invalid(
                 "name_template must make names of lower-case letters, digits and -: end it with '| lowercase'",
@@ -126,19 +127,17 @@ impl Role {
 
         if self.service_account_name.is_empty() {
             self.make_name(ctx, "caller", "role")?;
-            return username::check(ctx, self.name_template()).map_err(renamed);
+            return username::check(ctx, self.name_template()).map_err(rename_template_field);
         }
-        match is_object_name(&self.service_account_name) {
-            true => Ok(()),
-            false => {
-                Err(Error::invalid("service_account_name is not a name that a service account can have"))
-            }
+        if !is_object_name(&self.service_account_name) {
+            return Err(Error::invalid("service_account_name is not a name that a service account can have"));
         }
+        Ok(())
     }
 }
 
 /// Rewrites an error about `username_template`, because this engine calls the field `name_template`.
-fn renamed(error: Error) -> Error {
+fn rename_template_field(error: Error) -> Error {
     match error {
         Error::Invalid(message) => Error::Invalid(message.replace("username_template", "name_template")),
         other => other,
@@ -174,10 +173,12 @@ pub fn write(
     named::check_name(name)?;
     let (revision, before) =
         load(ctx, mount, name)?.map(|found| (found.revision, found.value)).unwrap_or_default();
-    let exceeded_namespaces = exceeds_namespaces(&before);
+    let did_exceed_namespaces = exceeds_namespaces(&before);
 
     let mut role = payload.update(before)?;
-    role.allowed_kubernetes_namespaces.iter_mut().for_each(|name| name.make_ascii_lowercase());
+    for namespace in role.allowed_kubernetes_namespaces.iter_mut() {
+        namespace.make_ascii_lowercase();
+    }
     for list in [&mut role.allowed_kubernetes_namespaces, &mut role.token_default_audiences] {
         list.sort_unstable();
         list.dedup();
@@ -195,7 +196,7 @@ pub fn write(
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
 
     let mut reply = Reply::no_content();
-    if exceeds_namespaces(&role) && !exceeded_namespaces {
+    if exceeds_namespaces(&role) && !did_exceed_namespaces {
         reply.warnings.push(format!(
             "Callers can send cluster_role_binding=true, and get this ClusterRole in all namespaces, not only the \
              allowed ones. To forbid that, add it to denied_parameters in their policy for {}creds/{name}",

@@ -82,8 +82,9 @@ impl Connection {
                 return Err(Error::invalid(format!("missing {name}")));
             }
         }
+
         Ok(Self {
-            uri: base_of(&given.connection_uri)?,
+            uri: base_url(&given.connection_uri)?,
             username: given.username,
             password: given.password,
             password_policy: given.password_policy,
@@ -136,7 +137,7 @@ impl Connection {
 
 /// Returns the base URL that paths are appended to. Credentials in the URL are removed, because the
 /// `username` and `password` settings apply.
-fn base_of(uri: &str) -> Result<String, Error> {
+fn base_url(uri: &str) -> Result<String, Error> {
     let parsed = Url::parse(uri).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let mut url = parsed.ok_or_else(|| {
         Error::invalid(
@@ -144,6 +145,7 @@ fn base_of(uri: &str) -> Result<String, Error> {
         )
     })?;
 
+    // These calls fail only for a URL without a host, which an HTTP URL always has.
     let _has_host = url.set_username("").and_then(|()| url.set_password(None));
     url.set_query(None);
     url.set_fragment(None);
@@ -159,7 +161,7 @@ pub fn write(
     payload: Payload<'_, ConnectionRequest>,
 ) -> Result<PlanOutcome, Error> {
     let given = payload.parse()?;
-    let verifies = given.verify_connection;
+    let verify_connection = given.verify_connection;
     let connection = Connection::new(given)?;
     username::check(ctx, connection.username_template())?;
 
@@ -168,7 +170,7 @@ pub fn write(
     let warning =
         IgnoredCa::check(connection.ignored_ca(), before.and_then(|before| before.value.ignored_ca()))?;
 
-    if verifies {
+    if verify_connection {
         match request.changed() {
             None => {
                 // The test login must not share the connection pool of the stored settings. The next revision
@@ -190,8 +192,9 @@ pub fn write(
 
 fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     let connection = Connection::new(ConnectionRequest::parse(body)?)?;
-    let mut txn = mount.guarded_txn(ctx);
     username::check(ctx, connection.username_template())?;
+
+    let mut txn = mount.guarded_txn(ctx);
     let revision = connection::load::<Connection>(ctx, mount.uuid())?.map_or(0, |before| before.revision);
     connection::put(ctx, &mut txn, mount.uuid(), revision, &connection)?;
     Hold::add_imported(ctx, &mut txn, mount.uuid())?;
@@ -199,16 +202,16 @@ fn import(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Valu
 }
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
-    let whole: Connection = source.parse()?;
-    let shown = json!({
-        "connection_uri": whole.uri,
-        "username": whole.username,
-        "password_policy": whole.password_policy,
-        "username_template": whole.username_template,
-        "tls_ca": whole.tls_ca,
+    let connection: Connection = source.parse()?;
+    let summary = json!({
+        "connection_uri": connection.uri,
+        "username": connection.username,
+        "password_policy": connection.password_policy,
+        "username_template": connection.username_template,
+        "tls_ca": connection.tls_ca,
     });
-    let object = Object::new("connection", PATH.to_owned(), &whole, shown);
-    Ok(vec![object.with_password(&Connection { password: Zeroizing::default(), ..whole })])
+    let object = Object::new("connection", PATH.to_owned(), &connection, summary);
+    Ok(vec![object.with_password(&Connection { password: Zeroizing::default(), ..connection })])
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
@@ -220,7 +223,8 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
                 "that version is for another broker: write it again, with its password",
             ));
         }
-        (connection.username, connection.password) = (present.username, present.password);
+        connection.username = present.username;
+        connection.password = present.password;
     }
     earlier.put(ctx, &connection)
 }
@@ -241,9 +245,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     let Some((restored, newer)) = records::restored_and_newer::<Connection>(ctx, difference)? else {
         return Ok(());
     };
-    if (&newer.uri, &newer.username) != (&restored.uri, &restored.username)
-        || newer.password == restored.password
-    {
+    let is_same_login = newer.uri == restored.uri && newer.username == restored.username;
+    if !is_same_login || newer.password == restored.password {
         return Ok(());
     }
 

@@ -13,8 +13,6 @@ use serde_json::json;
 use crate::connection::Connection;
 use crate::{CONNECTION_RECORDS, LIFETIME_RECORDS, NAME, ROLE_RECORDS, lifetime, management, role};
 
-pub const AREA: &str = "creds";
-
 /// The data that a lease stores about its user.
 #[derive(Serialize, Deserialize)]
 struct User {
@@ -57,7 +55,7 @@ fn intend(
     let username = connection.make_username(ctx, request.requester.display_name, name)?;
     let new = NewSecret {
         engine: NAME,
-        path: format!("{}{AREA}/{name}", mount.path()),
+        path: format!("{}creds/{name}", mount.path()),
         group: connection::NAME,
         ttl_s: lifetime.ttl,
         max_ttl_s: lifetime.max_ttl,
@@ -75,7 +73,7 @@ fn intend(
 pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChange, Error> {
     let user: User = dynamic_user::lease_data(lease)?;
     let Stored { value: connection, revision, .. } =
-        connection::of_lease::<Connection>(ctx, &lease.mount_uuid)?;
+        connection::load_for_lease::<Connection>(ctx, &lease.mount_uuid)?;
     let login = ExternalChange::login(connection.system(&lease.mount_uuid, revision));
     Ok(ExternalChange { statements: management::delete(&user.username), ..login })
 }
@@ -89,7 +87,7 @@ pub fn adopt(
 ) -> Result<Adopted, Error> {
     connection::require(ctx, txn, mount)?;
     let username = dynamic_user::foreign_name(foreign)?;
-    if connection::of_lease::<Connection>(ctx, mount.uuid())?.value.username == username {
+    if connection::load_for_lease::<Connection>(ctx, mount.uuid())?.value.username == username {
         return Err(Error::invalid("the cluster itself logs in as its user"));
     }
 

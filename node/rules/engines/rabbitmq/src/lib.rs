@@ -14,7 +14,6 @@ mod connection;
 mod credentials;
 mod lifetime;
 mod management;
-mod records;
 mod role;
 #[cfg(test)]
 mod tests;
@@ -26,7 +25,7 @@ use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::importable::Importable;
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::backend::{Class, Endpoint, Engine, Leases, RecordType};
-use conclave_kernel::credential::CredentialType;
+use conclave_kernel::credential::{CredentialType, Tracking};
 use conclave_kernel::external_change::ExternalChange;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
@@ -64,6 +63,12 @@ const ENDPOINTS: &[Endpoint] = &[
     .at_leader()
     .returns_secret(),
 ];
+
+const CREDENTIAL_TYPES: &[CredentialType] = &[CredentialType {
+    name: "rabbitmq-user",
+    issued_at: &[(Read, "creds/{name}")],
+    tracking: Tracking::Leased,
+}];
 
 const RECORD_TYPES: &[RecordType] = &[CONNECTION_RECORDS, LIFETIME_RECORDS, ROLE_RECORDS, RETIRED];
 
@@ -105,7 +110,7 @@ impl Engine for RabbitMq {
     }
 
     fn credential_types(&self) -> &'static [CredentialType] {
-        records::CREDENTIAL_TYPES
+        CREDENTIAL_TYPES
     }
 
     fn leases(&self) -> Option<&dyn Leases> {

@@ -18,7 +18,7 @@ pub const OBJECT: ObjectType = ObjectType {
     put_back: object::put_unchanged,
 };
 
-/// In seconds; 0: as the mount says.
+/// The initial and maximum lifetime of users, in seconds. 0 means that the mount's setting applies.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, Request, Response)]
 pub struct Lifetime {
     /// Lifetime of a user at first. Default: the mount's.

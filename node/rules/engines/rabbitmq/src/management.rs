@@ -13,7 +13,7 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 /// Returns the requests that create a user. The user comes first, because the broker refuses permissions for
 /// an unknown user.
 pub fn create(username: &str, password: &str, role: &Role) -> Vec<Zeroizing<String>> {
-    let put = |path: &[&str], body: Value| Zeroizing::new(format!("PUT {} {body}", joined(path)));
+    let put = |path: &[&str], body: Value| Zeroizing::new(format!("PUT {} {body}", encode_path(path)));
     let mut requests = vec![put(&["users", username], json!({ "password": password, "tags": role.tags }))];
     for (vhost, allowed) in &role.vhosts {
         requests.push(put(&["permissions", vhost, username], json!(allowed)));
@@ -33,12 +33,12 @@ pub fn create(username: &str, password: &str, role: &Role) -> Vec<Zeroizing<Stri
 /// is no user to delete. So the user's password is removed first, because that write is ordered after the
 /// creation.
 pub fn delete(username: &str) -> Vec<Zeroizing<String>> {
-    let path = joined(&["users", username]);
+    let path = encode_path(&["users", username]);
     let without_login = json!({ "password_hash": "", "tags": "" });
     vec![Zeroizing::new(format!("PUT {path} {without_login}")), Zeroizing::new(format!("DELETE {path}"))]
 }
 
-fn joined(segments: &[&str]) -> String {
+fn encode_path(segments: &[&str]) -> String {
     let encoded = segments.iter().map(|segment| utf8_percent_encode(segment, ENCODED).to_string());
     encoded.collect::<Vec<_>>().join("/")
 }

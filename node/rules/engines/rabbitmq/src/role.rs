@@ -84,14 +84,19 @@ pub fn write(
 
     let role = Role {
         tags,
-        vhosts: by_vhost(&vhosts, "vhosts", &json!({ "configure": ".*", "write": ".*", "read": ".*" }))?,
-        vhost_topics: by_vhost(
+        vhosts: parse_by_vhost(
+            &vhosts,
+            "vhosts",
+            &json!({ "configure": ".*", "write": ".*", "read": ".*" }),
+        )?,
+        vhost_topics: parse_by_vhost(
             &vhost_topics,
             "vhost_topics",
             &json!({ "amq.topic": { "write": ".*", "read": ".*" } }),
         )?,
     };
-    if role.vhosts.len() + role.vhost_topics.values().map(BTreeMap::len).sum::<usize>() > PERMISSIONS_MAX {
+    let topic_permissions: usize = role.vhost_topics.values().map(BTreeMap::len).sum();
+    if role.vhosts.len() + topic_permissions > PERMISSIONS_MAX {
         return Err(Error::invalid(format!("a role has at most {PERMISSIONS_MAX} permissions")));
     }
 
@@ -105,7 +110,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 }
 
 /// Parses a field's JSON text into the permissions for each virtual host.
-fn by_vhost<T: DeserializeOwned>(
+fn parse_by_vhost<T: DeserializeOwned>(
     given: &str,
     name: &str,
     example: &Value,
@@ -114,16 +119,16 @@ fn by_vhost<T: DeserializeOwned>(
         return Ok(BTreeMap::new());
     }
 
-    let wrong = |_| {
+    let malformed = |_| {
         let example = json!({ "/": example });
         Error::invalid(format!("failed to unmarshal {name}: it must be JSON such as {example}"))
     };
-    let found = serde_json::from_str::<Option<BTreeMap<String, T>>>(given).map_err(wrong)?;
-    let found = found.unwrap_or_default();
+    let permissions = serde_json::from_str::<Option<BTreeMap<String, T>>>(given).map_err(malformed)?;
+    let permissions = permissions.unwrap_or_default();
 
     // In a URL, these names would select another path.
-    if let Some(vhost) = found.keys().find(|vhost| matches!(vhost.as_str(), "" | "." | "..")) {
+    if let Some(vhost) = permissions.keys().find(|vhost| matches!(vhost.as_str(), "" | "." | "..")) {
         return Err(Error::invalid(format!("{name} cannot be set for a virtual host named {vhost:?}")));
     }
-    Ok(found)
+    Ok(permissions)
 }

@@ -3,6 +3,7 @@
 pub mod import;
 pub mod object;
 pub mod request;
+mod settings;
 pub mod tls;
 
 use std::sync::Arc;
@@ -16,9 +17,7 @@ use conclave_kernel::external_change::{
 use conclave_kernel::lease::secret;
 use conclave_kernel::restore::CARRIED_MS_MAX;
 use conclave_kernel::scram::ScramPassword;
-use conclave_kernel::{
-    Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, View, base62, stored,
-};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, View, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
 use conclave_schema::{OneOf, Payload, Response, lenient};
@@ -27,51 +26,18 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use self::request::{ConnectionRequest, PasswordAuthentication};
+use self::settings::{apply_settings, check_key_file};
+pub use self::settings::{has_newer_settings, names_key_file};
 use crate::CONNECTION_RECORDS;
-use crate::dialect::{self, Details, Dialect, PluginName, User, postgresql, redis};
-use crate::statement::decoded;
+use crate::dialect::{self, Details, Dialect, PluginName, User};
+use crate::statement::decode_statements;
 
 pub const AREA: &str = "config";
-/// Length of a connection's id.
-const ID_CHARACTERS: usize = 16;
 /// Default and maximum of `max_open_connections`.
 const CONNECTIONS_DEFAULT: u64 = 4;
 const CONNECTIONS_MAX: u64 = 100;
-/// Maximum size of a connection's details as JSON, in bytes.
-const DETAILS_BYTES_MAX: usize = 128 * 1024;
-/// Request fields that are not part of the connection's details.
-const GENERAL: [&str; 9] = [
-    "plugin_name",
-    "plugin_version",
-    "allowed_roles",
-    "verify_connection",
-    "root_rotation_statements",
-    "root_credentials_rotate_statements",
-    "password_policy",
-    "skip_static_role_import_rotation",
-    "disable_automated_rotation",
-];
-/// Vault's fields for scheduling `rotate-root`. They are not supported, but Vault shows them and clients send
-/// them even when they are unused.
-const ROOT_SCHEDULE: [&str; 4] =
-    ["rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"];
-/// Vault's fields for other ways to log in. They are accepted only if unset, for the same clients.
-const OTHER_LOGINS: [&str; 5] =
-    ["self_managed", "auth_type", "service_account_json", "use_private_ip", "use_psc"];
-/// The details that all databases have. An unknown detail is refused, because ignoring it would only cause a
-/// failure later.
-const DETAILS: [&str; 8] = [
-    "connection_url",
-    "username",
-    "password",
-    "username_template",
-    "max_open_connections",
-    "max_idle_connections",
-    "max_connection_lifetime",
-    "disable_escaping",
-];
 /// Details that responses never contain.
-const SECRET: [&str; 3] = ["password", "private_key", "tls_certificate_key"];
+const SECRET_DETAILS: [&str; 3] = ["password", "private_key", "tls_certificate_key"];
 
 /// A user with a password, or with a private key in its place.
 #[derive(Clone, Serialize, Deserialize)]
@@ -145,7 +111,7 @@ impl Connection {
     /// # Errors
     /// [`Error::Invalid`]: the plugin is unknown, because a later release stored the connection.
     pub fn dialect(&self) -> Result<&'static dyn Dialect, Error> {
-        dialect::of(self.plugin.as_str())
+        dialect::find(self.plugin.as_str())
     }
 
     /// Returns a warning for Redis, which accepts changes to users even if it cannot save them.
@@ -215,12 +181,12 @@ impl Connection {
     /// Returns the user that the cluster itself logs in as: the `username` setting, or else the user in the
     /// URL.
     pub fn username(&self) -> String {
-        match self.details.text("username") {
-            none if none.is_empty() => {
-                ConnectionUrl::parse(&self.details.text("connection_url")).credentials().0
-            }
-            username => username,
+        let username = self.details.text("username");
+        if !username.is_empty() {
+            return username;
         }
+        let (username_in_url, _) = ConnectionUrl::parse(&self.details.text("connection_url")).credentials();
+        username_in_url
     }
 
     pub fn password(&self) -> Zeroizing<String> {
@@ -229,7 +195,8 @@ impl Connection {
 
     /// Replaces the password with the pending one.
     pub fn take_next_password(&mut self, now_ms: u64) {
-        (self.is_password_given, self.password_ms) = (false, now_ms);
+        self.is_password_given = false;
+        self.password_ms = now_ms;
         self.details.0.insert("password".to_owned(), std::mem::take(&mut self.next_password).into());
     }
 
@@ -243,9 +210,9 @@ impl Connection {
             return unable("no username or password in configuration");
         }
 
-        let is_by_url = matches!(self.dialect()?.protocol(), Protocol::PostgreSql | Protocol::MongoDb);
+        let logs_in_by_url = matches!(self.dialect()?.protocol(), Protocol::PostgreSql | Protocol::MongoDb);
         let url = self.details.text("connection_url");
-        if is_by_url && (!url.contains("{{password}}") || ConnectionUrl::parse(&url).has_password()) {
+        if logs_in_by_url && (!url.contains("{{password}}") || ConnectionUrl::parse(&url).has_password()) {
             return unable("connection_url must have {{password}} in the place of the password");
         }
         Ok(())
@@ -266,7 +233,7 @@ impl Connection {
             public_key: &encoded.public_key,
             ..User::default()
         };
-        let statements = self.dialect()?.set_password(user, &decoded(written))?;
+        let statements = self.dialect()?.set_password(user, &decode_statements(written))?;
 
         // Without statements, the driver sets the password itself.
         let new = NewPassword { username: username.to_owned(), password: encoded.password };
@@ -305,8 +272,9 @@ impl Connection {
             return Err(Error::invalid(format!("max_open_connections is {CONNECTIONS_MAX} at most")));
         }
 
-        let own = ["tls_certificate", "private_key", "tls_certificate_key"].map(|name| details.text(name));
-        let certificate = Zeroizing::new(own.join("\n").trim().to_owned());
+        let client_pems =
+            ["tls_certificate", "private_key", "tls_certificate_key"].map(|name| details.text(name));
+        let certificate = Zeroizing::new(client_pems.join("\n").trim().to_owned());
         let lifetime_s = lenient::duration_s(&details.0, "max_connection_lifetime")?.unwrap_or_default();
         let mut system = ExternalSystem {
             id: self.id.clone(),
@@ -327,8 +295,9 @@ impl Connection {
             connections_max: usize::try_from(connections).unwrap_or(1),
             lifetime_s: u64::try_from(lifetime_s).unwrap_or_default(),
         };
+
         dialect.complete(details, &mut system);
-        system.tls.demands_verification = self.enforces_ca && tls::demand(&system).is_some();
+        system.tls.demands_verification = self.enforces_ca && tls::demanding_setting(&system).is_some();
         Ok(Arc::new(system))
     }
 
@@ -336,14 +305,19 @@ impl Connection {
     pub fn trial(&self, account: &Account, revision: u64) -> Result<ExternalChange, Error> {
         let mut system = Arc::unwrap_or_clone(self.system(revision)?);
         // The URL still contains the cluster's own password, so error messages must still mask it.
-        let own = std::mem::replace(&mut system.password, account.password.clone());
-        (system.username, system.next_password) = (account.username.clone(), Zeroizing::default());
-        Ok(ExternalChange { is_trial: true, secrets: vec![own], ..ExternalChange::login(Arc::new(system)) })
+        let cluster_password = std::mem::replace(&mut system.password, account.password.clone());
+        system.username = account.username.clone();
+        system.next_password = Zeroizing::default();
+        Ok(ExternalChange {
+            is_trial: true,
+            secrets: vec![cluster_password],
+            ..ExternalChange::login(Arc::new(system))
+        })
     }
 
     fn details_without_secrets(&self) -> Map<String, Value> {
         let mut details = self.details.0.clone();
-        details.retain(|name, _| !SECRET.contains(&name.as_str()));
+        details.retain(|name, _| !SECRET_DETAILS.contains(&name.as_str()));
         if let Some(Value::String(url)) = details.get_mut("connection_url") {
             *url = ConnectionUrl::parse(url).without_passwords();
         }
@@ -351,7 +325,7 @@ impl Connection {
     }
 
     /// Returns the response to a read, which contains no secrets.
-    fn shown(&self) -> ConnectionResponse {
+    fn to_response(&self) -> ConnectionResponse {
         ConnectionResponse {
             allowed_roles: self.allowed_roles.clone(),
             connection_details: self.details_without_secrets(),
@@ -371,7 +345,7 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
 
 /// Loads the connection that a lease refers to: from under its name, or from the retired connections if it
 /// was deleted.
-pub fn of_lease(
+pub fn load_for_lease(
     ctx: &Context<'_>,
     mount_uuid: &str,
     name: &str,
@@ -409,7 +383,7 @@ pub fn read(
 ) -> Result<Reply<ConnectionResponse>, Error> {
     let name = request.param("name");
     let found = load(ctx, mount.uuid(), name)?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&found.value.shown()))
+    Ok(Reply::of(&found.value.to_response()))
 }
 
 /// Stores a connection's settings. Unless `verify_connection` is false, a login with the settings must
@@ -425,8 +399,9 @@ pub fn write(
     let before = load(ctx, mount.uuid(), name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let before = before.map(|before| before.value);
+
     let ignored = before.as_ref().and_then(Connection::ignored_ca);
-    let mut connection = configured(ctx, name, before, payload)?;
+    let mut connection = apply_settings(ctx, name, before, payload)?;
     connection.enforce_ca_unless(ignored.as_ref());
 
     // The test login must not share the connection pool of the stored settings. The next revision is not
@@ -475,142 +450,6 @@ pub fn write(
     Ok(Plan { txn, reply }.into())
 }
 
-/// Returns the connection that results from applying the settings in `body` to `before`.
-fn configured(
-    ctx: &mut Context<'_>,
-    name: &str,
-    before: Option<Connection>,
-    payload: Payload<'_, ConnectionRequest>,
-) -> Result<Connection, Error> {
-    let (plugin, _, usage, _, password_settings, _) = payload.split();
-    let plugin = plugin.parse()?.plugin_name;
-    let mut connection = match before {
-        Some(before) if plugin.is_empty() || plugin == before.plugin => before,
-        Some(_) => {
-            return Err(Error::invalid("plugin_name cannot be changed: configure it under another name"));
-        }
-        None if plugin.is_empty() => return Err(Error::invalid("empty plugin name")),
-        None => Connection {
-            id: base62::random(ID_CHARACTERS, ctx.rng),
-            name: name.to_owned(),
-            plugin,
-            allowed_roles: Vec::new(),
-            root_rotation_statements: Vec::new(),
-            password_policy: String::new(),
-            skips_import_rotation: false,
-            details: Details::default(),
-            next_password: String::new(),
-            is_password_given: false,
-            password_ms: 0,
-            enforces_ca: true,
-        },
-    };
-    let dialect = connection.dialect()?;
-
-    // Apply the general settings.
-    if let Some(allowed) = usage.parse()?.allowed_roles {
-        connection.allowed_roles = allowed;
-    }
-    let given = password_settings.parse()?;
-    if let Some(statements) = given.root_rotation_statements.or(given.root_credentials_rotate_statements) {
-        connection.root_rotation_statements = statements;
-    }
-    if let Some(skips) = given.skip_static_role_import_rotation {
-        connection.skips_import_rotation = skips;
-    }
-    if let Some(policy) = given.password_policy {
-        connection.password_policy = policy;
-    }
-
-    // All other fields are details of the database.
-    for (field, value) in given_details(payload.json()) {
-        let is_schedule = ROOT_SCHEDULE.contains(&field.as_str());
-        if is_schedule && !given.disable_automated_rotation && !is_unset(value) {
-            return Err(Error::invalid(format!(
-                "{field} is not supported: have a timer write to rotate-root/{name}"
-            )));
-        }
-        if is_schedule || (OTHER_LOGINS.contains(&field.as_str()) && is_unset(value)) {
-            continue;
-        }
-        if !DETAILS.contains(&field.as_str()) && !dialect.details().contains(&field.as_str()) {
-            return Err(Error::invalid(format!("{} has no setting {field:?}", dialect.plugins()[0])));
-        }
-
-        // A password from the operator replaces the password of an unfinished rotation too.
-        if field == "password" {
-            (connection.next_password, connection.is_password_given) = (String::new(), true);
-            connection.password_ms = ctx.now_ms;
-        }
-        connection.details.0.insert(field.clone(), value.clone());
-    }
-
-    if Value::Object(connection.details.0.clone()).to_string().len() > DETAILS_BYTES_MAX {
-        return Err(Error::invalid(format!("the settings have at most {DETAILS_BYTES_MAX} bytes")));
-    }
-    match connection.password_authentication().known_or(PasswordAuthentication::Password) {
-        Some(_) => Ok(connection),
-        None => Err(Error::invalid("password_authentication must be password or scram-sha-256")),
-    }
-}
-
-/// Whether a request makes the leader log in with a private key from the leader's own files. The caller may
-/// have no right to use that key.
-pub fn names_key_file(body: &Map<String, Value>) -> bool {
-    let mut urls = given_details(body).filter(|(field, _)| *field == "connection_url");
-    urls.any(|(_, url)| ConnectionUrl::parse(url.as_str().unwrap_or_default()).names_key_file())
-}
-
-/// Ensures that a key file is named by `connection_url` literally, and not through a value that is substituted into it.
-fn check_key_file(details: &Details, system: &ExternalSystem) -> Result<(), Error> {
-    let is_named = ConnectionUrl::parse(&system.url).names_key_file();
-    let url = details.text("connection_url");
-    let url = ConnectionUrl::parse(&url);
-    let is_filled_in = |written: &str| written.contains("{{");
-    let has_fixed_file = url.names_key_file()
-        && url
-            .parameters
-            .iter()
-            .all(|one| !is_filled_in(one.written) || one.is_one_of(&["user", "password"]));
-    if is_named && (!has_fixed_file || details.is_on("disable_escaping")?) {
-        return Err(Error::invalid(
-            "a key file must be named by connection_url itself, without disable_escaping: or give the key as a setting",
-        ));
-    }
-    Ok(())
-}
-
-/// Whether a request has settings that releases before storage format 7 ignore, or refuse to connect with.
-pub fn has_newer_settings(body: &Map<String, Value>) -> bool {
-    let is_newer = |(field, value): (&String, &Value)| match field.as_str() {
-        "tls_server_name" | "write_concern" => !is_unset(value),
-        "max_open_connections" => lenient::integer_of(value).is_some_and(|count| count < 0),
-        "connection_url" => {
-            postgresql::has_newer_parameters(value.as_str().unwrap_or_default())
-                || redis::is_url(value.as_str().unwrap_or_default())
-        }
-        _ => false,
-    };
-    given_details(body).any(is_newer)
-}
-
-/// Returns the details in a request. They may be top-level fields, or nested in `connection_details` as in
-/// the response to a read.
-fn given_details(body: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
-    const NESTED: &str = "connection_details";
-    let nested = body.get(NESTED).and_then(Value::as_object);
-    let beside = body.iter().filter(move |(field, _)| nested.is_none() || *field != NESTED);
-    nested.into_iter().flatten().chain(beside).filter(|(field, _)| !GENERAL.contains(&field.as_str()))
-}
-
-fn is_unset(value: &Value) -> bool {
-    match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::String(text) => ["", "0", "0s", "false"].contains(&text.as_str()),
-        other => other.as_u64() == Some(0),
-    }
-}
-
 /// Deletes a connection. If it still has users with leases, it is kept as a retired connection, because those
 /// users could not be revoked without it.
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -639,7 +478,7 @@ pub fn keep_retired(
     name: &str,
     id: &str,
 ) -> Result<(), Error> {
-    if of_lease(ctx, mount_uuid, name, id).is_ok() {
+    if load_for_lease(ctx, mount_uuid, name, id).is_ok() {
         return Ok(());
     }
     let retired = RETIRED.key(ctx.barrier, mount_uuid, &[id]);
@@ -659,8 +498,8 @@ pub fn keep_retired(
 /// Returns a transaction that deletes one retired connection without leases, or `None` if there is no such
 /// connection.
 pub fn clear_retired(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
-    let below = RETIRED.key(ctx.barrier, mount.uuid(), &[]);
-    for id in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
+    let prefix = RETIRED.key(ctx.barrier, mount.uuid(), &[]);
+    for id in stored::names_below(ctx.view, ctx.barrier, &prefix, 0)? {
         if !secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(&id))? {
             let mut txn = mount.guarded_txn(ctx);
             txn.delete(RETIRED.key(ctx.barrier, mount.uuid(), &[&id]));
@@ -691,10 +530,10 @@ pub fn reset(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Res
 /// Like [`reset`], for all databases of a plugin, and without testing the login.
 pub fn reload(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan<Reloaded>, Error> {
     let plugin = request.param("plugin_name");
-    let below = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    let prefix = CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     let mut txn = mount.guarded_txn(ctx);
     let mut names = Vec::new();
-    for name in stored::names_below(ctx.view, ctx.barrier, &below, 0)? {
+    for name in stored::names_below(ctx.view, ctx.barrier, &prefix, 0)? {
         if let Some(found) =
             load(ctx, mount.uuid(), &name)?.filter(|found| found.value.plugin.as_str() == plugin)
         {
@@ -706,9 +545,9 @@ pub fn reload(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
 
     let mut reply = Reply::of(&Reloaded { connections: names.clone(), count: names.len() });
-    reply
-        .warnings
-        .extend(names.is_empty().then(|| "no connections were found with this plugin_name".to_owned()));
+    if names.is_empty() {
+        reply.warnings.push("no connections were found with this plugin_name".to_owned());
+    }
     Ok(Plan { txn, reply })
 }
 

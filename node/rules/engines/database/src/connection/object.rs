@@ -9,7 +9,8 @@ use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode;
 
-use super::{AREA, Connection, SECRET, check_key_file};
+use super::settings::check_key_file;
+use super::{AREA, Connection, SECRET_DETAILS};
 
 pub const OBJECT: ObjectType = ObjectType { patterns: &["config/{name}"], read: object, put_back };
 const URL: &str = "connection_url";
@@ -19,6 +20,7 @@ impl Connection {
         format!("{AREA}/{}", self.name)
     }
 
+    /// Returns the settings that say where the database is: its URL without passwords, its host and its port.
     pub(super) fn address(&self) -> [String; 3] {
         let url = ConnectionUrl::parse(&self.details.text(URL)).without_passwords();
         [url, self.details.text("host"), self.details.text("port")]
@@ -31,8 +33,13 @@ impl Connection {
     /// Copies the user and the secrets of `other`. Returns whether any of the details changed.
     pub(super) fn take_login(&mut self, other: &Self) -> bool {
         let before = self.details.0.clone();
-        let url = (self.has_password_in_url() || other.has_password_in_url()).then_some(URL);
-        for name in SECRET.into_iter().chain(["username", "tls_certificate"]).chain(url) {
+        let mut names = SECRET_DETAILS.to_vec();
+        names.extend(["username", "tls_certificate"]);
+        if self.has_password_in_url() || other.has_password_in_url() {
+            names.push(URL);
+        }
+
+        for name in names {
             match other.details.0.get(name) {
                 Some(value) => self.details.0.insert(name.to_owned(), value.clone()),
                 None => self.details.0.remove(name),
@@ -40,7 +47,8 @@ impl Connection {
         }
 
         self.next_password.clone_from(&other.next_password);
-        (self.is_password_given, self.password_ms) = (other.is_password_given, other.password_ms);
+        self.is_password_given = other.is_password_given;
+        self.password_ms = other.password_ms;
         before != self.details.0
     }
 
@@ -52,14 +60,20 @@ impl Connection {
 
 fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let mut connection: Connection = source.parse()?;
-    let object = Object::new("connection", connection.path(), &connection, connection.shown().to_json());
-    let rotated_password = connection
-        .may_have_rotated()
-        .then(|| fingerprint(&(connection.password().as_str(), &connection.next_password)));
-    (connection.details.0, connection.next_password) = (connection.details_without_secrets(), String::new());
+    let object =
+        Object::new("connection", connection.path(), &connection, connection.to_response().to_json());
+    let mut rotated_password = None;
+    if connection.may_have_rotated() {
+        rotated_password = Some(fingerprint(&(connection.password().as_str(), &connection.next_password)));
+    }
+
+    // The history stores the connection without its secrets.
+    connection.details.0 = connection.details_without_secrets();
+    connection.next_password = String::new();
     Ok(vec![Object { rotated_password, ..object.with_password(&connection) }])
 }
 
+/// Puts back earlier settings. The present login and the id, by which leases find the connection, stay.
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut connection = earlier.parse::<Connection>()?;
     let mut warnings = Vec::new();
@@ -67,11 +81,12 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         if present.plugin != connection.plugin {
             return Err(Error::invalid("that version has another plugin_name: delete the connection first"));
         }
+
         let wanted = (connection.address(), connection.username());
         connection.take_login(&present);
         connection.id = present.id;
         if wanted != (connection.address(), connection.username()) {
-            warnings.push(kept_login(earlier.mount()?.path(), &connection));
+            warnings.push(kept_login_warning(earlier.mount()?.path(), &connection));
         }
     }
 
@@ -79,7 +94,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     Ok(PutBack { warnings, ..earlier.put(ctx, &connection)? })
 }
 
-fn kept_login(mount: &str, connection: &Connection) -> String {
+fn kept_login_warning(mount: &str, connection: &Connection) -> String {
     format!(
         "{mount}{} keeps its present user and password, and a connection_url that contains them: write these to change them",
         connection.path()
@@ -105,7 +120,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     let is_same_user = |restored: &Connection| {
         let has_moved =
             restored.id == present.id && !restored.has_password_in_url() && !present.has_password_in_url();
-        (&restored.plugin, restored.username()) == (&present.plugin, present.username())
+        restored.plugin == present.plugin
+            && restored.username() == present.username()
             && (has_moved || restored.address() == present.address())
     };
 

@@ -48,6 +48,7 @@ pub struct PasswordSettings {
     pub disable_automated_rotation: bool,
 }
 
+/// The details that say where the database is, and how the cluster logs in.
 pub struct LoginDetails;
 
 impl FieldGroup for LoginDetails {
@@ -64,6 +65,7 @@ impl FieldGroup for UsernameTemplate {
     const FIELDS: &'static [Field] = &[text("username_template", "Template for the names of new users.")];
 }
 
+/// The details for the connection pool, for TLS, and for single kinds of databases.
 pub struct OtherDetails;
 
 impl FieldGroup for OtherDetails {

@@ -9,15 +9,16 @@ use conclave_kernel::object::Source;
 use super::Connection;
 
 impl Connection {
-    /// Returns the setting that is without effect, because this connection does not enforce it.
+    /// Returns the TLS setting that has no effect, because other settings contradict it and this connection
+    /// does not enforce its CA.
     pub fn ignored_ca(&self) -> Option<IgnoredCa> {
         if self.enforces_ca {
             return None;
         }
 
-        // Invalid settings make no connection at all.
+        // With invalid settings the cluster does not connect at all, so nothing is ignored.
         let system = self.system(0).ok()?;
-        let (setting, value) = demand(&system)?;
+        let (setting, value) = demanding_setting(&system)?;
         let address = self.address().join(" ");
         Some(IgnoredCa { setting, remedy: contradiction(&system)?, values: [address, value] })
     }
@@ -44,7 +45,7 @@ pub fn is_enforced_by_vault(system: &ExternalSystem) -> bool {
 }
 
 /// Returns the name and value of the setting that demands verified TLS, if there is one.
-pub fn demand(system: &ExternalSystem) -> Option<(&'static str, String)> {
+pub fn demanding_setting(system: &ExternalSystem) -> Option<(&'static str, String)> {
     let tls = &system.tls;
     let candidates = match system.protocol {
         Protocol::PostgreSql => {
@@ -61,37 +62,52 @@ pub fn demand(system: &ExternalSystem) -> Option<(&'static str, String)> {
     candidates.into_iter().find(|(_, value)| !value.is_empty())
 }
 
-/// Returns the remedy if the drivers would connect without verification, unless it is demanded.
+/// Returns the remedy if the other settings would let the driver connect without verifying the server.
 fn contradiction(system: &ExternalSystem) -> Option<&'static str> {
     let tls = &system.tls;
     let has_certificates = !tls.authorities.is_empty() || !tls.certificate.is_empty();
-    match system.protocol {
+
+    let (is_verified, remedy) = match system.protocol {
         Protocol::PostgreSql => {
-            let is_encrypted = match parameter(system, "sslmode").as_str() {
-                _ if parameter(system, "sslrootcert") == "system" => true,
-                "disable" => false,
-                "" | "allow" | "prefer" => parameter(system, "sslnegotiation") == "direct",
-                _ => true,
-            };
-            (!is_encrypted).then_some("set sslmode=verify-full in connection_url")
+            (is_postgresql_encrypted(system), "set sslmode=verify-full in connection_url")
         }
         Protocol::MySql => {
-            let is_verified = match parameter(system, "tls").as_str() {
+            let url_verifies = match parameter(system, "tls").as_str() {
                 "" | "false" => has_certificates,
                 "skip-verify" | "preferred" => false,
                 _ => true,
             };
-            (!is_verified || tls.skips_verification)
-                .then_some("set tls=true in connection_url, and tls_skip_verify=false")
+            (
+                url_verifies && !tls.skips_verification,
+                "set tls=true in connection_url, and tls_skip_verify=false",
+            )
         }
         Protocol::MongoDb => {
             let is_on = |name| parameter(system, name).eq_ignore_ascii_case("true");
             let is_skipped = is_on("tlsInsecure") || is_on("tlsAllowInvalidCertificates");
-            (is_skipped && !has_certificates)
-                .then_some("remove tlsInsecure and tlsAllowInvalidCertificates from connection_url")
+            (
+                has_certificates || !is_skipped,
+                "remove tlsInsecure and tlsAllowInvalidCertificates from connection_url",
+            )
         }
-        _ => (!tls.is_on || tls.skips_verification)
-            .then_some("set tls=true and insecure_tls=false, with the port for TLS"),
+        _ => (
+            tls.is_on && !tls.skips_verification,
+            "set tls=true and insecure_tls=false, with the port for TLS",
+        ),
+    };
+
+    if is_verified { None } else { Some(remedy) }
+}
+
+/// Whether the URL of a PostgreSQL server rules out a connection without TLS.
+fn is_postgresql_encrypted(system: &ExternalSystem) -> bool {
+    if parameter(system, "sslrootcert") == "system" {
+        return true;
+    }
+    match parameter(system, "sslmode").as_str() {
+        "disable" => false,
+        "" | "allow" | "prefer" => parameter(system, "sslnegotiation") == "direct",
+        _ => true,
     }
 }
 

@@ -47,17 +47,16 @@ impl Details {
 
         let username = self.text("username");
         let password = Zeroizing::new(self.text("password"));
-        let names_one = |text: &str| text.contains("{{username}}") || text.contains("{{password}}");
-        if names_one(&username) || names_one(&password) {
+        let has_placeholder = |text: &str| text.contains("{{username}}") || text.contains("{{password}}");
+        if has_placeholder(&username) || has_placeholder(&password) {
             return Err(Error::invalid("username and/or password cannot contain the template variables"));
         }
 
         let escapes = !self.is_on("disable_escaping")?;
-        let written = |text: &str| match escapes {
-            true => utf8_percent_encode(text, ENCODED).to_string(),
-            false => text.to_owned(),
+        let escape = |text: &str| {
+            if escapes { utf8_percent_encode(text, ENCODED).to_string() } else { text.to_owned() }
         };
-        let url = template.replace("{{username}}", &written(&username));
-        Ok(Zeroizing::new(url.replace("{{password}}", &Zeroizing::new(written(&password)))))
+        let url = template.replace("{{username}}", &escape(&username));
+        Ok(Zeroizing::new(url.replace("{{password}}", &Zeroizing::new(escape(&password)))))
     }
 }

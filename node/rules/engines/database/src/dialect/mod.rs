@@ -12,7 +12,7 @@ use conclave_schema::Choice;
 use zeroize::Zeroizing;
 
 pub use self::details::Details;
-use crate::statement::filled;
+use crate::statement::fill;
 
 /// Statements that run together in one change.
 pub type Statements = Vec<Zeroizing<String>>;
@@ -102,7 +102,7 @@ pub trait Dialect: Sync {
 
     /// Returns the revocation statements that nodes of earlier releases need to drop a user that was created
     /// by `creation`.
-    fn revocation_of(&self, _creation: &[String]) -> Vec<String> {
+    fn default_revocation(&self, _creation: &[String]) -> Vec<String> {
         Vec::new()
     }
 
@@ -123,7 +123,7 @@ pub trait Dialect: Sync {
 }
 
 /// Returns the dialect for a `plugin_name`.
-pub fn of(plugin: &str) -> Result<&'static dyn Dialect, Error> {
+pub fn find(plugin: &str) -> Result<&'static dyn Dialect, Error> {
     let found = PluginName::from_name(plugin)
         .and_then(|name| DIALECTS.iter().copied().find(|dialect| dialect.plugins().contains(&name)));
     found.ok_or_else(|| {
@@ -134,7 +134,7 @@ pub fn of(plugin: &str) -> Result<&'static dyn Dialect, Error> {
 }
 
 /// Returns the error for a role that has no creation statements.
-pub fn no_creation() -> Error {
+pub fn no_creation_statements() -> Error {
     Error::invalid("empty creation statements")
 }
 
@@ -151,9 +151,9 @@ pub struct Sql {
 }
 
 impl Sql {
-    /// Fills the user's values into the `given` statements, or into the default statement `own` if none is
+    /// Fills the user's values into the `given` statements, or into the `default` statement if none is
     /// given.
-    fn filled(user: User<'_>, given: &[String], own: &str) -> Result<Statements, Error> {
+    fn fill_all(user: User<'_>, given: &[String], default: &str) -> Result<Statements, Error> {
         let values = [
             ("name", user.name),
             ("username", user.name),
@@ -163,9 +163,9 @@ impl Sql {
         ];
         let values: Vec<_> = values.into_iter().filter(|(_, value)| !value.is_empty()).collect();
         match given {
-            [] if own.is_empty() => Ok(Vec::new()),
-            [] => Ok(vec![filled(own, &values)?]),
-            given => given.iter().map(|statement| filled(statement, &values)).collect(),
+            [] if default.is_empty() => Ok(Vec::new()),
+            [] => Ok(vec![fill(default, &values)?]),
+            given => given.iter().map(|statement| fill(statement, &values)).collect(),
         }
     }
 }
@@ -192,15 +192,15 @@ impl Dialect for Sql {
     }
 
     fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
-        if given.is_empty() { Err(no_creation()) } else { Self::filled(user, given, "") }
+        if given.is_empty() { Err(no_creation_statements()) } else { Self::fill_all(user, given, "") }
     }
 
     fn set_password(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
-        Self::filled(user, given, self.set_password)
+        Self::fill_all(user, given, self.set_password)
     }
 
     fn set_expiration(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
-        Self::filled(user, given, self.set_expiration)
+        Self::fill_all(user, given, self.set_expiration)
     }
 
     fn places(&self, given: &[String]) -> Vec<String> {
@@ -213,17 +213,17 @@ impl Dialect for Sql {
     /// Only PostgreSQL can share a transaction. The other databases end a transaction with each such
     /// statement.
     fn drops_together(&self, given: &[String]) -> bool {
-        self.protocol == Protocol::PostgreSql && given.iter().all(|statements| only_takes_away(statements))
+        self.protocol == Protocol::PostgreSql && given.iter().all(|statements| only_removes(statements))
     }
 
     fn drop_user(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
-        Self::filled(user, given, "")
+        Self::fill_all(user, given, "")
     }
 }
 
 /// Whether all statements only remove privileges or users, so that none of them ends a transaction. A quoted
 /// text with a semicolon may be mistaken for another kind of statement, which does no harm.
-fn only_takes_away(statements: &str) -> bool {
+fn only_removes(statements: &str) -> bool {
     const VERBS: [&str; 3] = ["DROP", "REVOKE", "REASSIGN"];
     let mut statements = statements.split(';').map(str::trim).filter(|statement| !statement.is_empty());
     statements.all(|statement| {

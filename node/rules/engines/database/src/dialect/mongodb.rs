@@ -6,7 +6,7 @@ use conclave_kernel::external_change::connection_url::ConnectionUrl;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use super::{Details, Dialect, PluginName, Statements, User, no_creation};
+use super::{Details, Dialect, PluginName, Statements, User, no_creation_statements};
 use crate::statement;
 
 pub struct MongoDb;
@@ -22,13 +22,16 @@ fn write_concern(given: &str) -> Option<Vec<String>> {
         |name: &str| given.iter().find(|(field, _)| field.eq_ignore_ascii_case(name)).map(|(_, value)| value);
     let number = |name| field(name).and_then(Value::as_u64).filter(|number| *number > 0);
     let is_word = |mode: &&str| {
-        !mode.is_empty() && mode.chars().all(|one| one.is_ascii_alphanumeric() || "_-".contains(one))
+        !mode.is_empty()
+            && mode.chars().all(|character| character.is_ascii_alphanumeric() || "_-".contains(character))
     };
     let mode = ["w", "wmode"].into_iter().find_map(|name| field(name)?.as_str()).filter(is_word);
 
     let nodes = number("w").map_or_else(|| mode.unwrap_or("majority").to_owned(), |count| count.to_string());
     let mut parameters = vec![format!("w={nodes}")];
-    parameters.extend(number("wtimeout").map(|limit_ms| format!("wtimeoutMS={limit_ms}")));
+    if let Some(limit_ms) = number("wtimeout") {
+        parameters.push(format!("wtimeoutMS={limit_ms}"));
+    }
     if ["j", "fsync"].into_iter().any(|name| field(name) == Some(&Value::Bool(true))) {
         parameters.push("journal=true".to_owned());
     }
@@ -37,25 +40,25 @@ fn write_concern(given: &str) -> Option<Vec<String>> {
 
 /// Converts a MongoDB role to the form that the server accepts. A role without a database is sent as its bare
 /// name, which refers to the user's own database.
-fn role(given: &Value) -> Value {
+fn convert_role(given: &Value) -> Value {
     let has_database = given["db"].as_str().is_some_and(|database| !database.is_empty());
     if given["role"].is_string() && !has_database { given["role"].clone() } else { given.clone() }
 }
 
 /// Parses a role's only statement. Returns the database that it names, and the MongoDB roles that it lists.
-fn read(given: &[String]) -> Result<(String, Value), Error> {
-    let wrong = || {
+fn parse_statement(given: &[String]) -> Result<(String, Value), Error> {
+    let malformed = || {
         let example = r#"{"db": "admin", "roles": [{"role": "read", "db": "app"}]}"#;
         Error::invalid(format!("a statement for MongoDB must be one object, such as {example}"))
     };
-    let [statement] = given else { return Err(wrong()) };
-    let statement: Value = serde_json::from_str(statement).map_err(|_| wrong())?;
+    let [statement] = given else { return Err(malformed()) };
+    let statement: Value = serde_json::from_str(statement).map_err(|_| malformed())?;
 
     let database = match &statement["db"] {
         Value::Null => DATABASE.to_owned(),
         Value::String(database) if database.is_empty() => DATABASE.to_owned(),
         Value::String(database) => database.clone(),
-        _ => return Err(wrong()),
+        _ => return Err(malformed()),
     };
     Ok((database, statement["roles"].clone()))
 }
@@ -78,7 +81,8 @@ impl Dialect for MongoDb {
     }
 
     fn url(&self, details: &Details) -> Result<Zeroizing<String>, Error> {
-        let (url, given) = (details.connection_url()?, details.json("write_concern"));
+        let url = details.connection_url()?;
+        let given = details.json("write_concern");
         if given.is_empty() {
             return Ok(url);
         }
@@ -90,18 +94,19 @@ impl Dialect for MongoDb {
 
         // `write_concern` replaces the corresponding parameters of the URL.
         let url = ConnectionUrl::parse(&url);
-        let kept = url.parameters.iter().filter(|one| !one.is_one_of(&["w", "wtimeoutMS", "journal"]));
+        let kept =
+            url.parameters.iter().filter(|parameter| !parameter.is_one_of(&["w", "wtimeoutMS", "journal"]));
         let parameters: Vec<&str> =
-            kept.map(|one| one.written).chain(added.iter().map(String::as_str)).collect();
+            kept.map(|parameter| parameter.written).chain(added.iter().map(String::as_str)).collect();
         Ok(url.with(&parameters))
     }
 
     fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
         if given.is_empty() {
-            return Err(no_creation());
+            return Err(no_creation_statements());
         }
-        let (database, roles) = read(given)?;
-        let roles: Vec<Value> = roles.as_array().into_iter().flatten().map(role).collect();
+        let (database, roles) = parse_statement(given)?;
+        let roles: Vec<Value> = roles.as_array().into_iter().flatten().map(convert_role).collect();
         if roles.is_empty() {
             return Err(Error::invalid("a MongoDB user needs roles"));
         }
@@ -111,11 +116,14 @@ impl Dialect for MongoDb {
     }
 
     /// Returns a statement that names the database in which the user is created.
-    fn revocation_of(&self, creation: &[String]) -> Vec<String> {
-        read(creation).map(|(database, _)| json!({ "db": database }).to_string()).into_iter().collect()
+    fn default_revocation(&self, creation: &[String]) -> Vec<String> {
+        parse_statement(creation)
+            .map(|(database, _)| json!({ "db": database }).to_string())
+            .into_iter()
+            .collect()
     }
 
     fn places(&self, given: &[String]) -> Vec<String> {
-        read(given).map(|(database, _)| database).into_iter().collect()
+        parse_statement(given).map(|(database, _)| database).into_iter().collect()
     }
 }

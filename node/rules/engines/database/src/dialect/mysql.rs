@@ -32,25 +32,25 @@ const QUOTES: [char; 3] = ['\'', '"', '`'];
 pub fn hosts(statement: &str) -> Vec<String> {
     let statement = statement.replace("{{username}}", "{{name}}");
     let parts: Vec<&str> = statement.split("{{name}}").collect();
+    parts.windows(2).filter_map(|around| host_at(around[0], around[1])).collect()
+}
 
-    // `around` is the text before and after one placeholder.
-    let host = |around: &[&str]| {
-        let after = around[1].strip_prefix(QUOTES).unwrap_or(around[1]).trim_start();
-        let Some(host) = after.strip_prefix('@').map(str::trim_start) else {
-            // MySQL reads an account without a host as an account at `%`.
-            let word = around[0].trim_end_matches(QUOTES).split_whitespace().next_back()?;
-            let is_account = ["USER", "EXISTS", "TO"].iter().any(|known| word.eq_ignore_ascii_case(known));
-            return is_account.then(|| "%".to_owned());
-        };
-        let host = match host.strip_prefix(QUOTES) {
-            Some(quoted) => quoted.split(QUOTES).next(),
-            None => {
-                host.split(|character: char| character.is_whitespace() || ",;".contains(character)).next()
-            }
-        };
-        host.map(str::to_owned)
+/// Returns the host of the account whose name stands between the texts `before` and `after`, or `None` if the
+/// name is not used as an account there.
+fn host_at(before: &str, after: &str) -> Option<String> {
+    let after = after.strip_prefix(QUOTES).unwrap_or(after).trim_start();
+    let Some(host) = after.strip_prefix('@').map(str::trim_start) else {
+        // MySQL reads an account without a host as an account at `%`.
+        let keyword = before.trim_end_matches(QUOTES).split_whitespace().next_back()?;
+        let is_account = ["USER", "EXISTS", "TO"].iter().any(|known| keyword.eq_ignore_ascii_case(known));
+        return is_account.then(|| "%".to_owned());
     };
-    parts.windows(2).filter_map(host).collect()
+
+    let host = match host.strip_prefix(QUOTES) {
+        Some(quoted) => quoted.split(QUOTES).next(),
+        None => host.split(|character: char| character.is_whitespace() || ",;".contains(character)).next(),
+    };
+    host.map(str::to_owned)
 }
 
 #[cfg(test)]

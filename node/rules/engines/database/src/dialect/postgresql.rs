@@ -25,7 +25,8 @@ pub fn has_newer_parameters(url: &str) -> bool {
         "target_session_attrs" => !["any", "read-write", "read-only"].contains(&parameter.value.as_str()),
         name => !POSTGRESQL_PARAMETERS.contains(&name),
     };
-    let is_own = url.starts_with("postgres://") || url.starts_with("postgresql://");
+
+    let has_postgres_scheme = url.starts_with("postgres://") || url.starts_with("postgresql://");
     let url = ConnectionUrl::parse(url);
-    (is_own || url.is_list()) && url.parameters.iter().any(is_newer)
+    (has_postgres_scheme || url.is_list()) && url.parameters.iter().any(is_newer)
 }

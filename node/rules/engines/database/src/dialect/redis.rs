@@ -13,14 +13,26 @@ use super::{Details, Dialect, PluginName, Statements, User};
 pub struct Redis;
 
 /// The ACL rules of a user whose role has no creation statements.
-const RULES: [&str; 2] = ["~*", "+@read"];
-const PORT: u16 = 6_379;
+const DEFAULT_RULES: [&str; 2] = ["~*", "+@read"];
+const DEFAULT_PORT: u16 = 6_379;
 const SCHEMES: [&str; 2] = ["valkey", "redis"];
 const TLS_SCHEMES: [&str; 2] = ["valkeys", "rediss"];
 
 /// Returns `connection_url`, unless `host` is set, which takes precedence.
-fn whole_url(details: &Details) -> Option<Zeroizing<String>> {
-    details.connection_url().ok().filter(|_| details.text("host").is_empty())
+fn effective_url(details: &Details) -> Option<Zeroizing<String>> {
+    if !details.text("host").is_empty() {
+        return None;
+    }
+    details.connection_url().ok()
+}
+
+/// Returns `HOST:PORT` of a `connection_url`, or `None` if the URL is not for Redis or Valkey.
+fn host_and_port(url: &str) -> Option<String> {
+    if !is_url(url) {
+        return None;
+    }
+    let url = Url::parse(url).ok()?;
+    Some(format!("{}:{}", url.host_str()?, url.port().unwrap_or(DEFAULT_PORT)))
 }
 
 impl Dialect for Redis {
@@ -41,11 +53,8 @@ impl Dialect for Redis {
     }
 
     fn url(&self, details: &Details) -> Result<Zeroizing<String>, Error> {
-        if let Some(url) = whole_url(details) {
-            let url = Url::parse(&url).ok().filter(|_| is_url(&url));
-            let address =
-                url.and_then(|url| Some(format!("{}:{}", url.host_str()?, url.port().unwrap_or(PORT))));
-            return address.map(Zeroizing::new).ok_or_else(|| {
+        if let Some(url) = effective_url(details) {
+            return host_and_port(&url).map(Zeroizing::new).ok_or_else(|| {
                 Error::invalid("connection_url must be like valkeys://{{username}}:{{password}}@HOST:6379")
             });
         }
@@ -54,13 +63,13 @@ impl Dialect for Redis {
         if host.is_empty() {
             return Err(Error::invalid("host cannot be empty"));
         }
-        let port = details.number("port")?.unwrap_or(PORT.into());
+        let port = details.number("port")?.unwrap_or(DEFAULT_PORT.into());
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         Ok(Zeroizing::new(format!("{host}:{port}")))
     }
 
     fn complete(&self, details: &Details, system: &mut ExternalSystem) {
-        let Some(url) = whole_url(details) else { return };
+        let Some(url) = effective_url(details) else { return };
         system.tls.is_on |= url.split_once("://").is_some_and(|(scheme, _)| TLS_SCHEMES.contains(&scheme));
         if system.password.is_empty() {
             (system.username, system.password) = ConnectionUrl::parse(&url).credentials();
@@ -69,7 +78,7 @@ impl Dialect for Redis {
 
     fn create(&self, user: User<'_>, given: &[String]) -> Result<Statements, Error> {
         let rules: Vec<String> = match given {
-            [] => RULES.map(str::to_owned).to_vec(),
+            [] => DEFAULT_RULES.map(str::to_owned).to_vec(),
             // A valid JSON list has already been decoded into rules, so this list is malformed.
             [list] if list.trim_start().starts_with('[') => {
                 return Err(Error::invalid(

@@ -47,7 +47,7 @@ pub struct StaticRoleRequest {
     pub schedule: ScheduleRequest,
 }
 
-/// What requests have set.
+/// The settings of a static role, without the state of its rotation.
 #[derive(Response)]
 pub struct Settings {
     pub db_name: String,

@@ -16,7 +16,7 @@ pub fn announce_rotation(
     role: &StaticRole,
 ) -> Result<(), Error> {
     let failures = |role: &StaticRole| role.rotation.failure.as_ref().map_or(0, |failure| failure.times);
-    let (operation, area, read_at) = match established(ctx, mount_uuid, name)? {
+    let (operation, area, read_at) = match load_established(ctx, mount_uuid, name)? {
         None if role.current.is_some() => ("static-role-create", AREA, AREA),
         Some(before) if before.version() != role.version() => ("rotate", "rotate-role", "static-creds"),
         Some(before) if failures(&before) < failures(role) => ("rotate-fail", "rotate-role", AREA),
@@ -26,7 +26,11 @@ pub fn announce_rotation(
 }
 
 /// Loads a static role. Returns `None` if the role does not exist, or is still being created.
-pub fn established(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<StaticRole>, Error> {
+pub fn load_established(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    name: &str,
+) -> Result<Option<StaticRole>, Error> {
     let role = super::load(ctx, mount_uuid, name)?.map(|found| found.value);
     Ok(role.filter(|role| role.current.is_some()))
 }

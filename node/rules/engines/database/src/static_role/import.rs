@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::api::StaticRoleRequest;
-use super::{StaticRole, checked_connection, configure, load, put, rotation};
+use super::{StaticRole, configure, load, load_allowed_connection, put, rotation};
 use crate::connection::Account;
 use crate::{ROLE_RECORDS, role};
 
@@ -29,6 +29,7 @@ pub const ROW: Importable = Importable {
     plan,
 };
 
+/// The fields that say whose password is imported, and how old it is.
 #[derive(Request)]
 struct ImportedRole {
     #[api(bytes_max = SECRET_BYTES_MAX)]
@@ -39,7 +40,7 @@ struct ImportedRole {
     last_vault_rotation: Option<u64>,
 }
 
-/// Read only if the other server's password still holds.
+/// The fields that are read only if this cluster has not replaced the other server's password.
 #[derive(Request)]
 struct ImportedPassword {
     #[api(bytes_max = SECRET_BYTES_MAX)]
@@ -68,7 +69,7 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     }
     let given = StaticRoleRequest::parse(body)?;
     configure(&mut role, &given, body)?;
-    checked_connection(ctx, mount, name, &role)?;
+    load_allowed_connection(ctx, mount, name, &role)?;
 
     let last_ms = imported.last_vault_rotation;
     let mut next_ms = None;
@@ -78,7 +79,8 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
         let imported = ImportedPassword::parse(body)?;
         let account = |password| Account { username: role.username.clone(), password };
         role.current = Some(account(imported.password));
-        role.rotation.next = Some(imported.next_password).filter(|next| !next.is_empty()).map(account);
+        role.rotation.next =
+            if imported.next_password.is_empty() { None } else { Some(account(imported.next_password)) };
         role.rotation.fallback = None;
         role.rotated_ms = Vec::from_iter(last_ms);
         role.skips_import_rotation = given.skip_import_rotation.get()? == Some(true);
@@ -93,7 +95,8 @@ fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Val
     };
     role.verification.plan(ctx.now_ms);
 
-    let due_ms = if role.rotation.is_under_way() { 0 } else { rotation::next_due_ms(&role) }.max(ctx.now_ms);
+    let due_ms =
+        if role.rotation.is_under_way() { ctx.now_ms } else { rotation::next_due_ms(&role).max(ctx.now_ms) };
     put(ctx, &mut txn, uuid, name, Stored { revision, expires_at_ms: 0, value: role }, due_ms)?;
     Hold::add_imported(ctx, &mut txn, uuid)?;
     Ok(txn)

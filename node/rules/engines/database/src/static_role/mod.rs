@@ -38,7 +38,7 @@ const MS_PER_S: u64 = 1_000;
 /// How far in the future a paused role's rotation is planned, because responses always contain a time.
 const PAUSE_MS: u64 = 100 * 365 * 24 * 60 * 60 * MS_PER_S;
 /// How many past rotations are kept.
-const HISTORY: usize = 10;
+const ROTATIONS_KEPT: usize = 10;
 /// Maximum size of an existing password that a request supplies, in bytes.
 const PASSWORD_BYTES_MAX: usize = 1_024;
 
@@ -116,7 +116,7 @@ impl StaticRole {
         Ok(())
     }
 
-    /// Whether the user still has the password from before the role.
+    /// Whether the user still has the password that it had before the role was created.
     fn lacks_first_rotation(&self) -> bool {
         self.skips_import_rotation && self.rotated_ms.len() <= 1 && !self.rotation.is_under_way()
     }
@@ -124,7 +124,7 @@ impl StaticRole {
     /// Records the time of a rotation, and trims the history.
     pub fn note_rotation(&mut self, now_ms: u64) {
         self.rotated_ms.push(now_ms);
-        let surplus = self.rotated_ms.len().saturating_sub(HISTORY);
+        let surplus = self.rotated_ms.len().saturating_sub(ROTATIONS_KEPT);
         self.rotated_ms.drain(..surplus);
     }
 
@@ -232,7 +232,7 @@ pub fn write(
     let given = payload.parse()?;
     configure(&mut role, &given, payload.json())?;
     role.plan_rotation(ctx)?;
-    let connection = checked_connection(ctx, mount, name, &role)?;
+    let connection = load_allowed_connection(ctx, mount, name, &role)?;
 
     if !verification::is_on(&role) {
         role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
@@ -253,8 +253,9 @@ pub fn write(
     // Until the first rotation, a request may supply the password that the user already has.
     let mut reply = Reply::no_content();
     let password = bounded(given.password.get()?, "password", PASSWORD_BYTES_MAX)?;
-    let is_news = role.current.as_ref().is_none_or(|now| !password.is_empty() && now.password != password);
-    if is_news && role.lacks_first_rotation() {
+    let changes_account =
+        role.current.as_ref().is_none_or(|current| !password.is_empty() && current.password != password);
+    if changes_account && role.lacks_first_rotation() {
         if !password.is_empty() && !matches!(role.credential, Credential::Password { .. }) {
             return Err(Error::invalid("password is for credential_type=password"));
         }
@@ -262,7 +263,7 @@ pub fn write(
         role.rotated_ms = vec![ctx.now_ms];
         role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
         followers::wake(ctx, &mut txn, mount.uuid(), name)?;
-    } else if is_news {
+    } else if changes_account {
         // This is not an error, because the request that created the role may be sent again at any time.
         reply.status = 200;
         reply.warnings.push("password is ignored: the cluster has replaced it since.".to_owned());
@@ -274,7 +275,7 @@ pub fn write(
 }
 
 /// Loads the role's connection, and checks that the role may use it.
-fn checked_connection(
+fn load_allowed_connection(
     ctx: &Context<'_>,
     mount: &Mount,
     name: &str,
@@ -283,10 +284,13 @@ fn checked_connection(
     let connection = connection::for_role(ctx, mount, &role.db_name, name)?;
     role.credential.check_supported_by(&connection)?;
 
-    let own = connection.username();
-    if [&role.username, &role.alternate_username].into_iter().any(|user| !user.is_empty() && *user == own) {
+    let cluster_user = connection.username();
+    if [&role.username, &role.alternate_username]
+        .into_iter()
+        .any(|user| !user.is_empty() && *user == cluster_user)
+    {
         return Err(Error::invalid(format!(
-            "the cluster itself logs in as {own:?}: replace that password with rotate-root/{}",
+            "the cluster itself logs in as {cluster_user:?}: replace that password with rotate-root/{}",
             role.db_name
         )));
     }
@@ -331,7 +335,9 @@ fn configure(
 
     role.schedule.update(&given.schedule, is_new)?;
     // A request that contains a schedule field ends the pause, even if the field is `null`.
-    role.is_paused &= !body.contains_key("rotation_period") && !body.contains_key("rotation_schedule");
+    if body.contains_key("rotation_period") || body.contains_key("rotation_schedule") {
+        role.is_paused = false;
+    }
     if let Schedule::Period { seconds } = role.schedule
         && seconds < PERIOD_S_MIN
     {
@@ -351,11 +357,11 @@ fn configure(
     }
     role.verification.configure(given)?;
 
-    let before = role.credential.kind();
+    let earlier_kind = role.credential.kind();
     // The type is read as for a dynamic role, so that `client_certificate` gets its own error below.
     let kind = OneOf::from_text(given.credential_type.as_str());
     role.credential.configure(&kind, given.credential_config.clone())?;
-    if !is_new && role.credential.kind() != before {
+    if !is_new && role.credential.kind() != earlier_kind {
         return Err(Error::invalid("credential_type cannot be changed: make another static role"));
     }
     match role.credential {
@@ -426,7 +432,9 @@ pub fn put(
 pub fn current_credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<StaticCredentials, Error> {
     let unknown = || Error::invalid(format!("there is no static role {role}"));
     let found = load(ctx, mount.uuid(), role)?.ok_or_else(unknown)?;
-    found.value.current.as_ref().ok_or_else(unknown)?;
+    if found.value.current.is_none() {
+        return Err(unknown());
+    }
     let current = found.value.account(role)?.clone();
     connection::for_role(ctx, mount, &found.value.db_name, role)?;
 

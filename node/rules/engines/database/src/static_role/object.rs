@@ -8,15 +8,17 @@ use conclave_kernel::{Context, Error, Stored, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode;
 
-use super::{AREA, StaticRole, checked_connection, load, put, rotation};
+use super::{AREA, StaticRole, load, load_allowed_connection, put, rotation};
 use crate::{CONNECTION_RECORDS, ROLE_RECORDS, connection, role};
 
 pub const OBJECT: ObjectType = ObjectType { patterns: &["static-roles/{name}"], read: object, put_back };
 
 impl StaticRole {
     fn has_same_users(&self, other: &Self) -> bool {
-        (&self.db_name, &self.username, &self.alternate_username, self.credential.kind())
-            == (&other.db_name, &other.username, &other.alternate_username, other.credential.kind())
+        self.db_name == other.db_name
+            && self.username == other.username
+            && self.alternate_username == other.alternate_username
+            && self.credential.kind() == other.credential.kind()
     }
 
     /// Returns this role's settings, combined with the passwords and the rotation state of `other`.
@@ -53,7 +55,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         role = role.with_passwords_of(&present.value);
     }
 
-    checked_connection(ctx, mount, name, &role)?;
+    load_allowed_connection(ctx, mount, name, &role)?;
     let mut txn = role::require_free(ctx, mount, &ROLE_RECORDS, name)?;
     role.plan_rotation(ctx)?;
     replace(ctx, &mut txn, mount.uuid(), name, present, role)?;
@@ -67,7 +69,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     let uuid = difference.mount.ok_or_else(stored::unknown)?.uuid();
     let name = difference.path(ctx)?;
     let restored = difference.load_restored::<StaticRole>(ctx)?;
-    let is_other = restored.as_ref().is_none_or(|restored| restored.value.rotated_ms != present.rotated_ms);
+    let has_other_password =
+        restored.as_ref().is_none_or(|restored| restored.value.rotated_ms != present.rotated_ms);
 
     let role = match restored.as_ref().map(|found| &found.value) {
         Some(restored) if !records::is_newer(difference, present.version(), restored.version()) => {
@@ -93,7 +96,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         }
     };
 
-    difference.count(Outcome::Kept, "passwords of static roles", is_other.into());
+    difference.count(Outcome::Kept, "passwords of static roles", has_other_password.into());
     replace(ctx, txn, uuid, &name, restored, role)
 }
 
@@ -105,7 +108,10 @@ fn keep_connection(
     name: &str,
 ) -> Result<(), Error> {
     let key = CONNECTION_RECORDS.key(ctx.barrier, difference.mount_uuid(), &[name]);
-    if let (None, Some(present)) = (ctx.view.stamp(&key)?, difference.present_view.get(&key)?) {
+    let is_missing = ctx.view.stamp(&key)?.is_none();
+    if let Some(present) = difference.present_view.get(&key)?
+        && is_missing
+    {
         txn.put(key, present.sealed);
     }
     Ok(())
@@ -125,7 +131,8 @@ fn replace(
     let due_ms = rotation::next_due_ms(&role);
     if let Some(mut replaced) = replaced {
         replaced.value.verification.clear_failure(ctx.barrier, txn, mount_uuid, name);
-        (revision, role.due_ms) = (replaced.revision, replaced.value.due_ms);
+        revision = replaced.revision;
+        role.due_ms = replaced.value.due_ms;
     }
 
     followers::wake(ctx, txn, mount_uuid, name)?;

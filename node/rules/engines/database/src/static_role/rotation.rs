@@ -35,7 +35,7 @@ use crate::static_role::{self, StaticRole, verification};
 const PAUSE_MS_MAX: u64 = 60_000;
 /// Delay after which the leader continues a rotation that a request has begun. Setting the same password
 /// twice does no harm.
-const REQUEST_MS: u64 = 2_000;
+const TAKEOVER_MS: u64 = 2_000;
 /// How long unfinished work still counts as part of the request that asked for it.
 const REQUESTED_MS_MAX: u64 = 10 * 60 * 1_000;
 
@@ -102,6 +102,7 @@ struct Memo {
     account: Account,
 }
 
+/// Returns the name of a role in the index of due work.
 pub fn item(mount_uuid: &str, name: &str) -> Item {
     Item::Record { engine: NAME.to_owned(), mount_uuid: mount_uuid.to_owned(), name: name.to_owned() }
 }
@@ -154,8 +155,16 @@ impl State {
     }
 }
 
+fn load_connection(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    role: &StaticRole,
+) -> Result<Stored<Connection>, Error> {
+    connection::load(ctx, mount_uuid, &role.db_name)?.ok_or_else(|| connection::unknown(&role.db_name))
+}
+
 /// Builds the database change for one step.
-fn change(
+fn build_change(
     ctx: &mut Context<'_>,
     found: &Stored<Connection>,
     role: &StaticRole,
@@ -176,6 +185,7 @@ fn change(
             connection.set_password(found.revision, &account.username, encoded, &role.rotation_statements)?
         }
     };
+
     change.secrets.push(account.password.clone());
     change.memo = memo::encode(&Memo { work, account });
     Ok(Box::new(change))
@@ -187,8 +197,7 @@ fn begin(
     mount_uuid: &str,
     role: &mut StaticRole,
 ) -> Result<Box<ExternalChange>, Error> {
-    let found = connection::load(ctx, mount_uuid, &role.db_name)?;
-    let found = found.ok_or_else(|| connection::unknown(&role.db_name))?;
+    let found = load_connection(ctx, mount_uuid, role)?;
 
     let account = match &role.rotation.next {
         Some(next) => next.clone(),
@@ -200,7 +209,7 @@ fn begin(
         }
     };
 
-    let change = change(ctx, &found, role, Work::Set, account.clone())?;
+    let change = build_change(ctx, &found, role, Work::Set, account.clone())?;
     role.rotation.next = Some(account);
     role.rotation.begin_attempt(ctx.now_ms);
     Ok(change)
@@ -244,7 +253,8 @@ pub fn plan(
     }
     role.is_paused = next == NextRotation::OnRequest;
     if next == NextRotation::Now {
-        (role.rotation.planned_ms, role.rotation.requested_ms) = (ctx.now_ms, ctx.now_ms);
+        role.rotation.planned_ms = ctx.now_ms;
+        role.rotation.requested_ms = ctx.now_ms;
     } else {
         role.rotation.planned_ms = role.next_ms(ctx, ctx.now_ms)?;
     }
@@ -265,7 +275,7 @@ pub fn begin_for_request(
 ) -> Result<PlanOutcome, Error> {
     let change = begin(ctx, mount.uuid(), &mut found.value)?;
     found.value.rotation.requested_ms = ctx.now_ms;
-    let due_ms = ctx.now_ms + REQUEST_MS;
+    let due_ms = ctx.now_ms + TAKEOVER_MS;
     static_role::put(ctx, &mut txn, mount.uuid(), name, found, due_ms)?;
     Ok(PlanOutcome::change(txn, change))
 }
@@ -351,6 +361,19 @@ fn outcome(role: &StaticRole, work: Work, account: &Account, changed: &ChangeRes
     }
 }
 
+/// Whether the role still waits for the result of `work` on `account`.
+fn is_waiting_for(role: &StaticRole, work: Work, account: &Account) -> bool {
+    let is_account =
+        |other: &Account| other.username == account.username && other.password == account.password;
+    match work {
+        Work::Retire => {
+            role.rotation.previous.as_ref().is_some_and(|previous| previous.username == account.username)
+        }
+        Work::Set | Work::Try | Work::TryOld => role.rotation.next.as_ref().is_some_and(is_account),
+        Work::Verify | Work::TryFallback => role.current.as_ref().is_some_and(is_account),
+    }
+}
+
 /// Applies the result of one step to the role. Returns what to do next, and the result so far.
 fn advance(
     ctx: &mut Context<'_>,
@@ -362,38 +385,29 @@ fn advance(
     let Memo { work, account } = memo::decode(changed)?;
     let role = &mut found.value;
 
-    // The result counts only if the role still waits for it.
-    let is_same = |other: &&Account| *other.password == *account.password;
-    let concerned = match work {
-        Work::Retire => role.rotation.previous.as_ref().map(|previous| &previous.username),
-        Work::Set | Work::Try | Work::TryOld => {
-            role.rotation.next.as_ref().filter(is_same).map(|next| &next.username)
-        }
-        Work::Verify | Work::TryFallback => {
-            role.current.as_ref().filter(is_same).map(|current| &current.username)
-        }
-    };
-    if concerned != Some(&account.username) {
+    if !is_waiting_for(role, work, &account) {
         // Another attempt has already completed this work.
         return Ok((Step::Settled, Ok(())));
     }
 
     if let Some(next) = next_work(role, work, changed) {
-        let found_connection = connection::load(ctx, mount_uuid, &role.db_name)?;
-        let connection = found_connection.ok_or_else(|| connection::unknown(&role.db_name))?;
-        return Ok((Step::change(Txn::default(), change(ctx, &connection, role, next, account)?), Ok(())));
+        let connection = load_connection(ctx, mount_uuid, role)?;
+        let change = build_change(ctx, &connection, role, next, account)?;
+        return Ok((Step::change(Txn::default(), change), Ok(())));
     }
 
     if work == Work::TryFallback {
-        return Ok((Step::Commit(judge_fallback(ctx, mount_uuid, name, found, changed)?), Ok(())));
+        return Ok((Step::Commit(apply_fallback_result(ctx, mount_uuid, name, found, changed)?), Ok(())));
     }
 
     let mut txn = Txn::default();
     let result = outcome(role, work, &account, changed);
     role.verification.is_doubted = false;
+
     // Only a refused login counts against the password. An unreachable database proves nothing.
     match &changed.result {
         Ok(()) if work != Work::Retire => {
+            // Every step but `Set` is a login, which shows that the user may log in from the cluster.
             role.verification.is_required |= work != Work::Set;
             role.rotation.fallback = None;
             role.verification.clear_failure(ctx.barrier, &mut txn, mount_uuid, name);
@@ -443,7 +457,7 @@ fn keep_fallback(role: &mut StaticRole, now_ms: u64) {
 
 /// Applies the result of a login with the fallback, after the current password was refused. If the fallback
 /// works, the last rotation has changed nothing: the fallback is served again, and the rotation is resumed.
-fn judge_fallback(
+fn apply_fallback_result(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
     name: &str,
@@ -453,7 +467,9 @@ fn judge_fallback(
     let mut txn = Txn::default();
     let role = &mut found.value;
     match &changed.result {
+        // The next check tries both passwords again.
         Err(_) if is_undecided(changed) => {}
+        // Neither password works.
         Err(message) => {
             role.rotation.fallback = None;
             role.verification.note_refusal(ctx.now_ms, message);
@@ -474,6 +490,7 @@ fn judge_fallback(
 
 /// Completes a rotation: callers get the new password from now on, and the next rotation is planned.
 fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Result<(), Error> {
+    let new_username = account.username.clone();
     let before = role.current.replace(account);
     role.rotation.next = None;
     role.note_rotation(ctx.now_ms);
@@ -481,15 +498,14 @@ fn complete(ctx: &Context<'_>, role: &mut StaticRole, account: Account) -> Resul
     role.rotation.planned_ms = role.next_ms(ctx, ctx.now_ms)?;
 
     // If the users have changed places, the previous user can log in until the grace period ends.
-    let before =
-        before.filter(|before| role.current.as_ref().is_some_and(|now| now.username != before.username));
-    role.rotation.previous = before.map(|before| Previous {
-        username: before.username,
-        ends_ms: match role.grace_period_s {
-            0 => u64::MAX,
-            grace_s => ctx.now_ms.saturating_add(grace_s.saturating_mul(1_000)),
-        },
-    });
+    let ends_ms = match role.grace_period_s {
+        0 => u64::MAX,
+        grace_s => ctx.now_ms.saturating_add(grace_s.saturating_mul(1_000)),
+    };
+    role.rotation.previous = match before {
+        Some(Account { username, .. }) if username != new_username => Some(Previous { username, ends_ms }),
+        _ => None,
+    };
     Ok(())
 }
 
@@ -520,7 +536,7 @@ pub fn fall_due(
         return advance(ctx, mount_uuid, name, found, changed).map(|(step, _)| step);
     }
 
-    // During a promotion's hold, the role was let through only for its password check.
+    // While a promotion holds the mount, a role falls due only for its password check.
     if verification::next_ms(&found.value) <= ctx.now_ms && hold::of_promotion(ctx)?.is_some() {
         return verify(ctx, mount_uuid, name, found);
     }
@@ -529,14 +545,14 @@ pub fn fall_due(
     // previous user, a password check, and then the planned rotation.
     let role = &mut found.value;
     let now_ms = ctx.now_ms;
-    let ended = role.rotation.previous.as_ref().filter(|previous| previous.ends_ms <= now_ms).cloned();
+    let expired_user = role.rotation.previous.as_ref().filter(|previous| previous.ends_ms <= now_ms).cloned();
     let result = if role.rotation.next.is_some() {
         begin(ctx, mount_uuid, role).map(Some)
     } else if !role.rotation.is_settled(now_ms) {
         let due_ms = role.rotation.attempted_ms + CHANGE_MS_MAX;
         static_role::put(ctx, &mut txn, mount_uuid, name, found, due_ms)?;
         return Ok(Step::Commit(txn));
-    } else if let Some(previous) = ended {
+    } else if let Some(previous) = expired_user {
         retire(ctx, mount_uuid, role, previous.username).map(Some)
     } else if role.rotation.planned_ms > now_ms && verification::next_ms(role) <= now_ms {
         return verify(ctx, mount_uuid, name, found);
@@ -570,11 +586,11 @@ fn verify(
     found: Stored<StaticRole>,
 ) -> Result<Step, Error> {
     let role = &found.value;
-    if let Some((connection, current)) =
-        connection::load(ctx, mount_uuid, &role.db_name)?.zip(role.current.clone())
+    if let Some(connection) = connection::load(ctx, mount_uuid, &role.db_name)?
+        && let Some(current) = &role.current
     {
-        return change(ctx, &connection, role, Work::Verify, current)
-            .map(|change| Step::change(Txn::default(), change));
+        let change = build_change(ctx, &connection, role, Work::Verify, current.clone())?;
+        return Ok(Step::change(Txn::default(), change));
     }
 
     // Without its connection, the role serves no password, so only the next check is planned.
@@ -591,11 +607,10 @@ fn retire(
     role: &mut StaticRole,
     username: String,
 ) -> Result<Box<ExternalChange>, Error> {
-    let found = connection::load(ctx, mount_uuid, &role.db_name)?;
-    let found = found.ok_or_else(|| connection::unknown(&role.db_name))?;
-    let nobodys = Account { username, password: password::generate(ctx, "")? };
+    let found = load_connection(ctx, mount_uuid, role)?;
+    let locked_out = Account { username, password: password::generate(ctx, "")? };
     role.rotation.begin_attempt(ctx.now_ms);
-    change(ctx, &found, role, Work::Retire, nobodys)
+    build_change(ctx, &found, role, Work::Retire, locked_out)
 }
 
 /// Handles `consumers/NAME`: records a consumer's version, and ends the grace period once all reporting
@@ -617,8 +632,8 @@ pub fn report(
 
     let mut due_ms = role.due_ms;
     if role.rotation.consumers.all_have(role.version())
-        && let Some(previous) =
-            role.rotation.previous.as_mut().filter(|previous| previous.ends_ms > ctx.now_ms)
+        && let Some(previous) = &mut role.rotation.previous
+        && previous.ends_ms > ctx.now_ms
     {
         previous.ends_ms = ctx.now_ms;
         due_ms = next_due_ms(role);

@@ -3,7 +3,7 @@
 //! until it works again, or is replaced.
 //!
 //! ```text
-//! EngineRecord [mount, "verification", "planned"]   how far the roles of earlier releases were given a time for that
+//! EngineRecord [mount, "verification", "planned"]   the progress of planning checks for the roles that have none
 //! ```
 
 use std::ops::ControlFlow;
@@ -23,8 +23,8 @@ use crate::{STATIC_ROLE_RECORDS, VERIFICATION_RECORDS};
 const PERIOD_S_DEFAULT: u64 = 300;
 const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
-/// Number of roles that one transaction of `plan_for_earlier` handles.
-const PIECE_ROLES: usize = 32;
+/// Number of roles that one transaction of `plan_missing_checks` handles.
+const ROLES_PER_BATCH: usize = 32;
 /// Longest time after a promotion for which an unchecked password is withheld.
 const DOUBTED_MS_MAX: u64 = 30_000;
 const PLANNED: &str = "planned";
@@ -86,6 +86,7 @@ impl Verification {
         self.next_ms = now_ms + PERIOD_S_MIN * MS_PER_S;
     }
 
+    /// Records that the database has refused the password.
     pub fn note_refusal(&mut self, now_ms: u64, message: &str) {
         self.failure = Some(Failure::after(self.failure.take(), now_ms, message.to_owned()));
     }
@@ -158,14 +159,16 @@ pub fn put(
 /// Plans password checks for the next batch of roles that an earlier release has stored. Such roles would
 /// otherwise fall due only for their rotation. After a promotion, all roles are visited again and checked at
 /// once.
-pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
+pub fn plan_missing_checks(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let progress_key = VERIFICATION_RECORDS.key(ctx.barrier, mount.uuid(), &[PLANNED]);
     // The progress record holds the key at which the scan continues, or `None` once the scan is complete.
     let progress = stored::load::<Option<String>>(ctx.view, ctx.barrier, &progress_key, 0)?;
-    let promoted_at = hold::of_promotion(ctx)?.map(|hold| hold.revision);
+    let promotion_revision = hold::of_promotion(ctx)?.map(|hold| hold.revision);
+    let is_before_promotion =
+        |revision: u64| promotion_revision.is_some_and(|promotion| revision < promotion);
     let (revision, from) = match progress {
         None => (0, None),
-        Some(Stored { revision, .. }) if Some(revision) < promoted_at => (revision, None),
+        Some(Stored { revision, .. }) if is_before_promotion(revision) => (revision, None),
         Some(Stored { value: None, .. }) => return Ok(None),
         Some(Stored { value: Some(from), revision, .. }) => {
             (revision, Some(hex::decode(from).map_err(|_| stored::unknown())?))
@@ -174,14 +177,16 @@ pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<T
 
     let mut names = Vec::new();
     let mut count = 0;
-    let below = STATIC_ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
-    let next = scan(ctx.view, &below, from.as_deref(), |key, record| {
-        if count == PIECE_ROLES {
+    let prefix = STATIC_ROLE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    let next = scan(ctx.view, &prefix, from.as_deref(), |key, record| {
+        if count == ROLES_PER_BATCH {
             return Ok(ControlFlow::Break(()));
         }
         count += 1;
         // A damaged record is skipped, so that it does not hold up the mounts' other work.
-        names.extend(ctx.barrier.open(key, &record.sealed).map(|opened| opened.path));
+        if let Ok(opened) = ctx.barrier.open(key, &record.sealed) {
+            names.push(opened.path);
+        }
         Ok(ControlFlow::Continue(()))
     })?;
     if count == 0 && revision == 0 {
@@ -192,7 +197,7 @@ pub fn plan_for_earlier(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<T
     txn.require(progress_key.clone(), revision);
     for name in names {
         let Some(mut found) = static_role::load(ctx, mount.uuid(), &name)? else { continue };
-        if Some(found.revision) < promoted_at {
+        if is_before_promotion(found.revision) {
             found.value.verification.is_doubted = true;
             found.value.verification.next_ms = ctx.now_ms + 1;
         } else if found.value.verification.next_ms != 0 {

@@ -436,10 +436,10 @@ fn each_kind_of_database_is_asked_in_its_own_words() {
     let expiration = "2026-12-24 10:00:00+0000";
     let user = User { name: "v-x", password: "p-1", expiration, ..User::default() };
     let all = |plugin: &str, creation: &[&str]| {
-        let dialect = dialect::of(plugin).unwrap();
+        let dialect = dialect::find(plugin).unwrap();
         let creation: Vec<String> = creation.iter().map(|text| (*text).to_owned()).collect();
-        let creation = super::statement::decoded(&creation);
-        let kept = dialect.revocation_of(&creation);
+        let creation = super::statement::decode_statements(&creation);
+        let kept = dialect.default_revocation(&creation);
         let parts = [
             dialect.create(user, &creation),
             dialect.set_password(user, &[]),
@@ -455,7 +455,7 @@ fn each_kind_of_database_is_asked_in_its_own_words() {
     };
     let together = |plugin, given: &[&str]| {
         let given: Vec<String> = given.iter().map(|text| (*text).to_owned()).collect();
-        dialect::of(plugin).unwrap().drops_together(&given)
+        dialect::find(plugin).unwrap().drops_together(&given)
     };
     let postgresql = "postgresql-database-plugin";
     assert!(together(postgresql, &[]));
@@ -493,7 +493,7 @@ fn each_kind_of_database_is_asked_in_its_own_words() {
         ("mongodb-database-plugin", "{}"),
         ("mongodb-database-plugin", "read"),
     ] {
-        assert!(dialect::of(plugin).unwrap().create(user, &[creation.to_owned()]).is_err(), "{creation}");
+        assert!(dialect::find(plugin).unwrap().create(user, &[creation.to_owned()]).is_err(), "{creation}");
     }
 }
 
