@@ -54,6 +54,7 @@ struct Piece<'a> {
     breaks: usize,
 }
 
+/// Splits a policy into its tokens and comments.
 fn pieces(text: &str) -> Result<Vec<Piece<'_>>, Error> {
     let mut pieces = Vec::new();
     let mut tokens = lexer(text);

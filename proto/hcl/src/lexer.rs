@@ -57,6 +57,7 @@ impl<'a> Lexer<'a> {
         if self.may_quote { quoted } else { instead.to_owned() }
     }
 
+    /// Returns the next token, or `None` at the end of the source.
     pub fn next_token(&mut self) -> Result<Option<Token<'a>>, Error> {
         let before = self.rest;
         self.skip_trivia()?;
@@ -91,6 +92,7 @@ impl<'a> Lexer<'a> {
         Error::at(self.line, message)
     }
 
+    /// Consumes and returns the next `bytes` bytes, and counts their lines.
     fn advance(&mut self, bytes: usize) -> &'a str {
         let (taken, rest) = self.rest.split_at(bytes);
         let breaks = taken.bytes().filter(|&byte| byte == b'\n').count();
@@ -107,6 +109,7 @@ impl<'a> Lexer<'a> {
         self.advance(self.rest.find('\n').map_or(self.rest.len(), |end| end + 1))
     }
 
+    /// Consumes white space and comments.
     fn skip_trivia(&mut self) -> Result<(), Error> {
         let is_policy = self.dialect == Dialect::Policy;
         loop {

@@ -19,6 +19,7 @@ const LABELS_MAX: usize = 8;
 const TOO_DEEP: &str = "the document is nested too deeply";
 const UNCLOSED: &str = "a brace or bracket is not closed";
 
+/// What encloses the entries that are being parsed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Context {
     Document,
@@ -214,6 +215,7 @@ fn is_identifier(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))
 }
 
+/// Parses a word as a boolean, `null` or a number. Returns `None` if it is none of these in the dialect.
 fn scalar(word: &str, dialect: Dialect) -> Option<Value> {
     match word {
         "true" | "false" => Some((word == "true").into()),
@@ -223,6 +225,7 @@ fn scalar(word: &str, dialect: Dialect) -> Option<Value> {
     }
 }
 
+/// Parses a number of a policy, in which leading zeros mean nothing.
 fn decimal_number(word: &str) -> Option<Value> {
     // Rust's own parsers also take `+1`, `1.` and `inf`.
     let digits = word.strip_prefix('-').unwrap_or(word);

@@ -80,6 +80,7 @@ impl<'de> Deserialize<'de> for Node {
     }
 }
 
+/// serde_json hands over a number of arbitrary precision as an object whose only member has this name.
 const NUMBER_MARKER: &str = "$serde_json::private::Number";
 
 struct NodeVisitor;
@@ -129,7 +130,6 @@ impl<'de> Visitor<'de> for NodeVisitor {
         let mut entries: Vec<Entry> = Vec::new();
         let mut names = BTreeSet::new();
         while let Some((name, node)) = items.next_entry::<String, Node>()? {
-            // serde_json hands over a number of any precision as an object with this one name.
             if entries.is_empty() && name == NUMBER_MARKER {
                 let number = node.as_text().and_then(|text| text.parse::<serde_json::Number>().ok());
                 let number = number.and_then(|number| match number.as_i64() {

@@ -19,6 +19,7 @@ const STRIDE: u32 = 12;
 /// How long another process may hold the lock on a port that is being taken over, on a busy machine.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(60);
 
+/// The UDP sockets that reserve this process's ports. They are never closed.
 static LOCKS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
 /// Returns `count` different ports that are unused now.

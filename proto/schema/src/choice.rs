@@ -13,8 +13,10 @@ use crate::{Invalid, Object, lenient};
 
 /// An enum whose variants have names on the wire. `#[derive(Choice)]` implements it.
 pub trait Choice: Copy + 'static {
+    /// All variants, in the order of their declaration.
     const ALL: &'static [Self];
-    /// The names of all variants, separated by spaces.
+    /// The names of all variants, separated by spaces. A request's description is made from this, so a name
+    /// may contain a space only in an enum that no request uses.
     const NAMES: &'static str;
 
     fn name(self) -> &'static str;
@@ -40,6 +42,7 @@ pub enum OneOf<T> {
 }
 
 impl<T: Choice> OneOf<T> {
+    /// Returns the choice, or `None` if the text is empty or unknown.
     pub fn known(&self) -> Option<T> {
         match self {
             Self::Known(choice) => Some(*choice),

@@ -10,7 +10,9 @@ use zeroize::{Zeroize, Zeroizing};
 
 use crate::Object;
 
+/// A value that can be written as JSON.
 pub trait Encode {
+    /// Lends the top level of the value.
     fn view(&self) -> View<'_>;
 
     /// Whether `omit_empty` leaves this value out.
@@ -87,6 +89,7 @@ impl<'a> Members<'a> {
         }
     }
 
+    /// Adds the members of `value`, if it is an object.
     pub fn flatten(&mut self, value: &'a dyn Encode) {
         if let View::Object(members) = value.view() {
             self.0.extend(members);
@@ -105,6 +108,7 @@ impl<'a> Members<'a> {
     }
 }
 
+/// Implements [`Encode`] for types without parameters. Each row is `TYPES => |value| VIEW;`.
 macro_rules! views {
     ($($($ty:ty),+ => |$value:ident| $view:expr;)*) => {$($(
         impl Encode for $ty {
@@ -173,7 +177,7 @@ impl<T: Encode> Encode for BTreeMap<String, T> {
     }
 }
 
-// Generic code here has loops, since each chain of iterators would be compiled again for each type.
+// These generic functions use plain loops, because a chain of iterators would be compiled again for each type.
 fn list<'a, T: Encode + 'a>(items: impl IntoIterator<Item = &'a T>) -> View<'a> {
     let mut list = Vec::<&dyn Encode>::new();
     for item in items {

@@ -12,6 +12,8 @@ use crate::encode::{Encode, View};
 use crate::field::Type;
 use crate::lenient::{self, Invalid};
 
+/// A type that a field of a request can have. `Format` selects among the ways to read one type, such as a number
+/// and a duration.
 pub trait Input<'body, Format = Plain>: Sized {
     const TYPE: Type;
 
@@ -28,6 +30,7 @@ pub struct Time;
 /// The format of `#[api(drop_blanks)]`.
 pub struct DropBlanks;
 
+/// Implements [`Input`]. Each row is `RUST_TYPE, FORMAT => DESCRIBED_TYPE, READER;`.
 macro_rules! inputs {
     ($($ty:ty, $format:ty => $kind:ident, $read:expr;)*) => {$(
         impl<'body> Input<'body, $format> for $ty {
@@ -77,6 +80,7 @@ pub enum Deferred<T> {
 }
 
 impl<T: Clone> Deferred<T> {
+    /// Returns the value, or the error from parsing it.
     pub fn get(&self) -> Result<T, Invalid> {
         match self {
             Self::Parsed(parsed) => parsed.clone(),

@@ -1,6 +1,7 @@
-//! Reads a request's fields as leniently as Vault does, and as strictly: numbers may come as text,
-//! but anything that is neither is refused. Error messages name fields, which are known words,
-//! never values.
+//! Reads a request's fields in the spellings that Vault accepts, such as a number as text, and refuses all
+//! others.
+//!
+//! An error message names the field, but never repeats its value, which may be a secret.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -39,6 +40,7 @@ pub fn unsigned(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
     integer(body, name)?.map(|given| not_negative(name, given)).transpose()
 }
 
+/// Converts a value to a whole number, in the spellings that [`integer`] accepts.
 pub fn integer_of(value: &Value) -> Option<i64> {
     match value {
         Value::Null => Some(0),
@@ -48,6 +50,7 @@ pub fn integer_of(value: &Value) -> Option<i64> {
     }
 }
 
+/// Parses a decimal number. Empty text counts as 0.
 pub fn integer_in(text: &str) -> Option<i64> {
     if text.is_empty() {
         return Some(0);
@@ -66,6 +69,7 @@ pub fn boolean(body: &Object, name: &str) -> Result<Option<bool>, Invalid> {
     body.get(name).map(|value| boolean_of(value).ok_or_else(refuse)).transpose()
 }
 
+/// Converts a value to a boolean. Text is read as Go's `strconv.ParseBool` reads it, and is false if empty.
 pub fn boolean_of(value: &Value) -> Option<bool> {
     match value {
         Value::Null => Some(false),
@@ -146,6 +150,7 @@ pub fn jwt(body: &Object, name: &str) -> Result<Option<Zeroizing<String>>, Inval
     Ok(token.map(|token| Zeroizing::new(token.trim().to_owned())).filter(|token| !token.is_empty()))
 }
 
+/// Converts a scalar to text. As in Vault, `true` becomes `1` and `false` becomes `0`.
 pub fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::Null => Some(String::new()),

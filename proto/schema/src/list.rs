@@ -25,7 +25,7 @@ impl<T> FromIterator<(String, T)> for KeysWithInfo<T> {
     }
 }
 
-/// A scan that finds nothing has no members.
+/// The response to a scan. If nothing is found, it is an empty object.
 #[derive(Response)]
 pub struct Scanned<T> {
     #[api(flatten)]

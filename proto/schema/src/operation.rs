@@ -14,7 +14,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether the operation may write. Any node plans it; the leader commits it.
+    /// Whether the operation may write. Any node can plan such a request, and the leader commits it.
     pub fn changes(self) -> bool {
         matches!(self, Self::Write | Self::Patch | Self::Delete)
     }

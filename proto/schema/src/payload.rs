@@ -38,7 +38,7 @@ impl<'body, T> Payload<'body, T> {
         T::parse_body(self.json)
     }
 
-    /// Changes those of the `current` settings that the body names.
+    /// Applies the body to the `current` settings. A field that the body lacks keeps its value.
     pub fn update(self, current: T) -> Result<T, Invalid>
     where
         T: Settings,
@@ -52,7 +52,7 @@ impl<'body, T> Payload<'body, T> {
     }
 }
 
-/// What a [`Payload`] can have.
+/// A type that can be the parameter of a [`Payload`]. It describes the body.
 pub trait Contents {
     const BODY: Body;
 }

@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 use crate::Object;
 use crate::encode::{Encode, View};
 
+/// A type that a response, or a member of one, can have.
 pub trait Response: Encode + Sized {
     const SCHEMA: &'static Schema;
 
@@ -32,6 +33,7 @@ impl ReplyData for Undeclared {
     const DECLARED: Option<&'static Schema> = None;
 }
 
+/// The description of a JSON value, from which OpenAPI and the reference are made.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Schema {
     Any,
@@ -58,6 +60,7 @@ pub struct Member {
     pub presence: Presence,
 }
 
+/// When a member of a struct is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
     Always,
@@ -96,15 +99,18 @@ impl Mismatch {
         Self { path: String::new(), expected }
     }
 
+    /// Puts the name of the enclosing member before the path.
     fn within(self, name: &str) -> Self {
         Self { path: format!(".{name}{}", self.path), ..self }
     }
 }
 
+/// Accepts an object or `null`.
 pub fn expect_object(json: &Value) -> Result<(), Mismatch> {
     if json.is_object() || json.is_null() { Ok(()) } else { Err(Mismatch::expected("an object")) }
 }
 
+/// Reads a member of an object. A missing member is read as `null`.
 pub fn member<T: Response>(json: &Value, name: &'static str) -> Result<T, Mismatch> {
     T::from_json(&json[name]).map_err(|mismatch| mismatch.within(name))
 }
@@ -115,6 +121,8 @@ pub fn flattened<T: Response>(json: &Value) -> Result<T, Mismatch> {
     T::from_json(if T::SCHEMA.has_member_in(json) { json } else { &Value::Null })
 }
 
+/// Implements [`Response`] for types without parameters. Each row is `TYPES => SCHEMA, EXPECTED, |json| READER;`,
+/// where `EXPECTED` names the type in a [`Mismatch`].
 macro_rules! responses {
     ($($($ty:ty),+ => $schema:expr, $expected:literal, |$json:ident| $read:expr;)*) => {$($(
         impl Response for $ty {

@@ -73,7 +73,8 @@ pub struct GcpLogin {
     pub jwt: Option<Zeroizing<String>>,
 }
 
-/// Vault's clients also send where they run. Only the token's own claims count here.
+/// Vault's clients also send fields that say where they run. Those are ignored, because only the token's claims
+/// are trusted.
 #[derive(Request)]
 #[api(client, ignored = "subscription_id resource_group_name vm_name vmss_name resource_id")]
 pub struct AzureLogin {
@@ -117,6 +118,7 @@ pub enum AwsRequestMethod {
     Post,
 }
 
+/// Reads the signed headers, which clients send either as an object or as text.
 fn object_or_text(body: &Object, name: &str) -> Result<Either<Object, String>, Invalid> {
     match body.get(name) {
         Some(Value::Object(object)) => Ok(Either::Left(object.clone())),

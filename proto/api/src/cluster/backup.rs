@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use conclave_schema::{Request, Response};
 
-/// Vault's members, and further ones for operators.
+/// The status of a backup schedule. It has the members that Vault sends, and further ones for operators.
 #[derive(Response)]
 pub struct BackupScheduleStatus {
     /// Empty: no backup is being made.
@@ -30,7 +30,7 @@ pub struct BackupScheduleStatus {
     pub age: u64,
 }
 
-/// Those of a restore, and of its undoing.
+/// The options for restoring a backup, and for undoing a restore.
 #[derive(Request)]
 #[api(client)]
 pub struct RestoreOptions {
@@ -70,6 +70,7 @@ pub struct RestoreReport {
     pub undo_until: Option<String>,
 }
 
+/// How a restore combines the backup with the present state.
 #[derive(Response)]
 pub struct MergeReport {
     /// What was revoked, replaced or deleted since the backup, and does not come back: counts by type.
@@ -89,6 +90,7 @@ pub struct MergeReport {
     pub warnings: Vec<String>,
 }
 
+/// The response to deleting the state that was kept for undoing a restore.
 #[derive(Response)]
 pub struct KeptStateDeletion {
     /// False: no state was kept.

@@ -12,7 +12,7 @@ pub struct InitStatus {
     pub initialized: bool,
 }
 
-/// The node's seal decides which of the fields count.
+/// The body of `sys/init`. The type of the node's seal decides which of the fields are used.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct InitRequest {
@@ -49,12 +49,14 @@ impl InitRequest {
     }
 }
 
+/// Reads a number of shares, also from text. An absent field and `null` count as 0.
 fn share_count(body: &Object, name: &str) -> Result<Deferred<i64>, Invalid> {
     let given = body.get(name).filter(|value| !value.is_null());
     let count = given.map_or(Some(0), |value| value.as_i64().or_else(|| value.as_str()?.parse().ok()));
     Ok(Deferred::Parsed(count.ok_or_else(|| Invalid::new(format!("'{name}' must be a number")))))
 }
 
+/// Reads a JSON boolean, and refuses any other spelling. `null` counts as absent.
 fn true_or_false(body: &Object, name: &str) -> Result<Option<bool>, Invalid> {
     let refuse = || Invalid::new(format!("'{name}' must be true or false"));
     let given = body.get(name).filter(|value| !value.is_null());

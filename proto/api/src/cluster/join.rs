@@ -55,11 +55,13 @@ pub struct JoinTokenRequest {
 }
 
 impl JoinTokenRequest {
+    /// Returns the error for a value of `replace` that names no lost member.
     pub fn unknown_member() -> Invalid {
         Invalid::new("'replace' must be the name of a lost member")
     }
 }
 
+/// Reads a duration, and returns it in milliseconds. `null` counts as absent.
 fn ttl_ms(body: &Object, name: &str) -> Result<Deferred<Option<u64>>, Invalid> {
     let Some(ttl) = body.get(name).filter(|value| !value.is_null()) else { return Ok(None.into()) };
     let ttl_ms = duration::from_json_s(ttl)
@@ -69,6 +71,7 @@ fn ttl_ms(body: &Object, name: &str) -> Result<Deferred<Option<u64>>, Invalid> {
     Ok(Some(ttl_ms).into())
 }
 
+/// Reads a member's name, and refuses anything but a string. `null` counts as absent.
 fn member_name(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
     let given = body.get(name).filter(|value| !value.is_null());
     given

@@ -8,7 +8,7 @@ use conclave_schema::Response;
 use super::node::DoctorFinding;
 use super::seals::SealVersion;
 
-/// The node also keeps this in its record of recoveries.
+/// The report of a recovery from the loss of the quorum. The node also stores it in its record of recoveries.
 #[derive(Response)]
 pub struct QuorumRecovery {
     pub node: String,

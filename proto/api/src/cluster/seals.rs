@@ -18,7 +18,7 @@ pub struct StaticSealRequest {
     pub credential: KeyShareCredential,
 }
 
-/// What a change does to a seal. The record of the change stores this too.
+/// What a change does to a seal. Stored in the record of the change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SealAction {

@@ -32,7 +32,8 @@ pub struct ZonePromotionRequest {
     pub dry_run: bool,
 }
 
-/// What a caller without a token adds to a [`ZonePromotionRequest`]. Exactly one must be there, and `null` counts as there.
+/// The credential that a caller without a token adds to a [`ZonePromotionRequest`]. Exactly one of the fields must
+/// be present. A field that is `null` counts as present.
 #[derive(Request)]
 #[api(client)]
 pub struct ZonePromotionCredential<'a> {
@@ -80,7 +81,7 @@ pub struct ClusterRecovery {
     pub may_be_lost: Vec<String>,
 }
 
-/// The data of a member that answers.
+/// How far the data of a member reaches, if the member still answers.
 #[derive(Response)]
 pub struct RemainingData {
     pub node: String,
@@ -110,7 +111,7 @@ pub struct LostFolder {
     pub summary: LostFolderSummary,
 }
 
-/// Members also send this to each other.
+/// A folder of data that a node has set aside. Members also send this struct to each other.
 #[derive(Response)]
 pub struct LostFolderSummary {
     pub folder: String,

@@ -28,7 +28,7 @@ pub struct EntityAliasRequest {
     pub custom_metadata: Option<BTreeMap<String, String>>,
 }
 
-/// What every form of an alias has.
+/// The name and the auth mount of an alias. Every response about an alias has these members.
 #[derive(Response)]
 pub struct NameAtMount {
     pub name: String,
@@ -38,7 +38,7 @@ pub struct NameAtMount {
     pub mount_type: String,
 }
 
-/// An alias below its group.
+/// An alias, as the response about its group shows it.
 #[derive(Response)]
 pub struct AliasDetails {
     pub id: String,
@@ -52,7 +52,7 @@ pub struct AliasDetails {
     pub last_update_time: String,
 }
 
-/// An alias below its entity.
+/// An alias, as the response about its entity shows it.
 #[derive(Response)]
 pub struct EntityAlias {
     #[api(flatten)]

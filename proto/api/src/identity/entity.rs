@@ -16,7 +16,7 @@ pub struct EntityRequest {
     pub settings: EntitySettings,
 }
 
-/// What an import has too.
+/// The fields that both a write and an import of an entity have.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct EntitySettings {

@@ -28,7 +28,7 @@ pub struct GroupRequest {
     pub remove_member_entity_ids: Vec<String>,
 }
 
-/// What an import has too.
+/// The fields that both a write and an import of a group have.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct GroupSettings {
@@ -47,7 +47,7 @@ pub struct GroupSettings {
     pub member_entity_ids: Deferred<Option<Vec<String>>>,
 }
 
-/// The type of a group. Its record stores this too.
+/// The type of a group. Stored in the group's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GroupKind {
@@ -77,7 +77,7 @@ pub struct GroupResponse {
     pub last_update_time: String,
 }
 
-/// Without an alias, Vault sends an empty object instead of null.
+/// A group's alias. This wrapper exists because, without an alias, Vault sends an empty object instead of `null`.
 #[derive(Response)]
 pub struct GroupAlias {
     #[api(flatten)]

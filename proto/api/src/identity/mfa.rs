@@ -21,7 +21,8 @@ pub struct TotpMethodRequest {
     pub max_validation_attempts: i64,
 }
 
-/// An update of an unknown method reads nothing else.
+/// The name of an MFA method. It is a struct of its own, because an update of an unknown method parses only this
+/// field.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct MfaMethodName {
@@ -29,7 +30,7 @@ pub struct MfaMethodName {
     pub method_name: String,
 }
 
-/// Of a method, or of an imported secret.
+/// How the passcodes of a method, or of an imported secret, are computed.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct TotpScheme {
@@ -84,7 +85,7 @@ pub struct TotpMethodId {
     pub method_id: String,
 }
 
-/// For `admin-generate` and `admin-destroy`.
+/// The body of `admin-generate` and `admin-destroy`.
 #[derive(Request)]
 #[api(client)]
 pub struct TotpAdminRequest {

@@ -37,6 +37,7 @@ pub struct ObjectVersion {
     pub data: Option<Value>,
 }
 
+/// Who has made a version of an object, when, and by which operation.
 #[derive(Response)]
 pub struct ObjectAuthorship {
     /// `write`, `delete`, `rollback` or `restore`; or `unknown`, without a time and an author.
@@ -46,7 +47,7 @@ pub struct ObjectAuthorship {
     pub entity_id: Option<String>,
 }
 
-/// What has made a version of an object. The object's history stores this too.
+/// The operation that has made a version of an object. Stored in the object's history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VersionCause {
@@ -76,7 +77,7 @@ pub struct HistoryDiff {
     pub changes: Vec<FieldChange>,
 }
 
-/// A field that differs. A missing one is `null`.
+/// A field that differs between two versions. Its value is `null` in a version that lacks the field.
 #[derive(Response)]
 pub struct FieldChange {
     /// The fields of nested maps are named with dots.

@@ -6,7 +6,7 @@ use conclave_schema::{Deferred, Request, Response, Value};
 
 use super::VersionState;
 
-/// Of a mount or a secret. What is left out stays.
+/// Changes the settings of a mount or of a secret. An absent field keeps its value.
 #[derive(Request)]
 #[api(client)]
 pub struct KvSettingsRequest {
@@ -43,7 +43,8 @@ pub struct KvSettings {
     pub delete_version_after: String,
 }
 
-/// The engine writes it by hand, since a list may have very many.
+/// A secret's metadata. The KV engine writes this JSON by hand, because one list may contain the metadata of very
+/// many secrets.
 #[derive(Response)]
 pub struct SecretMetadata {
     #[api(flatten)]

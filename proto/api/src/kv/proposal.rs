@@ -38,7 +38,7 @@ pub struct ProposedEdit {
     pub written_version: Option<u64>,
 }
 
-/// What a change does to one secret. The record of a proposal stores this too.
+/// What a change does to one secret. Stored in the record of a proposal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EditAction {

@@ -102,7 +102,7 @@ pub struct VersionState {
     pub references: bool,
 }
 
-/// Beside a [`VersionedSecret`] that is read with `templates`.
+/// The members that are added to a [`VersionedSecret`] if it is read with `templates`.
 #[derive(Response)]
 pub struct SecretTemplates {
     /// For each text that uses other keys of its secret: literal text and the names of these keys, in turn.
@@ -110,7 +110,7 @@ pub struct SecretTemplates {
     pub templates: BTreeMap<String, Vec<String>>,
 }
 
-/// Beside `subkeys` that are read with `details`, for callers who may read the values.
+/// The members that are added to `subkeys` if it is read with `details`, by a caller who may read the values.
 #[derive(Default, Response)]
 pub struct KeyOrigins {
     /// The keys that have references.

@@ -2,7 +2,7 @@
 
 use conclave_schema::{Deferred, Request, Response};
 
-/// Of changes that can take a whole folder.
+/// The fields of requests that can change a whole folder, which takes several batches.
 #[derive(Request)]
 #[api(client)]
 pub struct BatchRequest {

@@ -49,6 +49,7 @@ pub struct TrashEntry {
     pub object: Option<TrashedObject>,
 }
 
+/// The members of a trash entry that is neither a mount nor a secret, such as a role or a key.
 #[derive(Response)]
 pub struct TrashedObject {
     /// It is neither a mount nor a secret.

@@ -118,7 +118,8 @@ pub struct AuthorityValidity {
     pub not_before_duration: u64,
 }
 
-/// The path says whether the key is new, and so which of these are used.
+/// The key of a new authority. The request's path says whether the key is new or exists, and so which of these
+/// fields are used.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct AuthorityKey {
@@ -130,6 +131,7 @@ pub struct AuthorityKey {
     pub key_ref: Deferred<String>,
 }
 
+/// The limits on what an authority may certify.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct Constraints {

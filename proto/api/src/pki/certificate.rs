@@ -4,7 +4,7 @@ use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// The deferred ones are not used if the names come from a CSR.
+/// The names in a new certificate. The [`Deferred`] fields are not used if the names come from a CSR.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct NameFields {
@@ -162,7 +162,7 @@ pub struct Encoding {
     pub format: OneOf<CertificateFormat>,
 }
 
-/// For a response that may have a private key.
+/// How to encode a response that may contain a private key.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct KeyEncoding {

@@ -16,7 +16,7 @@ pub enum NotAfterBehavior {
     AlwaysEnforceErr,
 }
 
-/// What anybody may read.
+/// The details of an issuer that anybody may read.
 #[derive(Response)]
 pub struct PkiPublicIssuer {
     pub issuer_id: String,

@@ -24,7 +24,7 @@ pub struct AclPolicy {
     pub info: AclPolicyInfo,
 }
 
-/// All but the text, which has another name at `sys/policy`.
+/// A policy without its text, because `sys/policy` sends the text under another name.
 #[derive(Response)]
 pub struct AclPolicyInfo {
     pub name: String,

@@ -19,7 +19,7 @@ pub struct ExplainRequest<'a> {
     pub accessor: Option<String>,
 }
 
-/// The answer to "why?".
+/// Why a request is allowed or denied.
 #[derive(Default, Response)]
 pub struct Explanation {
     /// The path that was checked, if it differs from the requested one: rules must name this one.

@@ -37,6 +37,7 @@ pub struct AccessorCapabilitiesRequest {
 /// The capabilities at each path. If there is only one path, they are repeated under the key `capabilities`.
 pub type CapabilitiesByPath = BTreeMap<String, Vec<String>>;
 
+/// The rules of all of the caller's policies, merged by path.
 #[derive(Response)]
 pub struct ResultantAcl {
     /// The caller may do everything, so no rules are listed.

@@ -4,6 +4,7 @@ use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 
 use crate::policy::ExplainedRule;
 
+/// Names somebody or something that can have policies.
 #[derive(Response)]
 pub struct PrincipalName {
     /// `user`, `role`, `token role`, `group`, `entity` or `token`.
@@ -35,7 +36,7 @@ impl PrincipalKind {
     pub const NAMED: &[Self] = &[Self::User, Self::Role, Self::TokenRole, Self::Group, Self::Entity];
 }
 
-/// A rule or statement. It has only `policy` if the caller may not read that.
+/// A rule or statement of a policy. Only `policy` is set if the caller may not read that policy.
 #[derive(Clone, Default, PartialEq, Eq, Response)]
 pub struct CitedRule {
     pub policy: String,
@@ -73,6 +74,7 @@ pub struct PathAccess {
     pub page: PagePosition,
 }
 
+/// The members of a response that say how to get its next page.
 #[derive(Default, Response)]
 pub struct PagePosition {
     /// The rows of all pages.
@@ -89,6 +91,7 @@ pub struct PrincipalAccess {
     pub verdict: AccessVerdict,
 }
 
+/// What one principal may do at a path, and which rules decide that.
 #[derive(Clone, Response)]
 pub struct AccessVerdict {
     /// Verbs, such as `read`.
@@ -187,6 +190,7 @@ pub struct PrincipalChanges {
     pub changes: Vec<RightsChange>,
 }
 
+/// How a principal's rights at one path would change.
 #[derive(Clone, Default, Response)]
 pub struct RightsChange {
     pub path: String,

@@ -7,6 +7,7 @@ use conclave_schema::Response;
 /// The number of credentials, by the name of their type.
 pub type CredentialCounts = BTreeMap<String, u64>;
 
+/// A list of credentials, with their counts.
 #[derive(Default, Response)]
 pub struct CredentialTally {
     pub total: u64,
@@ -34,6 +35,7 @@ pub struct CredentialSummary {
     pub revoked: bool,
 }
 
+/// Who has created a credential.
 #[derive(Response)]
 pub struct CredentialMaker {
     pub entity_id: String,

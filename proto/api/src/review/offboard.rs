@@ -68,6 +68,7 @@ pub struct ExposureReads {
     pub moved_to: Option<Vec<String>>,
 }
 
+/// A person, with the credentials that they hold and those that they have created for others.
 #[derive(Response)]
 pub struct Belongings {
     #[api(flatten)]

@@ -17,7 +17,7 @@ pub struct ListedAlert {
     pub accessor: String,
 }
 
-/// What events, messages and audit records say of an alert too.
+/// The members of an alert that events, messages and audit records also contain.
 #[derive(Response)]
 pub struct AlertDetails {
     pub id: String,

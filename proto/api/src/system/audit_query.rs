@@ -49,6 +49,7 @@ pub enum AuditOperation {
     Scan,
 }
 
+/// Reads the field `versions`. Its numbers must be JSON numbers.
 fn versions(body: &Object, name: &str) -> Result<BTreeMap<String, BTreeSet<u64>>, Invalid> {
     let Some(given) = body.get(name) else { return Ok(BTreeMap::new()) };
     BTreeMap::deserialize(given).map_err(|_| {
@@ -70,7 +71,7 @@ pub struct AuditQueryResponse {
     pub replica_paths: Vec<String>,
 }
 
-/// The result of the same search in files, without a cluster.
+/// The result of a search in audit files, which the command line makes without a cluster.
 #[derive(Response)]
 pub struct AuditFileSearch {
     #[api(flatten)]
@@ -132,7 +133,7 @@ pub struct AuditSummaryRow {
     pub last: String,
 }
 
-/// Who has asked for what.
+/// The caller and the path of a request in the audit log.
 #[derive(Clone, Response)]
 pub struct AuditAccess {
     pub path: String,
@@ -175,6 +176,7 @@ pub struct SearchedNode {
     pub bytes: u64,
 }
 
+/// A node whose audit log was not searched, or not completely.
 #[derive(Response)]
 pub struct LackingNode {
     pub name: String,
@@ -190,6 +192,7 @@ pub struct AuditProvenance {
     pub addresses: BTreeSet<String>,
 }
 
+/// One request in the audit log that has issued or used a credential.
 #[derive(Response)]
 pub struct AuditSighting {
     pub time: String,

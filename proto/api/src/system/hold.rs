@@ -1,8 +1,10 @@
-//! `sys/hold` and `sys/activate`: due work that waits, since another cluster may still do it.
+//! `sys/hold` and `sys/activate`. A hold delays revocations, rotations and backups that are due, because another
+//! cluster may still be doing them.
 
 use conclave_schema::{Choice, OneOf, Response};
 
-/// The part that needs no token: it has no path, and no text that an operator has written.
+/// The part of a hold that is shown without a token. So it contains no path, and no text that an operator has
+/// written.
 #[derive(Response)]
 pub struct HoldStatus {
     /// `cluster` or `mounts`.

@@ -18,6 +18,7 @@ pub struct LeaseIncrementRequest {
     pub increment: Deferred<Option<i64>>,
 }
 
+/// The body that a client sends to renew a lease.
 #[derive(Request)]
 #[api(client)]
 pub struct LeaseRenewRequest {

@@ -77,7 +77,7 @@ pub struct UserLockout {
     pub user_lockout_threshold: u64,
 }
 
-/// `sys/internal/ui/mounts/PATH`.
+/// The response of `sys/internal/ui/mounts/PATH`: the mount that serves a path.
 #[derive(Response)]
 pub struct ServingMount {
     #[api(flatten)]
@@ -86,7 +86,8 @@ pub struct ServingMount {
     pub path: String,
 }
 
-/// `sys/internal/ui/mounts`. Callers without a token get fewer details than a [`MountInfo`] has.
+/// The response of `sys/internal/ui/mounts`. `T` is [`MountInfo`], or a type with fewer details for callers without
+/// a token.
 #[derive(Response)]
 pub struct VisibleMounts<T> {
     pub auth: BTreeMap<String, T>,

@@ -24,6 +24,7 @@ pub struct AccessRequest {
     pub emergency: bool,
 }
 
+/// The body with which a request is approved, refused or cancelled.
 #[derive(Request)]
 #[api(client)]
 pub struct DecisionRequest {
@@ -40,7 +41,7 @@ pub struct ApprovalFilter {
     pub state: OneOf<ApprovalState>,
 }
 
-/// The state of a request. Its record stores this too.
+/// The state of a request. Stored in the request's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ApprovalState {
@@ -60,7 +61,7 @@ pub struct ApprovalList {
     pub truncated: bool,
 }
 
-/// What is the same for all readers of a request.
+/// The part of a request that is the same for all its readers.
 #[derive(Response)]
 pub struct Approval {
     pub id: String,
@@ -100,6 +101,7 @@ pub enum ApprovalKind {
     Change,
 }
 
+/// The share that a request would add or remove.
 #[derive(Response)]
 pub struct RequestedShare {
     pub path: String,
@@ -124,6 +126,7 @@ pub struct ApprovalRow {
     pub can_cancel: bool,
 }
 
+/// A request with the details that a list leaves out.
 #[derive(Response)]
 pub struct ApprovalDetails {
     #[api(flatten)]
@@ -141,6 +144,7 @@ pub struct ApprovalDetails {
     pub reads: Option<Vec<RecordedRead>>,
 }
 
+/// A secret that was read with the access that a request has granted.
 #[derive(Response)]
 pub struct RecordedRead {
     pub path: String,

@@ -77,6 +77,7 @@ pub enum ChangeOutcome {
     Written,
 }
 
+/// One secret's part of a change, with the warnings about it.
 #[derive(Clone, Response)]
 pub struct ChangeRow {
     #[api(flatten)]

@@ -62,6 +62,7 @@ pub enum InvitationState {
     Suspended,
 }
 
+/// A new invitation with its secret code.
 #[derive(Response)]
 pub struct InvitationLink {
     #[api(flatten)]
@@ -95,6 +96,7 @@ pub struct InvitationCode {
     pub code: Zeroizing<String>,
 }
 
+/// An invitation as the holder of its code sees it, with a secret for their second factor.
 #[derive(Response)]
 pub struct OpenInvitation {
     #[api(flatten)]

@@ -88,6 +88,7 @@ pub struct ReleaseNameRequest {
     pub force: bool,
 }
 
+/// Names a preview: an environment that inherits from another, and expires.
 #[derive(Request)]
 #[api(client)]
 pub struct PreviewName {
@@ -188,7 +189,7 @@ pub struct ProjectMemberRequest {
     pub role: OneOf<Role>,
 }
 
-/// A member's role. Each role can do everything that the role before it can. Records store this too.
+/// A member's role. Each role can do everything that the role before it can. Stored in records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -217,6 +218,7 @@ pub struct ListedMember {
     pub granted_by: Option<String>,
 }
 
+/// A group of another system, and the role that its members have in a project.
 #[derive(Request, Response)]
 #[api(client)]
 pub struct ProjectGroup {
@@ -273,6 +275,7 @@ pub struct UnshareRequest {
     pub grounds: ShareGrounds,
 }
 
+/// The options for adding or removing a share: its reason, and which checks to skip.
 #[derive(Request)]
 #[api(client)]
 pub struct ShareGrounds {
@@ -284,7 +287,7 @@ pub struct ShareGrounds {
     pub force: Option<bool>,
 }
 
-/// A secret of a project that the readers of an environment get.
+/// A secret or folder of a project that is shared with the readers of an environment.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Request, Response)]
 #[api(client)]
 pub struct OutgoingShare {
@@ -302,6 +305,7 @@ pub struct SharedPaths {
     pub shared: Vec<String>,
 }
 
+/// The response to a change of a share that waits for approval.
 #[derive(Response)]
 pub struct ProposedShare {
     /// Always `proposed`.

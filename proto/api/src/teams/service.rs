@@ -58,7 +58,7 @@ pub struct AddServiceRequest {
     pub cluster: ClusterAddress,
 }
 
-/// How a service logs in. The record of its project stores this too.
+/// How a service logs in. Stored in the project's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Choice, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceMethod {
@@ -107,6 +107,7 @@ pub struct ProjectService {
     pub creation_time: String,
 }
 
+/// A service, with all that is needed to start it.
 #[derive(Response)]
 pub struct ServiceSetup {
     #[api(flatten)]
@@ -123,6 +124,7 @@ pub struct ServiceSetup {
     pub instructions: Vec<ServiceInstruction>,
 }
 
+/// How to start a service with one tool.
 #[derive(Response)]
 pub struct ServiceInstruction {
     pub tool: String,
@@ -131,6 +133,7 @@ pub struct ServiceInstruction {
     pub text: Zeroizing<String>,
 }
 
+/// The environment that the calling service belongs to.
 #[derive(Response)]
 pub struct ServiceEnvironment {
     pub project: String,

@@ -45,18 +45,21 @@ pub struct TeamMember {
     pub disabled: bool,
 }
 
+/// A team's role in one project, as the team lists it.
 #[derive(Response)]
 pub struct TeamRole {
     pub project: String,
     pub role: OneOf<Role>,
 }
 
+/// A team's role in one project, as the project lists it.
 #[derive(Response)]
 pub struct ProjectTeam {
     pub name: String,
     pub role: OneOf<Role>,
 }
 
+/// A person's teams, and their roles in projects.
 #[derive(Response)]
 pub struct Memberships {
     pub name: String,

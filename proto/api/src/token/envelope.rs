@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use conclave_schema::Response;
 use zeroize::Zeroizing;
 
-/// The members beside `data`. The server writes them by hand, so that it need not parse the data.
+/// The members of a response apart from `data`. The server writes them by hand, so that it need not parse the data.
 #[derive(Response)]
 pub struct Envelope {
     pub request_id: String,

@@ -1,4 +1,4 @@
-//! The types of tokens. The records of tokens and token roles store these enums too.
+//! The types of tokens. These enums are stored in the records of tokens and token roles.
 
 use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};

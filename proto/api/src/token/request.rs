@@ -60,7 +60,7 @@ pub struct ByTokenRequest {
     pub token: Option<Zeroizing<String>>,
 }
 
-/// For `auth/token/lookup` and `sys/wrapping`.
+/// The body of `auth/token/lookup`, and of the requests below `sys/wrapping`.
 #[derive(Default, Request)]
 #[api(client)]
 pub struct TokenOrOwnRequest {

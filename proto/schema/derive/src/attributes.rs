@@ -8,6 +8,7 @@ use syn::{
     Attribute, Data, DeriveInput, Error, Expr, ExprLit, Generics, Ident, Lit, LitStr, Meta, Result, Type,
 };
 
+/// A struct that derives `Request` or `Response`.
 pub struct Declaration {
     pub ident: Ident,
     pub generics: Generics,
@@ -26,6 +27,7 @@ pub struct Field {
     pub options: Options,
 }
 
+/// The options in a field's `#[api(..)]`. The documentation of `conclave_schema` explains them.
 #[derive(Default)]
 pub struct Options {
     rename: Option<LitStr>,
@@ -50,6 +52,7 @@ impl Declaration {
         let Data::Struct(data) = input.data else {
             return Err(Error::new(input.ident.span(), "requests and responses are structs"));
         };
+
         let mut declaration = Self {
             ident: input.ident,
             generics: input.generics,
@@ -94,10 +97,14 @@ impl Options {
     fn set(&mut self, name: &str, meta: &ParseNestedMeta<'_>) -> Result<()> {
         match name {
             "rename" => self.rename = Some(meta.value()?.parse()?),
+
+            // How a request's field is read.
             "duration" => self.format = Some(quote!(Duration)),
             "time" => self.format = Some(quote!(Time)),
             "drop_blanks" => self.format = Some(quote!(DropBlanks)),
             "null_is_default" => self.null_is_default = true,
+
+            // Which type the field's description names.
             "kind" => {
                 let kind: Ident = meta.value()?.parse()?;
                 self.kind = Some(quote!(#kind));
@@ -108,11 +115,15 @@ impl Options {
             }
             "secret" => self.kind = Some(quote!(Secret)),
             "hidden" => self.kind = Some(quote!(Ignored)),
+
+            // Defaults, limits and requirements.
             "with" => self.with = Some(meta.value()?.parse()?),
             "default" => self.default = Some(meta.value()?.parse()?),
             "bytes_max" => self.bytes_max = Some(meta.value()?.parse()?),
             "only_for" => self.only_for = Some(meta.value()?.parse()?),
             "required" => self.required = true,
+
+            // Where the field appears.
             "flatten" => self.flatten = true,
             "omit_empty" => self.omit_empty = true,
             "read_only" => self.not_in_request = true,
@@ -127,6 +138,7 @@ impl Options {
     }
 }
 
+/// Calls `take` with the name of each option in the `#[api(..)]` attributes.
 pub fn for_each_option(
     attributes: &[Attribute],
     mut take: impl FnMut(&str, &ParseNestedMeta<'_>) -> Result<()>,

@@ -90,6 +90,7 @@ fn without_lifetime(ty: &Type) -> TokenStream {
     quote!(#(#segments)::*)
 }
 
+/// Generates a field's entry in `FIELDS`.
 fn description(field: &Field) -> TokenStream {
     let Field { name, help, options, .. } = field;
     let input = input(field);
@@ -105,6 +106,7 @@ fn description(field: &Field) -> TokenStream {
     quote!(::conclave_schema::field::Field::new(#name, #kind, #help) #required #only_for)
 }
 
+/// Generates the path of the `Input` implementation that reads a field.
 fn input(field: &Field) -> TokenStream {
     let ty = &field.ty;
     let format = field.options.format.clone().unwrap_or_else(|| quote!(Plain));
@@ -133,6 +135,7 @@ fn value(field: &Field) -> TokenStream {
     value
 }
 
+/// Generates `parse` for a struct without `#[api(settings)]`.
 fn parser(declaration: &Declaration) -> TokenStream {
     let lifetime = declaration.generics.lifetimes().next();
     let idents = declaration.fields.iter().map(|field| &field.ident);
@@ -154,6 +157,8 @@ fn settings_parser(fields: &[&Field]) -> TokenStream {
         if options.flatten {
             return quote!(self.#ident.update_with_defaults(body, &defaults.#ident)?;);
         }
+
+        // As in Vault, `null` empties a boolean or a list, keeps a duration, and resets any other field.
         let value = value(field);
         let on_null = if field.is_boolean_or_list() && !options.null_is_default {
             quote!(self.#ident = Default::default())

@@ -39,7 +39,7 @@ pub fn expand(declaration: &Declaration) -> TokenStream {
             const SCHEMA: &'static ::conclave_schema::response::Schema =
                 &::conclave_schema::response::Schema::Struct { path: #path, members: &[#(#descriptions),*] };
 
-            // So it is compiled only for the responses that a client reads.
+            // Inlined, so that it is compiled only for the responses that a client reads.
             #[inline]
             fn from_json(json: &::conclave_schema::Value) -> ::core::result::Result<Self, ::conclave_schema::Mismatch> {
                 ::conclave_schema::response::expect_object(json)?;
@@ -49,6 +49,7 @@ pub fn expand(declaration: &Declaration) -> TokenStream {
     }
 }
 
+/// Generates the statement that adds a field to `members`.
 fn addition(Field { ident, name, options, .. }: &Field) -> TokenStream {
     if options.flatten {
         quote!(members.flatten(&self.#ident);)
@@ -59,6 +60,7 @@ fn addition(Field { ident, name, options, .. }: &Field) -> TokenStream {
     }
 }
 
+/// Generates a field's entry in the schema.
 fn description(Field { name, help, ty, options, .. }: &Field) -> TokenStream {
     let presence = if options.flatten {
         quote!(Flattened)
@@ -77,6 +79,7 @@ fn description(Field { name, help, ty, options, .. }: &Field) -> TokenStream {
     }
 }
 
+/// Generates the expression that reads a field's value from `json`.
 fn value(Field { name, options, .. }: &Field) -> TokenStream {
     if options.not_in_response {
         quote!(Default::default())
