@@ -6,6 +6,34 @@
 //!
 //! The names in this crate are not promised to other programs. Only the client library's are.
 
+/// Lets a struct with `#[api(client)]` be a field of another request, where it is a JSON object.
+macro_rules! nested_request {
+    ($request:ty) => {
+        const _: () = {
+            use conclave_schema::encode::{Encode, Members, View};
+            use conclave_schema::field::Type;
+            use conclave_schema::input::Input;
+            use conclave_schema::{Invalid, Object, lenient};
+
+            impl Input<'_> for $request {
+                const TYPE: Type = Type::Object;
+
+                fn read(body: &Object, name: &str) -> Result<Option<Self>, Invalid> {
+                    lenient::object(body, name)?.as_deref().map(Self::parse).transpose()
+                }
+            }
+
+            impl Encode for $request {
+                fn view(&self) -> View<'_> {
+                    let mut members = Members::default();
+                    self.add_to(&mut members);
+                    members.into_view()
+                }
+            }
+        };
+    };
+}
+
 pub mod auth;
 pub mod cluster;
 pub mod database;

@@ -17,11 +17,11 @@ pub fn format(text: &str) -> Result<String, Error> {
         return Err(Error::whole("policies in JSON are not formatted: use a JSON formatter"));
     }
 
-    let pieces = pieces(text)?;
-    let spread = spread(&pieces);
-    let mut writer = Writer { open: vec![Frame::new(false, true)], ..Writer::default() };
+    let pieces = split_into_pieces(text)?;
+    let spread = find_spread_lists(&pieces);
+    let mut writer = Writer { open: vec![Frame::map()], ..Writer::default() };
     for (piece, spread) in pieces.iter().zip(spread) {
-        writer.take(piece, spread);
+        writer.write(piece, spread);
     }
     let mut formatted = writer.text;
     if !formatted.is_empty() {
@@ -55,12 +55,12 @@ struct Piece<'a> {
 }
 
 /// Splits a policy into its tokens and comments.
-fn pieces(text: &str) -> Result<Vec<Piece<'_>>, Error> {
+fn split_into_pieces(text: &str) -> Result<Vec<Piece<'_>>, Error> {
     let mut pieces = Vec::new();
     let mut tokens = lexer(text);
     loop {
         let token = tokens.next_token()?;
-        let breaks = comments(tokens.skipped, &mut pieces);
+        let breaks = add_comments(tokens.skipped, &mut pieces);
         let Some(token) = token else { return Ok(pieces) };
         pieces.push(Piece { text: token.text, is_comment: false, breaks });
     }
@@ -68,7 +68,7 @@ fn pieces(text: &str) -> Result<Vec<Piece<'_>>, Error> {
 
 /// Adds the comments in `blank`, the text between two tokens, to `pieces`. Returns the number of line breaks
 /// after the last comment.
-fn comments<'a>(mut blank: &'a str, pieces: &mut Vec<Piece<'a>>) -> usize {
+fn add_comments<'a>(mut blank: &'a str, pieces: &mut Vec<Piece<'a>>) -> usize {
     let mut breaks = 0;
     loop {
         let rest = blank.trim_start_matches([' ', '\t', '\r', '\n', '\u{feff}']);
@@ -82,13 +82,14 @@ fn comments<'a>(mut blank: &'a str, pieces: &mut Vec<Piece<'a>>) -> usize {
         };
         let (comment, after) = rest.split_at(end);
         pieces.push(Piece { text: comment.trim_end(), is_comment: true, breaks });
-        (breaks, blank) = (0, after);
+        breaks = 0;
+        blank = after;
     }
 }
 
 /// Returns for each piece whether it opens a list that is *spread*, with one item on each line. A list is
 /// spread if it contains a line break, a comment or a map.
-fn spread(pieces: &[Piece<'_>]) -> Vec<bool> {
+fn find_spread_lists(pieces: &[Piece<'_>]) -> Vec<bool> {
     let mut spread = vec![false; pieces.len()];
     let mut open: Vec<usize> = Vec::new();
     for (at, piece) in pieces.iter().enumerate() {
@@ -110,10 +111,10 @@ fn spread(pieces: &[Piece<'_>]) -> Vec<bool> {
 
 /// What the writer expects next in a map.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Awaiting {
+enum Expected {
     Item,
     /// After a name: labels, `=` or a block.
-    Further,
+    Definition,
     Value,
 }
 
@@ -124,12 +125,16 @@ struct Frame {
     is_spread: bool,
     /// Whether an item or a comment has been written into the frame.
     is_filled: bool,
-    expects: Awaiting,
+    expects: Expected,
 }
 
 impl Frame {
-    fn new(is_list: bool, is_spread: bool) -> Self {
-        Self { is_list, is_spread, is_filled: false, expects: Awaiting::Item }
+    fn map() -> Self {
+        Self { is_list: false, is_spread: true, is_filled: false, expects: Expected::Item }
+    }
+
+    fn list(is_spread: bool) -> Self {
+        Self { is_list: true, is_spread, ..Self::map() }
     }
 }
 
@@ -138,59 +143,61 @@ struct Writer {
     text: String,
     open: Vec<Frame>,
     /// Whether the current line ends in a line comment, so that nothing can follow on it.
-    is_ended: bool,
+    is_after_line_comment: bool,
     /// Whether a top-level block has just ended, so that a blank line must come before the next item.
-    sets_apart: bool,
+    needs_blank_line: bool,
 }
 
 impl Writer {
     /// Writes one piece. If the piece opens a list, `spread` says whether each item gets its own line.
-    fn take(&mut self, piece: &Piece<'_>, spread: bool) {
+    fn write(&mut self, piece: &Piece<'_>, spread: bool) {
         match piece.text {
-            text if piece.is_comment => self.comment(text, piece.breaks),
+            text if piece.is_comment => self.write_comment(text, piece.breaks),
             "," => {}
             "=" | ":" => {
-                self.gap();
+                self.write_space();
                 self.text.push('=');
-                self.top().expects = Awaiting::Value;
+                self.top().expects = Expected::Value;
             }
             "}" | "]" => self.close(piece.text),
             "{" | "[" => {
-                self.begin(piece.breaks);
+                self.write_separator(piece.breaks);
                 self.text.push_str(piece.text);
-                self.top().expects = Awaiting::Item;
-                let is_list = piece.text == "[";
-                self.open.push(Frame::new(is_list, spread || !is_list));
+                self.top().expects = Expected::Item;
+                self.open.push(if piece.text == "[" { Frame::list(spread) } else { Frame::map() });
             }
             text => {
-                self.begin(piece.breaks);
+                self.write_separator(piece.breaks);
                 self.text.push_str(text);
                 let top = self.top();
-                top.expects = if top.expects == Awaiting::Value { Awaiting::Item } else { Awaiting::Further };
+                top.expects =
+                    if top.expects == Expected::Value { Expected::Item } else { Expected::Definition };
                 self.end_element();
             }
         }
     }
 
-    fn comment(&mut self, text: &str, breaks: usize) {
+    fn write_comment(&mut self, text: &str, breaks: usize) {
         if breaks > 0 || self.text.is_empty() {
-            self.line(breaks);
+            self.begin_line(breaks);
         } else {
-            self.gap();
+            self.write_space();
         }
         self.text.push_str(text);
-        self.is_ended = !text.starts_with("/*");
+        self.is_after_line_comment = !text.starts_with("/*");
         self.top().is_filled = true;
     }
 
     /// Writes the line break, comma or space that comes before the next name, label, value or element.
-    fn begin(&mut self, breaks: usize) {
+    fn write_separator(&mut self, breaks: usize) {
         let top = self.top();
-        match (top.is_list, top.is_spread, top.expects) {
-            (true, true, _) | (false, _, Awaiting::Item) => self.line(breaks),
-            (true, false, _) if top.is_filled => self.text.push_str(", "),
-            (true, false, _) => {}
-            (false, ..) => self.gap(),
+        let needs_own_line = if top.is_list { top.is_spread } else { top.expects == Expected::Item };
+        if needs_own_line {
+            self.begin_line(breaks);
+        } else if !top.is_list {
+            self.write_space();
+        } else if top.is_filled {
+            self.text.push_str(", ");
         }
         self.top().is_filled = true;
     }
@@ -198,11 +205,11 @@ impl Writer {
     fn close(&mut self, sign: &str) {
         let Some(closed) = self.open.pop() else { return };
         if closed.is_filled && closed.is_spread {
-            self.sets_apart = false;
-            self.line(0);
+            self.needs_blank_line = false;
+            self.begin_line(0);
         }
         self.text.push_str(sign);
-        self.sets_apart = self.open.len() == 1 && !closed.is_list;
+        self.needs_blank_line = self.open.len() == 1 && !closed.is_list;
         self.end_element();
     }
 
@@ -216,18 +223,18 @@ impl Writer {
 
     /// Begins a new line. A blank line comes first if the source had one, or if a top-level block has just
     /// ended.
-    fn line(&mut self, breaks: usize) {
-        let is_blank = (breaks > 1 || self.sets_apart) && self.top().is_filled;
+    fn begin_line(&mut self, breaks: usize) {
+        let is_blank = (breaks > 1 || self.needs_blank_line) && self.top().is_filled;
         if !self.text.is_empty() {
             self.text.push_str(if is_blank { "\n\n" } else { "\n" });
         }
         self.indent();
-        self.sets_apart = false;
+        self.needs_blank_line = false;
     }
 
     /// Writes a space, or begins a new line after a line comment.
-    fn gap(&mut self) {
-        if self.is_ended {
+    fn write_space(&mut self) {
+        if self.is_after_line_comment {
             self.text.push('\n');
             self.indent();
         } else {
@@ -237,7 +244,7 @@ impl Writer {
 
     fn indent(&mut self) {
         self.text.push_str(&INDENT.repeat(self.open.len() - 1));
-        self.is_ended = false;
+        self.is_after_line_comment = false;
     }
 
     fn top(&mut self) -> &mut Frame {

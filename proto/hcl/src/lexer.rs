@@ -61,7 +61,8 @@ impl<'a> Lexer<'a> {
     pub fn next_token(&mut self) -> Result<Option<Token<'a>>, Error> {
         let before = self.rest;
         self.skip_trivia()?;
-        let (start, line) = (self.rest, self.line);
+        let start = self.rest;
+        let line = self.line;
         self.skipped = &before[..before.len() - start.len()];
 
         let Some(first) = start.chars().next() else { return Ok(None) };
@@ -132,13 +133,18 @@ impl<'a> Lexer<'a> {
 
     /// Consumes a string in double quotes, and returns its decoded text.
     fn string(&mut self) -> Result<String, Error> {
-        let (mut chars, mut text) = (self.rest[1..].chars(), String::new());
+        let mut chars = self.rest[1..].chars();
+        let mut text = String::new();
         // Inside `${...}`, quotes, backslashes and line ends are ordinary characters.
         let mut open_braces = 0_usize;
         loop {
             match chars.next() {
                 Some(c) if open_braces > 0 => {
-                    open_braces = open_braces + usize::from(c == '{') - usize::from(c == '}');
+                    match c {
+                        '{' => open_braces += 1,
+                        '}' => open_braces -= 1,
+                        _ => {}
+                    }
                     text.push(c);
                 }
                 Some('"') => break,
@@ -178,21 +184,25 @@ impl<'a> Lexer<'a> {
             't' => Some('\t'),
             'u' => code_point(0, 4, 16),
             'U' => code_point(0, 8, 16),
-            _ if is_policy => (letter == '/').then_some(letter),
+            '/' if is_policy => Some(letter),
+            // Only configurations have the remaining escapes.
+            _ if is_policy => None,
             'a' => Some('\x07'),
             'v' => Some('\x0b'),
             'x' => code_point(0, 2, 16),
             '0'..='3' => code_point(u32::from(letter) - u32::from('0'), 2, 8),
             _ => None,
         };
-        decoded.ok_or_else(|| match is_policy {
-            true => self
-                .error("a backslash must be followed by one of \\ \" / b f n r t, or by u or U and digits"),
-            false => {
-                let escape = self.quote(format!("\\{letter}"), "a backslash");
-                self.error(format!("{escape} begins no valid escape: write \\\\ for a single \\"))
-            }
-        })
+        decoded.ok_or_else(|| self.invalid_escape(letter))
+    }
+
+    fn invalid_escape(&self, letter: char) -> Error {
+        if self.dialect == Dialect::Policy {
+            return self
+                .error("a backslash must be followed by one of \\ \" / b f n r t, or by u or U and digits");
+        }
+        let escape = self.quote(format!("\\{letter}"), "a backslash");
+        self.error(format!("{escape} begins no valid escape: write \\\\ for a single \\"))
     }
 
     fn json_string(&mut self) -> Result<String, Error> {
@@ -208,6 +218,7 @@ impl<'a> Lexer<'a> {
     fn heredoc(&mut self) -> Result<String, Error> {
         let opening = self.take_line()[2..].trim_end();
         let marker = opening.strip_prefix('-').unwrap_or(opening);
+        let strips_indent = marker != opening;
         if marker.is_empty() {
             return Err(self.error("<< needs a marker, such as <<EOT"));
         }
@@ -221,11 +232,12 @@ impl<'a> Lexer<'a> {
             }
 
             let indent = &line[..line.len() - line.trim_start().len()];
-            if marker == opening {
+            if !strips_indent {
                 // Vault keeps the indentation of the closing marker as the end of the text.
                 return Ok(lines.concat() + indent);
             }
-            let cut = if lines.iter().all(|line| line.starts_with(indent)) { indent.len() } else { 0 };
+            let are_all_indented = lines.iter().all(|line| line.starts_with(indent));
+            let cut = if are_all_indented { indent.len() } else { 0 };
             return Ok(lines.into_iter().map(|line| &line[cut..]).collect());
         }
 

@@ -80,7 +80,8 @@ impl<'a> Parser<'a> {
 
     /// Parses names with their values, up to the closing brace or the end of the document.
     fn entries(&mut self, context: Context) -> Result<Vec<Entry>, Error> {
-        let (mut entries, mut names) = (Vec::new(), BTreeSet::new());
+        let mut entries = Vec::new();
+        let mut names = BTreeSet::new();
         while let Some(Token { kind, text, line }) = self.advance()? {
             let (name, is_quoted) = match (kind, text) {
                 (Kind::String(name), _) => (name, true),
@@ -95,7 +96,8 @@ impl<'a> Parser<'a> {
             if self.is_policy() && self.items > POLICY_ITEMS_MAX {
                 return Err(self.error("the document has too many items"));
             }
-            if self.is_policy() && !(is_identifier(&name) || (context == Context::Map && is_quoted)) {
+            let may_be_any_text = context == Context::Map && is_quoted;
+            if self.is_policy() && !may_be_any_text && !is_identifier(&name) {
                 return Err(self.error("a name may contain letters, digits, `_` and `-`"));
             }
 
@@ -133,7 +135,11 @@ impl<'a> Parser<'a> {
                 return Err(Error::at(line, TOO_DEEP));
             }
             self.next = self.lexer.next_token()?;
-            labels.push((if let Kind::String(label) = kind { label } else { text.to_owned() }, line));
+            let label = match kind {
+                Kind::String(label) => label,
+                _ => text.to_owned(),
+            };
+            labels.push((label, line));
         }
         Ok(labels)
     }
@@ -218,8 +224,10 @@ fn is_identifier(text: &str) -> bool {
 /// Parses a word as a boolean, `null` or a number. Returns `None` if it is none of these in the dialect.
 fn scalar(word: &str, dialect: Dialect) -> Option<Value> {
     match word {
-        "true" | "false" => Some((word == "true").into()),
-        "null" => (dialect != Dialect::Config).then_some(Value::Null),
+        "true" => Some(true.into()),
+        "false" => Some(false.into()),
+        "null" if dialect == Dialect::Config => None,
+        "null" => Some(Value::Null),
         _ if dialect == Dialect::Policy => decimal_number(word),
         _ => go_number(word).map(Value::Number),
     }
@@ -233,7 +241,10 @@ fn decimal_number(word: &str) -> Option<Value> {
     if !digits.starts_with(is_digit) || !digits.ends_with(is_digit) {
         return None;
     }
-    word.parse::<i64>().map(Value::from).ok().or_else(|| normalize(word.parse().ok()?))
+    match word.parse::<i64>() {
+        Ok(integer) => Some(integer.into()),
+        Err(_) => normalize(word.parse().ok()?),
+    }
 }
 
 /// Gives equal numbers the same form, so that 1.0 matches 1.
@@ -248,12 +259,16 @@ pub fn normalize(number: f64) -> Option<Value> {
 
 /// Parses a number as Go does: `0640` is octal, and `0x1a0` is hexadecimal.
 fn go_number(word: &str) -> Option<Number> {
-    let (sign, digits) = word.strip_prefix('-').map_or((1, word), |digits| (-1, digits));
+    let (sign, digits) = match word.strip_prefix('-') {
+        Some(digits) => (-1, digits),
+        None => (1, word),
+    };
     let integer = match digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
         Some(digits) => i64::from_str_radix(digits, 16),
         None if digits.len() > 1 && digits.starts_with('0') => i64::from_str_radix(&digits[1..], 8),
         None => digits.parse(),
     };
+
     match integer {
         Ok(integer) => integer.checked_mul(sign).map(Number::from),
         Err(_) if digits.starts_with(|first: char| first.is_ascii_digit()) => {

@@ -20,7 +20,8 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, Error> {
 
 /// Returns the text without its byte order mark if the text is in JSON, and otherwise `None`.
 pub(crate) fn as_json(text: &str) -> Option<&str> {
-    Some(text.trim_start_matches('\u{feff}')).filter(|text| text.trim_start().starts_with('{'))
+    let text = text.trim_start_matches('\u{feff}');
+    if text.trim_start().starts_with('{') { Some(text) } else { None }
 }
 
 /// Converts carriage returns into line feeds, if the text has no line feed at all. Otherwise the first
@@ -35,8 +36,8 @@ pub(crate) fn lexer(text: &str) -> Lexer<'_> {
 }
 
 fn parse_json(text: &str) -> Result<Vec<Entry>, Error> {
-    let too_deep = json_depth(text) > POLICY_DEPTH_MAX + 2;
-    if too_deep {
+    // JSON also needs braces around the document and around a block's label, which HCL does not.
+    if json_depth(text) > POLICY_DEPTH_MAX + 2 {
         return Err(Error::whole("the document is nested too deeply"));
     }
 
@@ -56,7 +57,10 @@ fn parse_json(text: &str) -> Result<Vec<Entry>, Error> {
 
 /// Returns the deepest nesting of braces and brackets outside of strings.
 fn json_depth(text: &str) -> usize {
-    let (mut depth, mut deepest, mut quoted, mut escaped) = (0_usize, 0, false, false);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut quoted = false;
+    let mut escaped = false;
     for byte in text.bytes() {
         match byte {
             _ if escaped => escaped = false,
@@ -82,6 +86,15 @@ impl<'de> Deserialize<'de> for Node {
 
 /// serde_json hands over a number of arbitrary precision as an object whose only member has this name.
 const NUMBER_MARKER: &str = "$serde_json::private::Number";
+
+/// Parses the value of a [`NUMBER_MARKER`], which is the number as text.
+fn parse_number(node: &Node) -> Option<Value> {
+    let number: serde_json::Number = node.as_text()?.parse().ok()?;
+    match number.as_i64() {
+        Some(integer) => Some(integer.into()),
+        None => normalize(number.as_f64()?),
+    }
+}
 
 struct NodeVisitor;
 
@@ -131,12 +144,7 @@ impl<'de> Visitor<'de> for NodeVisitor {
         let mut names = BTreeSet::new();
         while let Some((name, node)) = items.next_entry::<String, Node>()? {
             if entries.is_empty() && name == NUMBER_MARKER {
-                let number = node.as_text().and_then(|text| text.parse::<serde_json::Number>().ok());
-                let number = number.and_then(|number| match number.as_i64() {
-                    Some(whole) => Some(Value::from(whole)),
-                    None => normalize(number.as_f64()?),
-                });
-                return number.map(Node::Scalar).ok_or_else(|| de::Error::custom("number"));
+                return parse_number(&node).map(Node::Scalar).ok_or_else(|| de::Error::custom("number"));
             }
             if !names.insert(name.clone()) || names.len() > POLICY_ITEMS_MAX {
                 return Err(de::Error::custom("duplicate"));

@@ -30,24 +30,31 @@ pub fn unused(count: usize) -> io::Result<Vec<u16>> {
     static NEXT_OFFSET: AtomicU32 = AtomicU32::new(0);
     let size = u32::from(RANGE.end - RANGE.start);
     let first = std::process::id().wrapping_mul(STRIDE);
+
     let mut ports = Vec::with_capacity(count);
-    let mut refused = io::ErrorKind::AddrInUse.into();
+    let mut last_error = io::ErrorKind::AddrInUse.into();
     for _ in 0..size {
         if ports.len() == count {
             return Ok(ports);
         }
         let offset = first.wrapping_add(NEXT_OFFSET.fetch_add(1, Ordering::Relaxed)) % size;
         let port = RANGE.start + u16::try_from(offset).expect("smaller than a port");
-        let address = (Ipv4Addr::LOCALHOST, port);
-        match UdpSocket::bind(address).and_then(|lock| TcpListener::bind(address).map(|_freed| lock)) {
-            Ok(lock) => {
-                LOCKS.lock().unwrap_or_else(PoisonError::into_inner).push(lock);
-                ports.push(port);
-            }
-            Err(error) => refused = error,
+        match reserve(port) {
+            Ok(()) => ports.push(port),
+            Err(error) => last_error = error,
         }
     }
-    Err(refused)
+    Err(last_error)
+}
+
+/// Locks a port for this process. Fails if another process has locked the port, or listens on it.
+fn reserve(port: u16) -> io::Result<()> {
+    let address = (Ipv4Addr::LOCALHOST, port);
+    let lock = UdpSocket::bind(address)?;
+    // The listener only tests the port, and is closed at once.
+    drop(TcpListener::bind(address)?);
+    LOCKS.lock().unwrap_or_else(PoisonError::into_inner).push(lock);
+    Ok(())
 }
 
 /// Returns one unused port whose successor is unused too, for servers that open both, as OpenBao's development mode does.

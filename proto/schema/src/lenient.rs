@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
@@ -29,9 +30,14 @@ impl Invalid {
     }
 }
 
+/// Returns Vault's error for a field whose value has the wrong form.
+fn conversion_error(name: &str, reason: impl fmt::Display) -> Invalid {
+    Invalid::new(format!("error converting input for field {name:?}: {reason}"))
+}
+
 /// Reads a whole number. `null` and empty text count as 0, as in Vault.
 pub fn integer(body: &Object, name: &str) -> Result<Option<i64>, Invalid> {
-    let refuse = || Invalid::new(format!("error converting input for field {name:?}: expected an integer"));
+    let refuse = || conversion_error(name, "expected an integer");
     body.get(name).map(|value| integer_of(value).ok_or_else(refuse)).transpose()
 }
 
@@ -55,17 +61,21 @@ pub fn integer_in(text: &str) -> Option<i64> {
     if text.is_empty() {
         return Some(0);
     }
+
     let digits = text.strip_prefix('-').unwrap_or(text);
     // A leading zero is refused. Vault reads such a number as octal, so either reading would surprise some
     // clients.
-    let ambiguous = digits.len() > 1 && digits.starts_with('0');
-    if ambiguous || !digits.bytes().all(|byte| byte.is_ascii_digit()) { None } else { text.parse().ok() }
+    let is_ambiguous = digits.len() > 1 && digits.starts_with('0');
+    let has_only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
+    if is_ambiguous || !has_only_digits {
+        return None;
+    }
+    text.parse().ok()
 }
 
 /// Reads `true` or `false`, also as text or as 1 or 0. `null` counts as `false`.
 pub fn boolean(body: &Object, name: &str) -> Result<Option<bool>, Invalid> {
-    let refuse =
-        || Invalid::new(format!("error converting input for field {name:?}: expected true or false"));
+    let refuse = || conversion_error(name, "expected true or false");
     body.get(name).map(|value| boolean_of(value).ok_or_else(refuse)).transpose()
 }
 
@@ -94,7 +104,7 @@ pub fn duration_s(body: &Object, name: &str) -> Result<Option<i64>, Invalid> {
         .filter(|value| !value.is_null())
         .map(duration::from_json_s)
         .transpose()
-        .map_err(|error| Invalid::new(format!("error converting input for field {name:?}: {error}")))
+        .map_err(|error| conversion_error(name, error))
 }
 
 /// Reads a duration like [`duration_s`], but refuses a negative one.
@@ -109,10 +119,7 @@ pub fn not_negative(name: &str, given: i64) -> Result<u64, Invalid> {
 
 /// Reads a point in time, and returns it in Unix milliseconds. `null` counts as absent.
 pub fn moment_ms(body: &Object, name: &str) -> Result<Option<u64>, Invalid> {
-    let refuse = || {
-        let example = "expected a time such as 2030-01-02T15:04:05Z";
-        Invalid::new(format!("error converting input for field {name:?}: {example}"))
-    };
+    let refuse = || conversion_error(name, "expected a time such as 2030-01-02T15:04:05Z");
     let given = body.get(name).filter(|value| !value.is_null());
     given.map(|value| moment_ms_of(value).ok_or_else(refuse)).transpose()
 }
@@ -133,7 +140,7 @@ pub fn moment_ms_of(value: &Value) -> Option<u64> {
 
 /// Reads text. A number counts as its digits, and `null` as empty.
 pub fn text(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
-    let refuse = || Invalid::new(format!("error converting input for field {name:?}: expected a string"));
+    let refuse = || conversion_error(name, "expected a string");
     body.get(name).map(|value| text_of(value).map(pem_without_boms).ok_or_else(refuse)).transpose()
 }
 
@@ -141,6 +148,7 @@ pub fn text(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
 /// Concatenated files can have several.
 fn pem_without_boms(text: String) -> String {
     const MARKED: &str = "\u{feff}-----BEGIN ";
+    // The original is wiped, because it may be a private key.
     if text.contains(MARKED) { Zeroizing::new(text).replace(MARKED, "-----BEGIN ") } else { text }
 }
 
@@ -186,8 +194,7 @@ pub fn filled_texts(body: &Object, name: &str) -> Result<Option<Vec<String>>, In
 
 /// Reads the trimmed items of a list, including the blank ones.
 fn items(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
-    let refuse =
-        || Invalid::new(format!("error converting input for field {name:?}: expected a list of strings"));
+    let refuse = || conversion_error(name, "expected a list of strings");
     let item = |value: &Value| match value {
         // Vault stores `false` as "0". In a list it comes from an unquoted word in YAML, such as the country NO.
         Value::Bool(_) => None,
@@ -202,7 +209,8 @@ fn items(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
         Some(Value::String(text)) => Some(text.split(',').map(|item| item.trim().to_owned()).collect()),
         Some(Value::Array(items)) => items.iter().map(item).collect(),
         // Some encoders have one type for lists and maps, and send an empty one as `{}`.
-        Some(Value::Object(object)) => object.is_empty().then(Vec::new),
+        Some(Value::Object(object)) if object.is_empty() => Some(Vec::new()),
+        Some(Value::Object(_)) => None,
         Some(single) => item(single).map(|item| vec![item]),
     };
     items.map(Some).ok_or_else(refuse)
@@ -249,16 +257,13 @@ pub fn object_of(value: &Value) -> Option<Cow<'_, Object>> {
 
 /// Returns the error for a field that is not an object.
 pub fn no_object(name: &str) -> Invalid {
-    Invalid::new(format!("error converting input for field {name:?}: expected an object"))
+    conversion_error(name, "expected an object")
 }
 
 /// Reads a map of strings. Accepts the forms of [`object_of`], and a list of `name=value` strings. `null`
 /// counts as empty.
 pub fn pairs(body: &Object, name: &str) -> Result<Option<BTreeMap<String, String>>, Invalid> {
-    let refuse = || {
-        let message = format!("error converting input for field {name:?}: expected an object of strings");
-        Invalid::new(message)
-    };
+    let refuse = || conversion_error(name, "expected an object of strings");
     let Some(given) = body.get(name) else { return Ok(None) };
 
     let mut pairs = BTreeMap::new();
@@ -277,8 +282,7 @@ pub fn pairs(body: &Object, name: &str) -> Result<Option<BTreeMap<String, String
 
 /// Reads a list of networks, such as `10.0.0.0/8`, or single addresses.
 pub fn networks(body: &Object, name: &str) -> Result<Option<Vec<IpNet>>, Invalid> {
-    let refuse =
-        || Invalid::new(format!("error converting input for field {name:?}: expected addresses or networks"));
+    let refuse = || conversion_error(name, "expected addresses or networks");
     let network =
         |text: &str| text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
 

@@ -1,6 +1,6 @@
 //! Initializing a cluster, and unsealing its nodes.
 
-use conclave_schema::{Choice, Deferred, Invalid, Object, OneOf, Request, Response};
+use conclave_schema::{Choice, Deferred, Invalid, Object, OneOf, Request, Response, Value};
 use zeroize::Zeroizing;
 
 use super::node::{ClusterIdentity, Readiness};
@@ -51,16 +51,21 @@ impl InitRequest {
 
 /// Reads a number of shares, also from text. An absent field and `null` count as 0.
 fn share_count(body: &Object, name: &str) -> Result<Deferred<i64>, Invalid> {
-    let given = body.get(name).filter(|value| !value.is_null());
-    let count = given.map_or(Some(0), |value| value.as_i64().or_else(|| value.as_str()?.parse().ok()));
+    let count = match body.get(name) {
+        None | Some(Value::Null) => Some(0),
+        Some(Value::String(text)) => text.parse().ok(),
+        Some(value) => value.as_i64(),
+    };
     Ok(Deferred::Parsed(count.ok_or_else(|| Invalid::new(format!("'{name}' must be a number")))))
 }
 
 /// Reads a JSON boolean, and refuses any other spelling. `null` counts as absent.
 fn true_or_false(body: &Object, name: &str) -> Result<Option<bool>, Invalid> {
-    let refuse = || Invalid::new(format!("'{name}' must be true or false"));
-    let given = body.get(name).filter(|value| !value.is_null());
-    given.map(|value| value.as_bool().ok_or_else(refuse)).transpose()
+    match body.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Bool(value)) => Ok(Some(*value)),
+        Some(_) => Err(Invalid::new(format!("'{name}' must be true or false"))),
+    }
 }
 
 #[derive(Default, Response)]

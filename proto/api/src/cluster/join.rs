@@ -1,7 +1,7 @@
 //! How nodes join a cluster.
 
 use conclave_proto::duration;
-use conclave_schema::{Deferred, Invalid, Object, Request, Response};
+use conclave_schema::{Deferred, Invalid, Object, Request, Response, Value};
 use zeroize::Zeroizing;
 
 use super::strict;
@@ -73,10 +73,11 @@ fn ttl_ms(body: &Object, name: &str) -> Result<Deferred<Option<u64>>, Invalid> {
 
 /// Reads a member's name, and refuses anything but a string. `null` counts as absent.
 fn member_name(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
-    let given = body.get(name).filter(|value| !value.is_null());
-    given
-        .map(|value| value.as_str().map(str::to_owned).ok_or_else(JoinTokenRequest::unknown_member))
-        .transpose()
+    match body.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(member)) => Ok(Some(member.clone())),
+        Some(_) => Err(JoinTokenRequest::unknown_member()),
+    }
 }
 
 #[derive(Response)]

@@ -3,10 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use conclave_schema::encode::{Members, View};
-use conclave_schema::field::Type;
-use conclave_schema::input::Input;
-use conclave_schema::{Deferred, Encode, Invalid, Object, Request, Response, Value, lenient};
+use conclave_schema::{Deferred, Invalid, Object, Request, Response, Value, lenient};
 
 #[derive(Request)]
 #[api(client, ignored = "path version")]
@@ -57,21 +54,7 @@ fn check_and_set(options: &Object, name: &str) -> Result<Option<i64>, Invalid> {
     lenient::integer(options, name).map_err(|_| Invalid::new("error parsing check-and-set parameter"))
 }
 
-impl Input<'_> for WriteOptions {
-    const TYPE: Type = Type::Object;
-
-    fn read(body: &Object, name: &str) -> Result<Option<Self>, Invalid> {
-        lenient::object(body, name)?.as_deref().map(Self::parse).transpose()
-    }
-}
-
-impl Encode for WriteOptions {
-    fn view(&self) -> View<'_> {
-        let mut members = Members::default();
-        self.add_to(&mut members);
-        members.into_view()
-    }
-}
+nested_request!(WriteOptions);
 
 #[derive(Response)]
 pub struct VersionedSecret {

@@ -13,8 +13,8 @@ impl PersonSummary {
     /// Returns the audit log searches that find what the person has read. Their results may overlap. `name`
     /// is searched for if the person has no entity.
     pub fn read_queries(&self, name: &str) -> Vec<AuditQueryRequest> {
-        let own = self.entity_id.as_deref().unwrap_or(name);
-        let callers = std::iter::once(own).chain(self.merged_entity_ids.iter().map(String::as_str));
+        let own_id = self.entity_id.as_deref().unwrap_or(name);
+        let callers = std::iter::once(own_id).chain(self.merged_entity_ids.iter().map(String::as_str));
         let query = |caller: &str| AuditQueryRequest {
             by: Some(caller.to_owned()),
             reads: true,
@@ -67,20 +67,23 @@ impl OffboardReport {
     /// moved away from `path`, it is returned unchanged, since a read may have been of either secret.
     fn present_path<'a>(&'a self, path: &'a str) -> &'a str {
         let moved = self.moved.as_ref().and_then(|moved| moved.get(path));
-        let present = self.renamed.as_ref().and_then(|renamed| renamed.get(path));
-        present
-            .filter(|present| moved.into_iter().flatten().all(|other| other == *present))
-            .map_or(path, String::as_str)
+        let Some(present) = self.renamed.as_ref().and_then(|renamed| renamed.get(path)) else { return path };
+        let is_ambiguous = moved.into_iter().flatten().any(|other| other != present);
+        if is_ambiguous { path } else { present }
     }
 
     /// Advises to rotate only some keys, if only these were shared with the person. The secret stays in the
     /// list, because the audit logs name no keys, and the person may have had access to all of it earlier.
     fn shared_keys_advice(&self, path: &str) -> Option<String> {
+        // A shared key is listed as `PATH#KEY`.
         let keys = Vec::from_iter(
-            self.could_read.iter().filter_map(|one| one.strip_prefix(path)?.strip_prefix('#')),
+            self.could_read.iter().filter_map(|readable| readable.strip_prefix(path)?.strip_prefix('#')),
         );
-        (!keys.is_empty() && self.could_read.iter().all(|one| one != path))
-            .then(|| format!("rotate only {}, unless this person had more access earlier", keys.join(", ")))
+        let could_read_all = self.could_read.iter().any(|readable| readable == path);
+        if keys.is_empty() || could_read_all {
+            return None;
+        }
+        Some(format!("rotate only {}, unless this person had more access earlier", keys.join(", ")))
     }
 
     /// Returns the advice on how to rotate each secret outside KV, by its path.
@@ -100,7 +103,9 @@ fn reads_by_path<'a>(
     let mut by_path = BTreeMap::<&str, ExposureReads>::new();
     for row in rows {
         let reads = by_path.entry(report.present_path(&row.access.path)).or_default();
-        reads.versions.extend(row.access.version);
+        if let Some(version) = row.access.version {
+            reads.versions.insert(version);
+        }
         if row.last > reads.last {
             reads.last.clone_from(&row.last);
         }

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_proto::duration;
-use conclave_schema::encode::{Members, View};
-use conclave_schema::field::Type;
-use conclave_schema::input::Input;
-use conclave_schema::{Choice, Deferred, Encode, Invalid, Object, OneOf, Request, Value, lenient};
+use conclave_schema::{Choice, Deferred, Invalid, Object, OneOf, Request, Value};
 
 use crate::token::TokenKindSetting;
 
@@ -106,29 +103,8 @@ pub struct RemountRequest {
     pub to: String,
 }
 
-/// Implements the traits that let a request type be a field of another request.
-macro_rules! nested {
-    ($request:ty) => {
-        impl Input<'_> for $request {
-            const TYPE: Type = Type::Object;
-
-            fn read(body: &Object, name: &str) -> Result<Option<Self>, Invalid> {
-                lenient::object(body, name)?.as_deref().map(Self::parse).transpose()
-            }
-        }
-
-        impl Encode for $request {
-            fn view(&self) -> View<'_> {
-                let mut members = Members::default();
-                self.add_to(&mut members);
-                members.into_view()
-            }
-        }
-    };
-}
-
-nested!(MountConfigRequest);
-nested!(UserLockoutRequest);
+nested_request!(MountConfigRequest);
+nested_request!(UserLockoutRequest);
 
 fn default_lease_s(body: &Object, name: &str) -> Result<Deferred<Option<u64>>, Invalid> {
     lease_s(body.get(name), "unable to parse default TTL").map(Deferred::from)
