@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use crate::field::Type;
-use crate::{Deferred, Encode, Object, Request, Response};
+use crate::{Choice, Deferred, Encode, Object, OneOf, Request, Response};
 
 #[derive(Request)]
 #[api(client, ignored = "name path")]
@@ -24,9 +24,15 @@ struct Login<'a> {
 #[derive(Request)]
 #[api(client)]
 struct Options<'a> {
-    #[api(rename = "type", choice = "service batch")]
-    kind: Option<String>,
+    #[api(rename = "type")]
+    kind: Option<OneOf<Kind>>,
     meta: Option<&'a Object>,
+}
+
+#[derive(Clone, Copy, Choice)]
+enum Kind {
+    Service,
+    Batch,
 }
 
 #[derive(Request, Response)]

@@ -109,10 +109,6 @@ impl Options {
                 let kind: Ident = meta.value()?.parse()?;
                 self.kind = Some(quote!(#kind));
             }
-            "choice" => {
-                let values: Expr = meta.value()?.parse()?;
-                self.kind = Some(quote!(Choice(#values)));
-            }
             "secret" => self.kind = Some(quote!(Secret)),
             "hidden" => self.kind = Some(quote!(Ignored)),
 
