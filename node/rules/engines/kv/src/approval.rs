@@ -21,7 +21,9 @@ pub fn plan_set(
     let mut folders = mount.record.approval_folders.clone();
     match (folders.binary_search_by(|known| known.as_str().cmp(folder)), is_required) {
         (Ok(_), true) | (Err(_), false) => return Ok(Txn::default()),
-        (Ok(at), false) => drop(folders.remove(at)),
+        (Ok(at), false) => {
+            folders.remove(at);
+        }
         (Err(at), true) => {
             check_possible(ctx, mount, folder)?;
             folders.insert(at, folder.to_owned());
@@ -44,6 +46,7 @@ fn check_possible(ctx: &Context<'_>, mount: &Mount, folder: &str) -> Result<(), 
             "at most {FOLDERS_MAX} environments of a mount can need approval: use another mount"
         )));
     }
+
     match rotation::find_function(ctx, mount, &crate::path_to_change(folder)?)? {
         None => Ok(()),
         Some(path) => Err(Error::invalid(format!(

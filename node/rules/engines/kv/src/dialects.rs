@@ -59,15 +59,14 @@ pub fn handle(
         .ok_or(Error::Unsupported)?;
 
     // Statements must judge a change by the metadata as it is stored, not as the handler will change it.
-    let is_judged = inner.operation.changes() && caller.is_judged(mount.record.has_resource_policies);
+    let needs_statements = inner.operation.changes() && caller.is_judged(mount.record.has_resource_policies);
     let stored = match crate::path_to_change(name) {
-        Ok(path) if is_judged => crate::v2::whole::meta(ctx, mount, &path)?,
+        Ok(path) if needs_statements => crate::v2::whole::meta(ctx, mount, &path)?,
         _ => None,
     };
 
     let is_by_statements = cloud.api == Api::Aws && permit.is_by_statements();
-    (action.handler)(
-        ctx,
-        &Request { mount, api: cloud.api, action, name, inner, caller, is_by_statements, stored, indexes },
-    )
+    let request =
+        Request { mount, api: cloud.api, action, name, inner, caller, is_by_statements, stored, indexes };
+    (action.handler)(ctx, &request)
 }

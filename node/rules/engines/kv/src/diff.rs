@@ -27,6 +27,7 @@ const LONG_BYTES_MIN: usize = 8;
 
 #[derive(Clone, Copy)]
 struct Options<'a> {
+    /// Whether equal and unreadable secrets get rows too.
     shows_all: bool,
     /// Whether references are resolved. If not, keys are compared as they are written.
     expands: bool,
@@ -36,6 +37,7 @@ struct Options<'a> {
 /// One side of a comparison: a secret and one of its readable versions, or `None` if this side has none.
 type Side<'s, 'm> = Option<(&'s Secret<'m>, u64)>;
 
+/// Compares what the request names: two versions, two secrets, two folders, or all versions of one key.
 pub fn handle(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -47,6 +49,7 @@ pub fn handle(
     let request = SecretDiffRequest::parse(body)?;
     let right = request.with.as_ref().map(|path| Location::find(table, path)).transpose()?;
     let mut page = SortedPage::parse(body)?;
+
     let mut warnings = Vec::new();
     let mut incomplete = false;
     let rights = Rights { caller, table };
@@ -62,9 +65,9 @@ pub fn handle(
     } else if request.recursive {
         let options = Options { shows_all: request.all.get()?, ..options };
         let right = right.ok_or_else(|| Error::invalid("name a second folder to compare with"))?;
-        warnings.extend(folders(ctx, caller, [&left, &right], options, &mut page)?);
+        warnings.extend(compare_folders(ctx, caller, [&left, &right], options, &mut page)?);
     } else {
-        secrets(ctx, caller, (&left, right.as_ref()), &request, options, &mut page)?;
+        compare_secrets(ctx, caller, (&left, right.as_ref()), &request, options, &mut page)?;
     }
 
     let Rows { rows, total, next } = page.into_rows();
@@ -75,7 +78,7 @@ pub fn handle(
 }
 
 /// Compares two versions. Without a second secret, a version is by default compared with the one before it.
-fn secrets(
+fn compare_secrets(
     ctx: &Context<'_>,
     caller: &Caller,
     (left, right): (&Location<'_>, Option<&Location<'_>>),
@@ -108,6 +111,7 @@ fn secrets(
     compare(ctx, caller, "", [Some((&old, old_number)), Some((&new, new_number))], options, page)
 }
 
+/// Finds the secret at a location, which the caller must be allowed to read.
 fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Result<Secret<'m>, Error> {
     let path = location.join("")?;
     let found = Secret::find(ctx, location.mount, path.clone())?;
@@ -122,7 +126,7 @@ fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Resu
 ///
 /// With `shows_all`, no secret is left out: equal secrets get rows too, and so does the secret at the
 /// folder's own path, under an empty name.
-fn folders(
+fn compare_folders(
     ctx: &Context<'_>,
     caller: &Caller,
     locations: [&Location<'_>; 2],
@@ -139,9 +143,12 @@ fn folders(
         let mut is_empty = true;
         location.each(ctx, None, |secret| {
             let name = location.relative(&secret.path).unwrap_or_default();
-            let is_shown = |one: &Secret<'_>| match name {
-                "" => shows_own && (rights::may_name(caller, one) || rights::may_read(caller, one, "data")),
-                _ => rights::may_name(caller, one),
+            let is_shown = |secret: &Secret<'_>| match name {
+                "" => {
+                    shows_own
+                        && (rights::may_name(caller, secret) || rights::may_read(caller, secret, "data"))
+                }
+                _ => rights::may_name(caller, secret),
             };
             if !is_shown(&secret) {
                 return Ok(ControlFlow::Continue(()));
@@ -157,15 +164,18 @@ fn folders(
                 return Ok(ControlFlow::Continue(()));
             }
 
+            // In the second round the twin is on the left, so the sides are swapped.
             let mut are_hidden = [!rights::may_read(caller, &secret, "data"), !may_read_twin];
-            let mut sides =
-                [Some(&secret), twin.as_ref()].map(|one| Some((one?, one?.readable_version(ctx.now_ms)?)));
+            let mut sides = [Some(&secret), twin.as_ref()]
+                .map(|found| Some((found?, found?.readable_version(ctx.now_ms)?)));
             sides.swap(0, side);
             are_hidden.swap(0, side);
+
             if !are_hidden.contains(&true) {
                 compare(ctx, caller, name, sides, options, page)?;
             } else if shows_all {
-                let [from, to] = [0, 1].map(|at| describe(caller, sides[at].filter(|_| !are_hidden[at])));
+                let [from, to] =
+                    [0, 1].map(|at| if are_hidden[at] { None } else { describe(caller, sides[at]) });
                 page.add(format!("/{name}"), || SecretDifference {
                     name: Some(name.to_owned()),
                     from,
@@ -219,6 +229,7 @@ fn compare(
     };
     let old = parse(0)?;
     let new = parse(1)?;
+
     let names: BTreeSet<&String> =
         [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
     let mut fields = ChangedFields::default();
@@ -234,17 +245,25 @@ fn compare(
     let has_same_fields = fields.added.is_empty() && fields.removed.is_empty() && fields.changed.is_empty();
 
     // From the same fields, the clouds' clients can get text on one side and bytes on the other.
-    let forms = values[0].as_ref().zip(values[1].as_ref()).map(|(old, new)| [old.shape(), new.shape()]);
-    let forms = forms.filter(|[old, new]| has_same_fields && old != new);
+    let mut forms = Vec::new();
+    if has_same_fields && let [Some(old), Some(new)] = &values {
+        let shapes = [old.shape(), new.shape()];
+        if shapes[0] != shapes[1] {
+            forms.extend(shapes.map(|shape| shape.name().to_owned()));
+        }
+    }
+
     let unexpanded = expands && !is_expanded;
     let is_same =
-        !unexpanded && has_same_fields && forms.is_none() && sides[0].is_some() == sides[1].is_some();
+        !unexpanded && has_same_fields && forms.is_empty() && sides[0].is_some() == sides[1].is_some();
     if is_same && !(shows_all && sides[0].is_some()) {
         return Ok(());
     }
 
     let is_long = |key: &&String| old.0[key].as_str().is_some_and(|text| text.len() >= LONG_BYTES_MIN);
-    let unchanged_long = unchanged.iter().filter(|_| is_expanded).filter(is_long).cloned().collect();
+    let unchanged_long =
+        if is_expanded { unchanged.iter().filter(is_long).cloned().collect() } else { Vec::new() };
+
     // The slash keeps the row's key from being empty, because the first page begins after the empty key.
     page.add(format!("/{name}"), || {
         let [from, to] = sides.map(|side| describe(caller, side));
@@ -252,7 +271,7 @@ fn compare(
             from,
             to,
             fields: Some(fields),
-            forms: forms.into_iter().flatten().map(|form| form.name().to_owned()).collect(),
+            forms,
             name: shows_all.then(|| name.to_owned()),
             same: shows_all.then_some(is_same),
             unchanged: shows_all.then_some(unchanged),
@@ -331,14 +350,23 @@ fn key_history(
 
             // After a gap, a version that is gone may have made the change, so its author and time are
             // unknown.
-            let is_certain = version.number == earlier_number + 1;
+            let mut to = describe(caller, Some((secret, version.number)));
+            if let Some(to) = &mut to {
+                if version.number == earlier_number + 1 {
+                    to.written_time = Some(time_text(version.created_ms));
+                } else {
+                    to.written_by = None;
+                }
+            }
+
+            // The row's key sorts the newest version first.
             page.add(format!("{:020}", u64::MAX - version.number), || SecretDifference {
-                from: describe(caller, (earlier_number > 0).then_some((secret, earlier_number))),
-                to: describe(caller, Some((secret, version.number))).map(|to| ComparedSecret {
-                    written_by: to.written_by.filter(|_| is_certain),
-                    written_time: is_certain.then(|| time_text(version.created_ms)),
-                    ..to
-                }),
+                from: if earlier_number > 0 {
+                    describe(caller, Some((secret, earlier_number)))
+                } else {
+                    None
+                },
+                to,
                 fields: Some(fields),
                 ..SecretDifference::default()
             });
@@ -351,11 +379,14 @@ fn key_history(
     Ok(count < meta.current_version)
 }
 
+/// Describes one side of a comparison. Only a caller who may read the metadata gets the version's author.
 fn describe(caller: &Caller, side: Side<'_, '_>) -> Option<ComparedSecret> {
     let (secret, number) = side?;
     let meta = secret.meta.as_ref();
-    let author =
-        meta.filter(|_| rights::may_read(caller, secret, "metadata")).and_then(|meta| meta.author(number));
+    let author = match meta {
+        Some(meta) if rights::may_read(caller, secret, "metadata") => meta.author(number),
+        _ => None,
+    };
     Some(ComparedSecret {
         path: secret.shown(),
         version: meta.map(|_| number),

@@ -20,6 +20,7 @@ use crate::wiped::WipedValue;
 /// `expires.FIELD`.
 const LABEL: &str = "expires";
 const NEVER: &str = "never";
+/// How long before its expiry a secret is reported.
 const WARNING_MS: u64 = 14 * DAY_MS;
 /// Maximum number of findings for each mount and code, so that expired certificates do not hide those that
 /// can still be replaced in time.
@@ -30,7 +31,7 @@ const FINDINGS_MAX: usize = 100;
 type Date = (&'static str, Option<i64>);
 
 pub(crate) fn findings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<Finding>, Error> {
-    let mut by_code = BTreeMap::<String, Earliest>::new();
+    let mut by_code = BTreeMap::<String, EarliestFindings>::new();
     Location { mount, path: None }.each(ctx, None, |secret| {
         for (label, date) in dates(ctx, &secret)? {
             if let Some(finding) = finding(ctx, &secret, &label, date) {
@@ -53,12 +54,12 @@ pub(crate) fn findings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<Finding>,
 
 /// The findings of one code that are due first, in that order.
 #[derive(Default)]
-struct Earliest {
+struct EarliestFindings {
     findings: Vec<Finding>,
     omitted: usize,
 }
 
-impl Earliest {
+impl EarliestFindings {
     fn add(&mut self, finding: Finding) {
         let position = self.findings.partition_point(|other| other.due_ms <= finding.due_ms);
         self.findings.insert(position, finding);
@@ -74,7 +75,10 @@ impl Earliest {
 fn dates(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<BTreeMap<String, Date>, Error> {
     let mut dates = BTreeMap::new();
     let is_replica = secret.meta.as_ref().is_some_and(|meta| meta.primary.is_some());
-    let Some(number) = secret.readable_version(ctx.now_ms).filter(|_| !is_replica) else { return Ok(dates) };
+    if is_replica {
+        return Ok(dates);
+    }
+    let Some(number) = secret.readable_version(ctx.now_ms) else { return Ok(dates) };
 
     // The version may have Azure's `exp` attribute.
     if let Some(end_s) = secret.details()?.versions.get(&number).and_then(|version| version.properties().exp)
@@ -88,9 +92,9 @@ fn dates(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<BTreeMap<String, Date
         && let Ok(fields) = WipedValue::parse(&json)
     {
         for (field, value) in fields.0.as_object().into_iter().flatten() {
-            dates.extend(
-                earliest(value).map(|(kind, end_s)| (format!("{LABEL}.{field}"), (kind, Some(end_s)))),
-            );
+            if let Some((kind, end_s)) = earliest(value) {
+                dates.insert(format!("{LABEL}.{field}"), (kind, Some(end_s)));
+            }
         }
     }
 
@@ -121,6 +125,7 @@ fn earliest(value: &Value) -> Option<(&'static str, i64)> {
     }
 }
 
+/// Returns a finding if the date is unreadable, has passed, or is near.
 fn finding(ctx: &Context<'_>, secret: &Secret<'_>, label: &str, (kind, end_s): Date) -> Option<Finding> {
     let name = match label.split_once('.') {
         Some((_, field)) => format!("{}#{}", secret.shown(), key_name::shown(field)),
@@ -157,9 +162,6 @@ fn finding(ctx: &Context<'_>, secret: &Secret<'_>, label: &str, (kind, end_s): D
         quoted(&format!("{label}={date}")),
         quoted(&secret.shown())
     );
-    Some(with_remedy(remedy).with_command(command).about(format!(
-        "{}metadata/{}",
-        secret.mount.path(),
-        secret.path.as_str()
-    )))
+    let metadata_path = format!("{}metadata/{}", secret.mount.path(), secret.path.as_str());
+    Some(with_remedy(remedy).with_command(command).about(metadata_path))
 }

@@ -11,7 +11,6 @@ use conclave_proto::path::SecretPath;
 
 use crate::reference_syntax::{self, ALL_KEYS};
 use crate::store::{Location, Secret};
-use crate::transfer::is_client_encrypted;
 use crate::v2::{self, Author, Meta, Slot, data, referrers};
 use crate::{last_read, path_to_change, trashed, whole};
 
@@ -58,6 +57,7 @@ impl<'a> Folder<'a> {
         Ok(secrets)
     }
 
+    /// Refuses a number of secrets, or a size of their versions, that does not fit into one transaction.
     fn check_size(&self, count: usize, bytes: usize) -> Result<(), Error> {
         if count <= SECRETS_MAX && bytes <= whole::BYTES_MAX {
             return Ok(());
@@ -100,7 +100,10 @@ impl<'a> Folder<'a> {
 
             let mut fields = value.fields(false)?;
             let is_changed = reference_syntax::rewrite(&mut fields.0, &mut |reference| {
-                let parent = table.moved_to(reference.path).filter(|_| reference.field == ALL_KEYS)?;
+                if reference.field != ALL_KEYS {
+                    return None;
+                }
+                let parent = table.moved_to(reference.path)?;
                 Some(format!("{parent}#{ALL_KEYS}"))
             });
             if is_changed {
@@ -142,7 +145,7 @@ impl<'a> Folder<'a> {
                 secret.copy_to(ctx, txn, (mount, &target), &whole, &Author::of(Default::default()))?;
             }
 
-            if let Some(hour_ms) = last_read::of(ctx, mount, &secret.path)? {
+            if let Some(hour_ms) = last_read::load(ctx, mount, &secret.path)? {
                 last_read::put(ctx, txn, mount, &target, hour_ms)?;
             }
             secret.remove(ctx, txn)?;
@@ -151,6 +154,7 @@ impl<'a> Folder<'a> {
         self.move_trash(ctx, txn)
     }
 
+    /// Moves the folder's entries in the trash to their present paths.
     fn move_trash(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let mount = self.0.mount;
         let mut all = Vec::new();
@@ -170,6 +174,7 @@ impl<'a> Folder<'a> {
         Ok(())
     }
 
+    /// Returns the present path for a path in the former folder.
     fn target(&self, path: &SecretPath) -> Result<SecretPath, Error> {
         path_to_change(&self.0.mount.moved_to(path.as_str()).ok_or(Error::NotFound)?)
     }
@@ -193,8 +198,10 @@ impl<'a> Folder<'a> {
             match trashed::keep_as(ctx, txn, (mount, &secret.path), deletion, |ctx| secret.export(ctx)) {
                 // A secret that is too large for the trash stays where it is.
                 Err(Error::TooLarge(_)) => continue,
-                kept => kept?,
-            };
+                Err(error) => return Err(error),
+                Ok(_) => {}
+            }
+
             secret.remove(ctx, txn)?;
             if txn.size_bytes() >= BATCH_BYTES {
                 break;
@@ -209,7 +216,7 @@ impl<'a> Folder<'a> {
 fn check_movable(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<(), Error> {
     let reason = if v2::whole::is_rotated(ctx, secret.mount, &secret.path)? {
         "its rotation knows it by its path. Delete the rotation, rename, and set the rotation up again"
-    } else if is_client_encrypted(ctx, secret)? {
+    } else if secret.is_client_encrypted(ctx)? {
         "a client has encrypted it for its path. Read and save its value first. Then delete it, rename, and write it again"
     } else if secret.meta.as_ref().is_some_and(|meta| meta.check_not_replicated().is_err()) {
         "it is replicated. End the replication, rename, and replicate it again"

@@ -58,14 +58,13 @@ pub fn secret(
     let may_replace = item.overwrites || present_mark.as_deref().is_none_or(|mark| mark == item.mark);
     txn.append(mount.guarded_txn(ctx));
 
-    if let (true, Some(secret), Some(whole)) = (is_deleted, &found, present) {
+    if is_deleted && let (Some(secret), Some(whole)) = (&found, present) {
         if !may_replace {
             return Ok(Outcome::Differs);
         }
         secret.remove(ctx, txn)?;
-        trashed::keep_as(ctx, txn, (mount, &path), Deletion::of(&Query::default(), requester)?, |_| {
-            Ok(whole)
-        })?;
+        let deletion = Deletion::of(&Query::default(), requester)?;
+        trashed::keep_as(ctx, txn, (mount, &path), deletion, |_| Ok(whole))?;
         return Ok(Outcome::Ended);
     }
 
@@ -73,18 +72,17 @@ pub fn secret(
     if mount.is_versioned() != metadata.is_some() {
         return Err(Error::invalid("a secret has metadata if its mount keeps versions, and only then"));
     }
-    let mut history = mount
-        .is_versioned()
-        .then(|| History::of(&ImportRequest::parse(item.fields)?, ctx.now_ms, whole::BYTES_MAX))
-        .transpose()?;
-    if let Some(history) = &mut history {
-        warnings.extend(history.keep_safeguards(ctx, &Slot::load(ctx, mount, &path)?)?);
-        history.meta.metadata_version = metadata
-            .and_then(|metadata| metadata["current_metadata_version"].as_u64())
-            .unwrap_or_default()
-            .min(u32::MAX.into());
+
+    let mut history = None;
+    if let Some(metadata) = metadata {
+        let mut imported = History::of(&ImportRequest::parse(item.fields)?, ctx.now_ms, whole::BYTES_MAX)?;
+        warnings.extend(imported.keep_safeguards(ctx, &Slot::load(ctx, mount, &path)?)?);
+        let metadata_version = metadata["current_metadata_version"].as_u64().unwrap_or_default();
+        imported.meta.metadata_version = metadata_version.min(u32::MAX.into());
+        history = Some(imported);
     }
 
+    // Nothing is written if the secret already equals the imported one.
     let new_mark = match &history {
         Some(history) => mark(ctx, Some(&history.meta.to_payload()), &history.data),
         None => mark(ctx, None, &BTreeMap::from([(1, JsonText::of(data).into_bytes())])),
@@ -135,6 +133,7 @@ fn require_rights(caller: &Caller, place: Place<'_>, exists: bool, is_deleted: b
     if is_deleted {
         return rights::require_delete(caller, place);
     }
+
     let is_versioned = place.mount.is_versioned();
     let write = Right { creates: !exists && !is_versioned, ..place.right(Operation::Write, "import") };
     place.require(caller, &write.with_sudo(is_versioned), "import")

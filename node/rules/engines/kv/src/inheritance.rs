@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::reference_syntax::{ALL_KEYS, Reference};
 use crate::v2::value::Value;
-use crate::v2::{Author, Meta, Slot, data};
+use crate::v2::{Author, Slot, data};
 
 /// Plans a next version that has no keys of its own, and inherits those of `parent`, a path as `kv get` takes
 /// it. The caller must have checked the rights.
@@ -21,7 +21,10 @@ pub fn plan(
 ) -> Result<Txn, Error> {
     let path = crate::path_to_change(path)?;
     let slot = Slot::load(ctx, mount, &path)?;
-    slot.meta.as_ref().map_or(Ok(()), Meta::check_not_deleted)?;
+    if let Some(meta) = &slot.meta {
+        meta.check_not_deleted()?;
+    }
+
     let fields = json!({ ALL_KEYS: Reference { path: parent, field: ALL_KEYS }.shown() });
     let value = Value::from_fields(JsonText::of(&fields).into_bytes()).with_references(true);
     let (plan, _) = data::next_version(ctx, slot, &value, None, &Author::of(requester))?;

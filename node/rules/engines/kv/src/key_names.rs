@@ -1,5 +1,5 @@
-//! The names of a secret's keys, for a warning before they are replaced, and whether a name still means the
-//! same key.
+//! Reads the names of a secret's keys, for a warning before they are replaced. Also tells whether a name
+//! still means the same key.
 
 use conclave_access::policy::Caller;
 use conclave_kernel::{Context, Error, Mount, MountTable};
@@ -7,7 +7,6 @@ use conclave_proto::path::SecretPath;
 
 use crate::reference_syntax::ALL_KEYS;
 use crate::store::Secret;
-use crate::transfer::is_client_encrypted;
 use crate::v2::{Meta, value_authors};
 use crate::wiped::WipedValue;
 use crate::{references, rights};
@@ -30,10 +29,12 @@ impl KeyNames {
     pub fn read(ctx: &Context<'_>, caller: &Caller, mount: &Mount, path: SecretPath) -> Result<Self, Error> {
         let Some(secret) = Secret::find(ctx, mount, path)? else { return Ok(Self::NoSecret) };
         let Some(version) = secret.readable_version(ctx.now_ms) else { return Ok(Self::NoSecret) };
+
         let may_see = ["subkeys", "data"].iter().any(|endpoint| rights::may_read(caller, &secret, endpoint));
-        if !may_see || is_client_encrypted(ctx, &secret)? {
+        if !may_see || secret.is_client_encrypted(ctx)? {
             return Ok(Self::Hidden);
         }
+
         let fields = WipedValue::parse(&secret.read(ctx, version)?)?;
         let keys = fields.0.as_object().into_iter().flatten().map(|(key, _)| key.clone()).collect();
         Ok(Self::Stored { version, keys })
@@ -63,8 +64,11 @@ pub fn was_key_lost(
             if is_lost && last_with_key.as_ref().and_then(|last| last.0.get(key)) != Some(value) {
                 return Ok(true);
             }
-            (had_key, is_lost, last_with_key) = (true, false, Some(fields));
+            had_key = true;
+            is_lost = false;
+            last_with_key = Some(fields);
         } else if fields.0.is_object() && fields.0.get(ALL_KEYS).is_none() {
+            // The version is readable and inherits nothing, so it certainly lacks the key.
             is_lost |= had_key && meta.version(number).is_some_and(|version| version.created_ms >= since_ms);
             had_key = false;
         }

@@ -26,10 +26,9 @@ pub fn plan_note(ctx: &mut Context<'_>, table: &MountTable, reads: &[Read]) -> R
     for read in reads {
         let mount = table.iter().find(|mount| mount.uuid() == read.mount_uuid);
         let (Some(mount), Ok(path)) = (mount, SecretPath::parse(&read.path)) else { continue };
-        let exists = |kind| ctx.view.stamp(&Address::of(ctx.barrier, kind, mount.uuid(), &path).key);
-        if (exists(Kind::KvMeta)?.is_some() || exists(Kind::KvV1)?.is_some())
-            && of(ctx, mount, &path)?.is_none_or(|known_ms| known_ms < read.hour_ms)
-        {
+        let stamp = |kind| ctx.view.stamp(&Address::of(ctx.barrier, kind, mount.uuid(), &path).key);
+        let exists = stamp(Kind::KvMeta)?.is_some() || stamp(Kind::KvV1)?.is_some();
+        if exists && load(ctx, mount, &path)?.is_none_or(|known_ms| known_ms < read.hour_ms) {
             put(ctx, &mut txn, mount, &path, read.hour_ms)?;
         }
     }
@@ -52,7 +51,7 @@ pub(crate) fn noted_since_ms(ctx: &Context<'_>) -> Result<Option<u64>, Error> {
 }
 
 /// Returns the start of the hour in which a secret was last read, if a read is recorded.
-pub(crate) fn of(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<u64>, Error> {
+pub(crate) fn load(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<u64>, Error> {
     Ok(stored::load(ctx.view, ctx.barrier, &key(ctx, mount, path), 0)?.map(|found| found.value))
 }
 
@@ -66,6 +65,7 @@ pub(crate) fn put(
     stored::put(ctx, txn, &key(ctx, mount, path), "", &hour_ms, 0)
 }
 
+/// Deletes the record of a secret's last read, if there is one.
 pub(crate) fn forget(
     ctx: &Context<'_>,
     txn: &mut Txn,

@@ -121,7 +121,9 @@ impl Engine for V1 {
             (GENERIC_TYPE, Some("2")) => {
                 return Err(Error::invalid("a generic mount keeps no versions: enable kv-v2 instead"));
             }
-            ("kv-v1", _) => drop(options.insert(VERSION.to_owned(), "1".to_owned())),
+            ("kv-v1", _) => {
+                options.insert(VERSION.to_owned(), "1".to_owned());
+            }
             (_, None | Some("" | "1" | "2")) => {}
             (_, Some(_)) => return Err(Error::invalid("the version of a kv mount must be \"1\" or \"2\"")),
         }
@@ -144,10 +146,13 @@ impl Engine for V1 {
         _mount: &Mount,
         record: &ChangedRecord<'_>,
     ) -> Result<Option<ChangeEvent>, Error> {
+        if record.kind != Kind::KvV1 {
+            return Ok(None);
+        }
+
         let event_type = if record.after.is_some() { "kv-v1/write" } else { "kv-v1/delete" };
         let path = record.path.to_owned();
-        let event = ChangeEvent { event_type, path: path.clone(), data_path: path, versions: None };
-        Ok((record.kind == Kind::KvV1).then_some(event))
+        Ok(Some(ChangeEvent { event_type, path: path.clone(), data_path: path, versions: None }))
     }
 }
 
@@ -205,12 +210,14 @@ impl Engine for V2 {
 
         let path = path.strip_prefix("data/").or_else(|| path.strip_prefix("metadata/"));
         let Some(path) = path.and_then(|path| SecretPath::parse(path).ok()) else { return Ok(false) };
-        let is_there = |kind| {
+        let has_record = |kind| {
             let key = Address::of(ctx.barrier, kind, mount.uuid(), &path).key;
             ctx.view.stamp(&key).map(|stamp| stamp.is_some())
         };
+
         // A secret exists as long as its metadata does, whatever has become of its versions.
-        Ok(!(is_there(Kind::KvMeta)? || (mount.is_upgrading() && is_there(Kind::KvV1)?)))
+        let exists = has_record(Kind::KvMeta)? || (mount.is_upgrading() && has_record(Kind::KvV1)?);
+        Ok(!exists)
     }
 
     fn handle(
@@ -310,10 +317,12 @@ fn path_to_read(path: &str) -> Result<SecretPath, Error> {
     if path.is_empty() || path.ends_with('/') { Err(Error::NotFound) } else { path_to_change(path) }
 }
 
+/// Parses the path of a secret to write or delete.
 fn path_to_change(path: &str) -> Result<SecretPath, Error> {
     SecretPath::parse(path).map_err(|error| Error::invalid(error.to_string()))
 }
 
+/// Parses the path of a folder. Returns `None` for the top of the mount.
 fn prefix_to_list(path: &str) -> Result<Option<SecretPath>, Error> {
     SecretPath::parse_prefix(path).map_err(|error| Error::invalid(error.to_string()))
 }

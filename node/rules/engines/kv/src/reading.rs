@@ -1,5 +1,6 @@
-//! What the readers of a secret get, and which secrets a transaction changes that for. The check for lockouts
-//! of services is built on both. Nothing here checks rights, and no result contains a value.
+//! Tries to read a secret as its readers would, and finds the secrets whose readers a transaction may affect.
+//! The check for lockouts of services is built on both. Nothing here checks rights, and no result contains a
+//! value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::Continue;
@@ -16,6 +17,7 @@ use crate::references::{Referrers, Rights, find};
 use crate::store::Secret;
 use crate::v2::envelope;
 use crate::v2::expansion::{self, BYTES_PER_STEP, Origin};
+use crate::v2::reference_target::present_path;
 use crate::wiped::WipedValue;
 
 /// The outcome of a trial read of a secret's current version.
@@ -106,17 +108,19 @@ impl Reach {
             return Ok(reach);
         }
 
+        // The secrets that exist before the transaction are found in the present state.
         for write in &writes {
-            if let Some(path) = typed_at(ctx, before, &write.key)? {
-                reach.secrets.insert(expansion::present_path(after, &path).into_owned(), path);
+            if let Some(path) = secret_path_at(ctx, before, &write.key)? {
+                reach.secrets.insert(present_path(after, &path).into_owned(), path);
             }
         }
 
+        // New secrets and all referrers are found in the state after the transaction.
         let preview = Preview::new(ctx.view, &txn.writes, None);
         let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
         let mut reached = BTreeSet::from_iter(reach.secrets.keys().cloned());
         for write in &writes {
-            if let Some(path) = typed_at(ctx, after, &write.key)? {
+            if let Some(path) = secret_path_at(ctx, after, &write.key)? {
                 let meta = find(ctx, after, &path)?.and_then(|secret| secret.meta);
                 if meta.is_some_and(|meta| meta.has_references(meta.current())) {
                     reach.written_referrers.insert(path.clone());
@@ -160,13 +164,13 @@ pub fn with_referrers(
     folders: &[String],
 ) -> Result<BTreeSet<String>, Error> {
     let index = Referrers::load(ctx, table)?;
-    let mut open = Vec::from_iter(secrets.iter().map(|secret| (secret.clone(), false)));
-    open.extend(folders.iter().map(|folder| (folder.clone(), true)));
+    let mut to_visit = Vec::from_iter(secrets.iter().map(|secret| (secret.clone(), false)));
+    to_visit.extend(folders.iter().map(|folder| (folder.clone(), true)));
 
-    while let Some((target, is_folder)) = open.pop() {
+    while let Some((target, is_folder)) = to_visit.pop() {
         index.each(ctx, (&target, is_folder), |referrer, _| {
             if secrets.insert(referrer.shown()) {
-                open.push((referrer.shown(), false));
+                to_visit.push((referrer.shown(), false));
             }
             Ok(Continue(()))
         })?;
@@ -175,7 +179,7 @@ pub fn with_referrers(
 }
 
 /// Returns the path, as `kv get` takes it, of the secret whose record is stored at `key`.
-fn typed_at(ctx: &Context<'_>, table: &MountTable, key: &[u8]) -> Result<Option<String>, Error> {
+fn secret_path_at(ctx: &Context<'_>, table: &MountTable, key: &[u8]) -> Result<Option<String>, Error> {
     let Some(record) = ctx.view.get(key)? else { return Ok(None) };
     let sealed_path = ctx.barrier.open(key, &record.sealed)?.path;
     let (uuid, path) = sealed_path.split_once('/').unwrap_or_default();

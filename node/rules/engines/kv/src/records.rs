@@ -69,14 +69,6 @@ pub(crate) fn put(
     Ok(())
 }
 
-/// Starts a transaction that conflicts if the mount table changes first, such as when the mount is disabled,
-/// moved or reconfigured (invariant I7).
-pub(crate) fn txn_guarded_by(context: &Context<'_>, mount: &Mount) -> Txn {
-    let mut txn = Txn::default();
-    txn.require(MountTable::record_key(context.barrier), mount.table_revision());
-    txn
-}
-
 /// Finds a mount by its uuid, even in the trash. A mount whose restore is incomplete is not returned.
 pub(crate) fn find_mount(table: &MountTable, uuid: &str) -> Option<Mount> {
     let trashed =

@@ -44,17 +44,26 @@ pub(crate) fn target_of(reference: Reference<'_>) -> String {
 /// Replaces each reference's target with the `PATH#FIELD` that `target` returns for it, if any. Returns
 /// whether any target was replaced.
 pub(crate) fn rewrite(value: &mut Json, target: &mut impl FnMut(Reference<'_>) -> Option<String>) -> bool {
+    let mut is_changed = false;
     match value {
-        Json::String(text) => rewrite_text(text, target),
-        Json::Array(items) => items.iter_mut().fold(false, |found, item| rewrite(item, target) | found),
-        Json::Object(members) => {
-            members.values_mut().fold(false, |found, item| rewrite(item, target) | found)
+        Json::String(text) => is_changed = rewrite_text(text, target),
+        Json::Array(items) => {
+            for item in items {
+                is_changed |= rewrite(item, target);
+            }
         }
-        _ => false,
+        Json::Object(members) => {
+            for member in members.values_mut() {
+                is_changed |= rewrite(member, target);
+            }
+        }
+        _ => {}
     }
+    is_changed
 }
 
 fn rewrite_text(text: &mut String, target: &mut impl FnMut(Reference<'_>) -> Option<String>) -> bool {
+    // `parts` has the new text for everything before the offset `copied`.
     let mut parts = Vec::new();
     let mut copied = 0;
     let mut searched = 0;
@@ -83,11 +92,12 @@ fn rewrite_text(text: &mut String, target: &mut impl FnMut(Reference<'_>) -> Opt
 /// escape. A malformed reference is an error.
 pub(crate) fn targets(fields: &Json) -> Result<Option<BTreeSet<&str>>, Error> {
     let mut found = None::<BTreeSet<&str>>;
-    let mut open: Vec<_> = fields.as_object().into_iter().flatten().collect();
-    while let Some((name, value)) = open.pop() {
+    // Each nested value is paired with the name of its field, for the error message.
+    let mut to_visit: Vec<_> = fields.as_object().into_iter().flatten().collect();
+    while let Some((name, value)) = to_visit.pop() {
         match value {
-            Json::Array(items) => open.extend(items.iter().map(|item| (name, item))),
-            Json::Object(members) => open.extend(members.values().map(|member| (name, member))),
+            Json::Array(items) => to_visit.extend(items.iter().map(|item| (name, item))),
+            Json::Object(members) => to_visit.extend(members.values().map(|member| (name, member))),
             Json::String(text) if next_opening(text).is_some() => {
                 let found = found.get_or_insert_default();
                 for piece in pieces(text) {

@@ -28,10 +28,11 @@ pub fn plan<'c>(
     caller: &dyn Fn(&Context<'_>) -> Result<&'c Caller, Error>,
 ) -> Result<Option<Plan>, Error> {
     // A rollback is a write of `data/` with check-and-set, and without `from_version`.
-    let may_be_one = permit.operation() == Operation::Write
-        && request.operation == Operation::Write
-        && mount.is_versioned();
-    let Some(path) = request.path.strip_prefix("data/").filter(|_| may_be_one) else { return Ok(None) };
+    let is_write = permit.operation() == Operation::Write && request.operation == Operation::Write;
+    if !is_write || !mount.is_versioned() {
+        return Ok(None);
+    }
+    let Some(path) = request.path.strip_prefix("data/") else { return Ok(None) };
     let Ok(write) = WriteSecretRequest::parse(request.body) else { return Ok(None) };
     if !matches!((write.options.cas, write.options.from_version.get()), (Some(1..), Ok(None))) {
         return Ok(None);
@@ -40,6 +41,7 @@ pub fn plan<'c>(
     let Ok(path) = SecretPath::parse(path) else { return Ok(None) };
     let slot = Slot::load(ctx, mount, &path)?;
     let Some(meta) = slot.meta.as_ref().filter(|meta| meta.is_used_by_clouds()) else { return Ok(None) };
+
     // The caller must be allowed to read, because the form of the new version would confirm a guess at the
     // old fields.
     if !rights::may_read(caller(ctx)?, Place { mount, path: &path, meta: Some(meta) }, "data") {
@@ -51,16 +53,16 @@ pub fn plan<'c>(
     let details = meta.details()?;
     let mut newest = None::<(u64, Value)>;
     let mut other = None;
-    for number in
-        meta.numbers().rev().filter(|number| meta.is_readable(*number, ctx.now_ms)).take(VERSIONS_MAX)
-    {
-        let value = Value::from_stored(
-            data::read_version(ctx, &slot, number)?.payload,
-            details.versions.get(&number),
-        );
+    let readable = meta.numbers().rev().filter(|number| meta.is_readable(*number, ctx.now_ms));
+    for number in readable.take(VERSIONS_MAX) {
+        let stored = data::read_version(ctx, &slot, number)?;
+        let value = Value::from_stored(stored.payload, details.versions.get(&number));
         ctx.view.spend(1 + value.json.len() / BYTES_PER_STEP)?;
+        if !value.has_fields(&json) {
+            continue;
+        }
+
         match &newest {
-            _ if !value.has_fields(&json) => {}
             None => newest = Some((number, value)),
             Some((_, chosen)) if chosen.is_same(&value) => {}
             Some(_) => other = other.or(Some(number)),
@@ -69,11 +71,11 @@ pub fn plan<'c>(
 
     let Some((number, _)) = newest else { return Ok(None) };
     let mut plan = data::write_from(ctx, slot, request, &write, Some(number))?;
-    plan.reply.warnings.extend(other.map(|other| {
-        format!(
+    if let Some(other) = other {
+        plan.reply.warnings.push(format!(
             "Versions {other} and {number} have these fields, in different forms for clients of AWS, Google and \
              Azure. The new version is as {number}; for the other, use 'conclave kv rollback -version={other} PATH'"
-        )
-    }));
+        ));
+    }
     Ok(Some(plan.erase_type()))
 }

@@ -53,19 +53,22 @@ impl<'a> Scope<'a> {
         Ok(Self { caller, table, only: path.map(|path| Location::find(table, &path)).transpose()? })
     }
 
+    /// Returns the mounts or the folder to search, as far as the caller can reach them.
     fn locations(&self) -> Vec<Location<'a>> {
-        let all = || {
-            self.table
+        let mut locations = match &self.only {
+            Some(only) => vec![only.clone()],
+            None => self
+                .table
                 .iter()
                 .filter(|mount| mount.is_kv())
                 .map(|mount| Location { mount, path: None })
-                .collect()
+                .collect(),
         };
-        let mut locations: Vec<_> = self.only.clone().map_or_else(all, |only| vec![only]);
         locations.retain(|location| rights::reaches(self.caller, location.mount));
         locations
     }
 
+    /// Calls `visit` with each secret in the scope that the caller may list.
     fn each(
         &self,
         ctx: &Context<'_>,
@@ -89,6 +92,7 @@ impl<'a> Scope<'a> {
         location.each(ctx, None, visit).map(drop)
     }
 
+    /// Whether the caller may read the secret in at least one of these folders of the API.
     fn may_read(&self, secret: &Secret<'_>, folders: &[&str]) -> bool {
         folders.iter().any(|folder| rights::may_read(self.caller, secret, folder))
     }
@@ -115,17 +119,21 @@ impl<'a> Scope<'a> {
             // Collect what matches any word, as far as the caller may see it.
             let mut field_names = Vec::new();
             let version = secret.readable_version(ctx.now_ms);
-            if let Some(number) = version.filter(|_| self.may_read(&secret, &["data", "subkeys"])) {
+            if let Some(number) = version
+                && self.may_read(&secret, &["data", "subkeys"])
+            {
                 let names: Option<BTreeMap<String, IgnoredAny>> =
                     serde_json::from_slice(&secret.read(ctx, number)?).unwrap_or_default();
                 field_names.extend(names.unwrap_or_default().into_keys().filter(|name| has_text(name)));
             }
 
-            let labels = secret.meta.iter().flat_map(Meta::labels);
-            let labels = labels.filter(|(name, label)| has_text(name) || has_text(label));
+            let all_labels = secret.meta.iter().flat_map(|meta| &meta.custom_metadata);
+            let mut labels: BTreeMap<_, _> =
+                all_labels.filter(|(name, label)| has_text(name) || has_text(label)).collect();
             // The right to read the data suffices, because that read returns the custom metadata too.
-            let labels: BTreeMap<_, _> =
-                labels.filter(|_| self.may_read(&secret, &["metadata", "data"])).collect();
+            if !labels.is_empty() && !self.may_read(&secret, &["metadata", "data"]) {
+                labels.clear();
+            }
 
             // The secret is a result only if every word matches somewhere.
             let in_name = has_text(secret.path.as_str());
@@ -178,17 +186,18 @@ impl<'a> Scope<'a> {
                 return Ok(());
             }
 
-            let mut read_ms = last_read::of(ctx, secret.mount, &secret.path)?;
+            let mut read_ms = last_read::load(ctx, secret.mount, &secret.path)?;
             // A primary is in use as long as one of its replicas is.
             if secret.meta.as_ref().is_some_and(|meta| !meta.replicas.is_empty()) {
                 for mount in secret.other_regions(ctx, self.table)? {
-                    read_ms = read_ms.max(last_read::of(ctx, &mount, &secret.path)?);
+                    read_ms = read_ms.max(last_read::load(ctx, &mount, &secret.path)?);
                 }
             }
+
             // People delete what this report lists, so every doubt counts as a read: the rest of the recorded
             // hour, and all the time before reads were recorded.
             let may_be_read_ms = read_ms.map_or(noted_since_ms, |hour_ms| hour_ms + HOUR_MS);
-            let created_ms = secret.meta.as_ref().map_or(0, Meta::first_written_ms);
+            let created_ms = secret.meta.as_ref().map_or(0, |meta| meta.created_ms);
             if read_before_ms.is_some_and(|before_ms| may_be_read_ms.max(created_ms) > before_ms) {
                 return Ok(());
             }
@@ -196,9 +205,10 @@ impl<'a> Scope<'a> {
             let path = secret.shown();
             page.add(path.clone(), || {
                 let meta = secret.meta.as_ref();
-                let author = meta
-                    .filter(|_| self.may_read(&secret, &["metadata"]))
-                    .and_then(|meta| meta.author(meta.current()));
+                let author = match meta {
+                    Some(meta) if self.may_read(&secret, &["metadata"]) => meta.author(meta.current()),
+                    _ => None,
+                };
                 SecretUsage {
                     path,
                     version: meta.map(Meta::current),
@@ -301,7 +311,10 @@ impl<'a> Scope<'a> {
             {
                 reason = value_authors::reason_to_know(ctx, (secret.mount, &secret.path), meta, entity_ids)?;
             }
-            known.extend(reason.map(|reason| (path, reason)));
+
+            if let Some(reason) = reason {
+                known.insert(path, reason);
+            }
             Ok(())
         })?;
         written.extend(self.hashes_in_trash(ctx, entity_ids)?);
@@ -309,9 +322,10 @@ impl<'a> Scope<'a> {
         // A value that a client has copied has another author, so also look for the written values in all
         // current versions.
         self.each(ctx, |secret| {
-            let Some(number) = secret.readable_version(ctx.now_ms).filter(|_| !written.is_empty()) else {
+            if written.is_empty() {
                 return Ok(());
-            };
+            }
+            let Some(number) = secret.readable_version(ctx.now_ms) else { return Ok(()) };
             if self.may_read(&secret, &["data"])
                 && field_hashes(ctx, &secret.read(ctx, number)?)?.iter().any(|hash| written.contains(hash))
             {
@@ -349,12 +363,15 @@ impl<'a> Scope<'a> {
         Ok(hashes)
     }
 
-    /// Maps each former path of a moved secret to the present paths of the secrets that had it.
+    /// Maps each former path of a moved secret to the present paths of the secrets that had it. At most
+    /// [`ROWS_MAX`] moves are returned.
     pub fn moved(&self, ctx: &Context<'_>) -> Result<BTreeMap<String, Vec<String>>, Error> {
-        let (mut moved, mut rows) = (BTreeMap::<_, Vec<_>>::new(), 0..ROWS_MAX);
+        let mut moved = BTreeMap::<_, Vec<_>>::new();
+        let mut rows_left = ROWS_MAX;
         self.each(ctx, |secret| {
-            for (former, _) in secret.former_paths().iter().zip(&mut rows) {
+            for former in secret.former_paths().iter().take(rows_left) {
                 moved.entry(former.clone()).or_default().push(secret.shown());
+                rows_left -= 1;
             }
             Ok(())
         })?;
@@ -370,19 +387,20 @@ impl<'a> Scope<'a> {
         page: &mut SortedPage<ValueMatch>,
     ) -> Result<(), Error> {
         let mac_of = |bytes: &[u8]| ctx.barrier.token_mac(bytes);
-        let printed = |fields: &WipedValue| mac_of(&JsonText::of(&fields.0).into_bytes());
+        let mac_of_json = |fields: &WipedValue| mac_of(&JsonText::of(&fields.0).into_bytes());
+
         // A cloud's client gets the whole value, so the value may have leaked as JSON in any layout, or in
         // base64.
         let as_object = WipedValue::parse(wanted.as_bytes())
             .ok()
             .filter(|parsed| parsed.0.is_object())
-            .map(|parsed| printed(&parsed));
+            .map(|parsed| mac_of_json(&parsed));
         let unwrapped = Zeroizing::new(wanted.replace(['\r', '\n'], ""));
         let as_base64 =
             STANDARD.decode(&*unwrapped).ok().map(|bytes| mac_of(Zeroizing::new(bytes).trim_ascii()));
         let mac = mac_of(wanted.as_bytes());
 
-        let mut look = |secret: &Secret<'_>, number: u64, value: value::Value, trash_id: Option<&str>| {
+        let mut examine = |secret: &Secret<'_>, number: u64, value: value::Value, trash_id: Option<&str>| {
             // Even a match of the whole value confirms a guess, so an explicit denial hides the secret.
             if Place::from(secret).is_denied(self.caller, &[Action::GetSecretValue]) {
                 return Ok(());
@@ -393,14 +411,13 @@ impl<'a> Scope<'a> {
             // from the timing of a comparison that ends early. So for such a caller, only keyed hashes of
             // whole values are compared.
             let finds_parts = wanted.len() >= PART_BYTES_MIN && self.may_read(secret, &["data"]);
-            let holds = |found: &str| match finds_parts {
-                true => found.contains(wanted),
-                false => mac_of(found.trim().as_bytes()) == mac,
+            let holds = |found: &str| {
+                if finds_parts { found.contains(wanted) } else { mac_of(found.trim().as_bytes()) == mac }
             };
 
             let parsed = WipedValue::parse(&value.json)?;
             let bytes = value.bytes()?;
-            let is_whole = as_object.is_some_and(|mac| mac == printed(&parsed))
+            let is_whole = as_object.is_some_and(|mac| mac == mac_of_json(&parsed))
                 || as_base64.is_some_and(|mac| mac == mac_of(bytes.trim_ascii()))
                 || match str::from_utf8(&bytes) {
                     // Only a search with a quote is a piece of the JSON text. Others could match just the
@@ -408,6 +425,8 @@ impl<'a> Scope<'a> {
                     Ok(text) => wanted.contains('"') && holds(text),
                     Err(_) => bytes.utf8_chunks().any(|chunk| finds_parts && holds(chunk.valid())),
                 };
+
+            // Report the fields that hold the value. A match of the whole secret reports all its fields.
             let fields =
                 parsed.0.as_object().into_iter().flatten().filter(|(_, field)| has_text(field, &holds));
             let mut names: Vec<&String> = fields.map(|(name, _)| name).collect();
@@ -439,17 +458,16 @@ impl<'a> Scope<'a> {
             self.table.trashed.iter().map(|trashed| self.table.mount_of(trashed.record.clone()));
         let trashed_mounts: Vec<Mount> =
             trashed_mounts.filter(|mount| mount.is_kv() && self.only.is_none()).collect();
-        let of_trash =
+        let live = self.locations().into_iter().map(|location| (location, None));
+        let in_trash =
             trashed_mounts.iter().map(|mount| (Location { mount, path: None }, Some(mount.uuid())));
-        for (location, trash_id) in
-            self.locations().into_iter().map(|location| (location, None)).chain(of_trash)
-        {
+        for (location, trash_id) in live.chain(in_trash) {
             self.each_at(ctx, &location, |secret| {
-                let mut versions = secret.stored_versions().into_iter();
                 let details = secret.details()?;
-                versions.try_for_each(|number| {
-                    look(&secret, number, secret.value(ctx, &details, number)?, trash_id)
-                })
+                for number in secret.stored_versions() {
+                    examine(&secret, number, secret.value(ctx, &details, number)?, trash_id)?;
+                }
+                Ok(())
             })?;
 
             trashed::each(ctx, (location.mount, location.path.as_ref()), None, |path, entries| {
@@ -460,12 +478,8 @@ impl<'a> Scope<'a> {
                     }
                     let details = secret.details()?;
                     for (number, text) in entry.value.load(ctx, location.mount)?.versions {
-                        look(
-                            &secret,
-                            number,
-                            value::Value::from_stored(text, details.versions.get(&number)),
-                            Some(&entry.value.id),
-                        )?;
+                        let value = value::Value::from_stored(text, details.versions.get(&number));
+                        examine(&secret, number, value, Some(&entry.value.id))?;
                     }
                 }
                 Ok(ControlFlow::Continue(()))
@@ -511,8 +525,8 @@ pub fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
 pub fn may_name(ctx: &Context<'_>, caller: &Caller, table: &MountTable, api_path: &str) -> bool {
     let Some((mount, rest)) = table.resolve(api_path).filter(|(mount, _)| mount.is_kv()) else { return true };
     let path = if mount.is_versioned() { rest.split_once('/').map_or("", |(_, path)| path) } else { rest };
-    crate::prefix_to_list(path).ok().flatten().is_none_or(|path| {
-        let found = Secret::find(ctx, mount, path.clone());
-        found.is_ok_and(|found| rights::may_name(caller, Place::of(mount, &path, found.as_ref())))
-    })
+    let Ok(Some(path)) = crate::prefix_to_list(path) else { return true };
+
+    let Ok(found) = Secret::find(ctx, mount, path.clone()) else { return false };
+    rights::may_name(caller, Place::of(mount, &path, found.as_ref()))
 }

@@ -18,7 +18,7 @@ const FINDINGS_MAX: usize = 100;
 
 /// Calls `visit` with each stale replica and its primary, or with `None` if the replica has lost its primary.
 /// `from` and the result are as for [`Location::each`].
-fn each<'m>(
+fn each_stale<'m>(
     ctx: &Context<'_>,
     table: &MountTable,
     mount: &'m Mount,
@@ -50,18 +50,22 @@ pub fn catch_up_replicas(
     record: &MountRecord,
     from: Option<&[u8]>,
 ) -> Result<Batch, Error> {
-    let (mount, mut found) = (table.mount_of(record.clone()), None);
-    let next = each(ctx, table, &mount, from, &mut |secret, primary| {
+    let mount = table.mount_of(record.clone());
+    let mut found = None;
+    let next = each_stale(ctx, table, &mount, from, &mut |secret, primary| {
         found = primary.map(|primary| (secret.path, primary));
         if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    let Some((path, (home, meta))) = found else {
+    let Some((path, (primary_mount, meta))) = found else {
         return Ok(Batch { txn: Txn::default(), written: 0, next: None });
     };
 
-    let (primary, replica) = (Slot::load(ctx, &home, &path)?, Slot::load(ctx, &mount, &path)?);
-    let (mut txn, before) = (mount.guarded_txn(ctx), replica.meta.as_ref());
+    let primary = Slot::load(ctx, &primary_mount, &path)?;
+    let replica = Slot::load(ctx, &mount, &path)?;
+    let mut txn = mount.guarded_txn(ctx);
     txn.append(primary.guard());
+
+    let before = replica.meta.as_ref();
     let meta = replicas::as_replica(&meta, before.and_then(|before| before.primary.clone()));
     replicas::copy(ctx, &mut txn, &primary, (&replica, before), &meta)?;
     Ok(Batch { txn, written: 1, next })
@@ -69,7 +73,7 @@ pub fn catch_up_replicas(
 
 pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    each(ctx, table, mount, None, &mut |secret, primary| {
+    each_stale(ctx, table, mount, None, &mut |secret, primary| {
         let (problem, remedy) = match primary {
             Some(_) => ("differs from its primary", "Call ReplicateSecretToRegions for its region again"),
             None => (

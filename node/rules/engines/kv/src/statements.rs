@@ -3,8 +3,6 @@
 //!
 //! Nothing here reads a record unless the caller has such a policy, or the mount has had a secret with one.
 
-use conclave_schema::Response;
-use conclave_schema::list::{Keys, KeysWithInfo};
 use std::collections::BTreeMap;
 
 use conclave_access::policy::iam::{Action, Actions, Document, Question};
@@ -18,6 +16,8 @@ use conclave_kernel::{
 };
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_schema::Response;
+use conclave_schema::list::{Keys, KeysWithInfo};
 use serde_json::{Map, Value};
 
 use crate::records::Address;
@@ -74,7 +74,9 @@ impl<'a> Lookup<'a> {
         let (folder, name) = split(mount, rest);
         let mut target =
             Target { mount, folder, name: name.trim_end_matches('/'), meta: None, needs_rotator: false };
-        if let Some(path) = target.path().filter(|_| target.asked(operation).is_about_one_secret()) {
+        if target.asked(operation).is_about_one_secret()
+            && let Some(path) = target.path()
+        {
             target.meta = whole::meta(ctx, mount, &path)?;
             target.needs_rotator =
                 acl.is_none_or(|acl| acl.attached().iter().any(|own| own.document.names_rotator));
@@ -101,9 +103,10 @@ impl<'a> Lookup<'a> {
 impl<'a> Target<'a> {
     /// Returns the secret's path, if its mount has versions.
     fn path(&self) -> Option<SecretPath> {
-        self.folder.and_then(|_| SecretPath::parse(self.name).ok())
+        if self.folder.is_some() { SecretPath::parse(self.name).ok() } else { None }
     }
 
+    /// Returns the secret's path, if a decision may depend on the secret's rotator.
     fn rotated_path(&self) -> Option<SecretPath> {
         if self.needs_rotator { self.path() } else { None }
     }
@@ -170,12 +173,14 @@ pub fn scope(
 
     // For an action the lookup must not stop early, because only the action's question says that it needs
     // `sudo`.
-    let acl = action.is_none().then(|| caller.acl());
+    let acl = if action.is_none() { Some(caller.acl()) } else { None };
+
     // A read without parameters is a complete request. A write without them only stands for some write, so
     // its parameters are unknown.
     let parameters = access
         .parameters
         .filter(|fields| !fields.is_empty() || action.is_some() || !access.operation.changes());
+
     let lookup = Lookup::new(ctx, acl, access.operation, path)?;
     lookup.into_scope(ctx, &Access { parameters, ..*access }, action.map(Action::operation))
 }
@@ -242,9 +247,14 @@ pub fn may_subscribe(
     let describe =
         Scope::from(Question { needs: Actions::of(&[Action::DescribeSecret]), ..question.clone() });
     let scope = Scope::from(question);
+
+    // A reader of the secret gets its events. A rule for subscriptions suffices too, unless a statement denies
+    // reading or describing the secret.
     let verdict = caller.decide(&read, &scope);
-    Ok(verdict.is_allowed()
-        || (by_rule && !verdict.is_denied() && !caller.decide(&read, &describe).is_denied()))
+    if verdict.is_allowed() {
+        return Ok(true);
+    }
+    Ok(by_rule && !verdict.is_denied() && !caller.decide(&read, &describe).is_denied())
 }
 
 /// Serves a list request of Vault's API, leaving out the secrets that are hidden from the caller. `list`
@@ -265,7 +275,7 @@ pub fn list(
     let location = Location { mount, path: crate::prefix_to_list(prefix)? };
     let is_by_rule =
         !permit.is_by_statements() || caller.acl().could(&Right::new(request.operation, request.full_path));
-    let hiding: &[Action] = match folder {
+    let hiding_actions: &[Action] = match folder {
         Some("detailed-metadata") => &[Action::ListSecrets, Action::DescribeSecret],
         _ => &[Action::ListSecrets],
     };
@@ -278,18 +288,20 @@ pub fn list(
         let path = location.join(name)?;
         let found = Secret::find(ctx, mount, path.clone())?;
         let place = Place::of(mount, &path, found.as_ref());
-        Ok::<_, Error>(!place.is_denied(caller, hiding) && (is_by_rule || rights::may_name(caller, place)))
+        Ok::<_, Error>(
+            !place.is_denied(caller, hiding_actions) && (is_by_rule || rights::may_name(caller, place)),
+        )
     };
 
     let Page { mut after, limit } = Page::of(request.query)?;
-    let fetched = limit.map(|limit| limit.max(FETCHED_MIN));
+    let fetch_limit = limit.map(|limit| limit.max(FETCHED_MIN));
     let mut keys = Vec::new();
     let mut key_info = BTreeMap::new();
     let mut warnings = Vec::new();
     // Keep fetching until the page is full, because a short page would tell the client that the list has
     // ended.
     while limit.is_none_or(|limit| keys.len() < limit) {
-        let query = page_query(request.query, after.take(), fetched);
+        let query = page_query(request.query, after.take(), fetch_limit);
         let reply = match list(ctx, &Request { query: &query, ..*request }) {
             Ok(PlanOutcome::Ready(plan)) if plan.reply.status == 200 => plan.reply,
             Err(Error::NotFound) => break,
@@ -299,10 +311,15 @@ pub fn list(
         let mut page: Value =
             reply.data.and_then(|data| serde_json::from_slice(&data).ok()).unwrap_or_default();
         let names = Keys::from_json(&page).map(|page| page.keys).unwrap_or_default();
-        (after, warnings) = (names.last().filter(|_| Some(names.len()) == fetched).cloned(), reply.warnings);
+        let may_have_more = Some(names.len()) == fetch_limit;
+        after = if may_have_more { names.last().cloned() } else { None };
+        warnings = reply.warnings;
+
         for name in names {
             if limit.is_none_or(|limit| keys.len() < limit) && is_shown(ctx, &name)? {
-                key_info.extend(page["key_info"].get_mut(&name).map(|info| (name.clone(), info.take())));
+                if let Some(info) = page["key_info"].get_mut(&name) {
+                    key_info.insert(name.clone(), info.take());
+                }
                 keys.push(name);
             }
         }
@@ -321,6 +338,7 @@ pub fn list(
     Ok(PlanOutcome::Ready(Reply { warnings, ..reply }.into()))
 }
 
+/// Returns `query` with its paging parameters replaced.
 fn page_query(query: &Query, after: Option<String>, limit: Option<usize>) -> Query {
     let others = query.0.iter().filter(|(name, _)| !Page::PARAMETERS.contains(&name.as_str())).cloned();
     let page = Page::PARAMETERS.into_iter().zip([after, limit.map(|limit| limit.to_string())]);

@@ -63,11 +63,13 @@ impl<'a> Location<'a> {
         ctx: &Context<'_>,
         mut visit: impl FnMut(&str, &str),
     ) -> Result<(), Error> {
-        let moved = |secret: Secret<'_>| {
-            secret.former_paths().iter().for_each(|former| visit(&secret.shown(), former));
+        let visit_former_paths = |secret: Secret<'_>| {
+            for former in secret.former_paths() {
+                visit(&secret.shown(), former);
+            }
             Ok(ControlFlow::Continue(()))
         };
-        self.each(ctx, None, moved).map(drop)
+        self.each(ctx, None, visit_former_paths).map(drop)
     }
 
     /// Calls `visit` with the path of each replicated secret at and below this location, and each other path
@@ -78,13 +80,13 @@ impl<'a> Location<'a> {
         table: &MountTable,
         mut visit: impl FnMut(&str, &str),
     ) -> Result<(), Error> {
-        let replicated = |secret: Secret<'_>| {
+        let visit_replicas = |secret: Secret<'_>| {
             for mount in secret.other_regions(ctx, table)? {
                 visit(&secret.shown(), &[mount.path(), secret.path.as_str()].concat());
             }
             Ok(ControlFlow::Continue(()))
         };
-        self.each(ctx, None, replicated).map(drop)
+        self.each(ctx, None, visit_replicas).map(drop)
     }
 
     /// Returns `path` relative to this location, without a leading slash, or `None` if it lies elsewhere.
@@ -120,6 +122,7 @@ impl<'a> Location<'a> {
             let below = self.path.iter().flat_map(SecretPath::segments);
             let prefix = ctx.barrier.key(kind, std::iter::once(mount.uuid()).chain(below));
             let from = from.filter(|from| **from > *prefix);
+
             let stopped = scan(ctx.view, &prefix, from, |key, record| {
                 let opened = ctx.barrier.open(key, &record.sealed)?;
                 let meta = match kind {
@@ -147,12 +150,10 @@ pub(crate) struct Secret<'a> {
 impl<'a> Secret<'a> {
     pub(crate) fn find(ctx: &Context<'_>, mount: &'a Mount, path: SecretPath) -> Result<Option<Self>, Error> {
         if mount.is_versioned() {
-            return Ok(v2::whole::meta(ctx, mount, &path)?.map(|meta| Self {
-                mount,
-                path,
-                meta: Some(meta),
-            }));
+            let meta = v2::whole::meta(ctx, mount, &path)?;
+            return Ok(meta.map(|meta| Self { mount, path, meta: Some(meta) }));
         }
+
         let key = Address::of(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
         Ok(ctx.view.stamp(&key)?.map(|_| Self { mount, path, meta: None }))
     }
@@ -170,11 +171,9 @@ impl<'a> Secret<'a> {
         path: &SecretPath,
         entry: &trashed::Entry,
     ) -> Result<Self, Error> {
-        Self::of_whole(
-            mount,
-            path.clone(),
-            &WholeSecret { metadata: entry.metadata(ctx, mount)?, ..WholeSecret::default() },
-        )
+        let without_versions =
+            WholeSecret { metadata: entry.metadata(ctx, mount)?, ..WholeSecret::default() };
+        Self::of_whole(mount, path.clone(), &without_versions)
     }
 
     /// Returns the path with its mount, as `kv get` takes it.
@@ -191,12 +190,19 @@ impl<'a> Secret<'a> {
     pub(crate) fn other_regions(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Vec<Mount>, Error> {
         let Some(meta) = &self.meta else { return Ok(Vec::new()) };
         let primary = replicas::primary(ctx, table, (self.mount, &self.path), meta)?;
-        let (home, meta) = primary.as_ref().map_or((self.mount, meta), |(home, meta)| (home, meta));
+        let mut mounts = Vec::new();
+        let (primary_mount, primary_meta) = match &primary {
+            Some((mount, meta)) => {
+                mounts.push(mount.clone());
+                (mount, meta)
+            }
+            None => (self.mount, meta),
+        };
 
-        let mut mounts = Vec::from_iter(primary.is_some().then(|| home.clone()));
-        for link in meta.replicas.iter().filter(|link| link.mount_uuid != self.mount.uuid()) {
+        for link in primary_meta.replicas.iter().filter(|link| link.mount_uuid != self.mount.uuid()) {
             if let Some(mount) = link.mount(table)
-                && v2::whole::meta(ctx, &mount, &self.path)?.is_some_and(|replica| link.joins(home, &replica))
+                && v2::whole::meta(ctx, &mount, &self.path)?
+                    .is_some_and(|replica| link.joins(primary_mount, &replica))
             {
                 mounts.push(mount);
             }
@@ -206,7 +212,9 @@ impl<'a> Secret<'a> {
 
     /// Adds this secret's path to the former paths in `whole`, which must be this secret's content.
     pub(crate) fn note_move(&self, whole: &mut WholeSecret) {
-        let (Some(mut meta), shown) = (self.meta.clone(), self.shown()) else { return };
+        let Some(mut meta) = self.meta.clone() else { return };
+        let shown = self.shown();
+
         meta.former_paths.retain(|former| *former != shown);
         meta.former_paths.push(shown);
         meta.former_paths.drain(..meta.former_paths.len().saturating_sub(FORMER_PATHS_MAX));
@@ -234,8 +242,8 @@ impl<'a> Secret<'a> {
     /// Reads one stored version as a value. `details` must be this secret's.
     pub(crate) fn value(&self, ctx: &Context<'_>, details: &Details, number: u64) -> Result<Value, Error> {
         let has_references = self.meta.as_ref().is_some_and(|meta| meta.has_references(number));
-        Ok(Value::from_stored(self.read(ctx, number)?, details.versions.get(&number))
-            .with_references(has_references))
+        let value = Value::from_stored(self.read(ctx, number)?, details.versions.get(&number));
+        Ok(value.with_references(has_references))
     }
 
     /// Reads the JSON text of one stored version.
@@ -253,6 +261,14 @@ impl<'a> Secret<'a> {
         found.ok_or_else(|| Error::Corrupt("a version that the metadata lists has no record".to_owned()))
     }
 
+    /// Whether the newest stored version has the fields of the client library's encryption, which binds a
+    /// secret to its path below the mount.
+    pub(crate) fn is_client_encrypted(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        let Some(newest) = self.stored_versions().pop() else { return Ok(false) };
+        Ok(v2::envelope::is_envelope(&self.read(ctx, newest)?))
+    }
+
+    /// Reads the secret's metadata and all its stored versions.
     pub(crate) fn export(&self, ctx: &Context<'_>) -> Result<WholeSecret, Error> {
         let export = if self.mount.is_versioned() { v2::whole::export } else { v1::export };
         export(ctx, self.mount, &self.path)?.ok_or(Error::NotFound)
@@ -270,6 +286,7 @@ impl<'a> Secret<'a> {
         Ok(())
     }
 
+    /// Adds the permanent deletion of the secret to `txn`.
     pub(crate) fn remove(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         if self.mount.is_versioned() {
             v2::whole::remove(ctx, txn, self.mount, &self.path).map(drop)
@@ -284,12 +301,12 @@ impl<'a> Secret<'a> {
         &self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        target: (&Mount, &SecretPath),
+        (mount, path): (&Mount, &SecretPath),
         whole: &WholeSecret,
         author: &Author,
     ) -> Result<(), Error> {
-        if target.0.is_versioned() {
-            return v2::whole::create(ctx, txn, target, whole, author);
+        if mount.is_versioned() {
+            return v2::whole::create(ctx, txn, (mount, path), whole, author);
         }
 
         let newest = self.readable_version(ctx.now_ms).and_then(|number| whole.versions.get(&number));
@@ -299,6 +316,6 @@ impl<'a> Secret<'a> {
                 self.shown()
             ))
         })?;
-        v1::create(ctx, txn, target, newest)
+        v1::create(ctx, txn, (mount, path), newest)
     }
 }

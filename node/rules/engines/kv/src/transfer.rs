@@ -31,6 +31,7 @@ const WARNINGS_MAX: usize = 20;
 /// Maximum number of target paths that a survey names.
 const NAMED_MAX: usize = 1_000;
 
+/// Which secrets a transfer takes from its source.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Selection {
     Secret,
@@ -40,6 +41,7 @@ pub enum Selection {
     Tree,
 }
 
+/// A request to copy or move secrets.
 pub struct Transfer<'a> {
     pub caller: &'a Caller,
     pub requester: Requester<'a>,
@@ -60,6 +62,7 @@ enum Step {
     NextVersion(SecretPath, v2::value::Value),
 }
 
+/// The transaction for one batch of a transfer, and the number of secrets that it writes.
 pub struct Batch {
     pub txn: Txn,
     pub written: u64,
@@ -100,7 +103,7 @@ pub fn handle(
 
     let transfer = Transfer { caller, requester, source, backup: None, target, selection, moves, overwrites };
     let from = fields::cursor(request)?;
-    let survey = from.is_none().then(|| transfer.survey(ctx)).transpose()?;
+    let survey = if from.is_none() { Some(transfer.survey(ctx)?) } else { None };
     let mut warnings = Vec::from_iter(transfer.warning());
     warnings.extend(survey.iter().flat_map(|survey| survey.warnings.clone()));
     let mut response = TransferResponse { to: transfer.target.shown(), survey, batch: None };
@@ -111,13 +114,6 @@ pub fn handle(
     let Batch { txn, written, next } = transfer.next_batch(ctx, from.as_deref())?;
     response.batch = Some(TransferBatch { written, next: next.map(hex::encode) });
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&response) } })
-}
-
-/// Whether the newest stored version has the fields of the client library's encryption, which binds a secret
-/// to its path below the mount.
-pub(crate) fn is_client_encrypted(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<bool, Error> {
-    let Some(newest) = secret.stored_versions().pop() else { return Ok(false) };
-    Ok(v2::envelope::is_envelope(&secret.read(ctx, newest)?))
 }
 
 impl<'a> Transfer<'a> {
@@ -144,28 +140,7 @@ impl<'a> Transfer<'a> {
                 self.target.mount.check_changeable(path.as_str())?;
 
                 if survey.warnings.len() < WARNINGS_MAX {
-                    survey.warnings.extend(self.at_source(ctx, |ctx| self.loss(ctx, secret))?);
-                    if !self.moves && self.source.shown() != self.target.shown() {
-                        survey.warnings.extend(crate::references::copy_warning(secret, &self.source));
-                    }
-                    if !self.moves
-                        && path != secret.path
-                        && self.at_source(ctx, |ctx| is_client_encrypted(ctx, secret))?
-                    {
-                        survey.warnings.push(format!(
-                            "{} is encrypted by its client, and its copy cannot be decrypted under another name: \
-                             write it there with 'conclave kv put -encrypt=KEY'",
-                            secret.shown()
-                        ));
-                    }
-                    if let (Some(_), Some(meta)) = (self.backup, &secret.meta)
-                        && v2::destroyed::has_any(ctx, secret.mount, &secret.path, meta)?
-                    {
-                        let shown = secret.shown();
-                        survey.warnings.push(format!(
-                            "{shown} comes back with versions that were destroyed after the backup"
-                        ));
-                    }
+                    self.add_warnings(ctx, secret, &path, &mut survey.warnings)?;
                 }
 
                 survey.total += 1;
@@ -182,10 +157,44 @@ impl<'a> Transfer<'a> {
         }
 
         if survey.total + survey.unchanged == 0 {
-            return Err(self.nothing_there());
+            return Err(self.no_source_error());
         }
         survey.paths.sort_unstable();
         Ok(survey)
+    }
+
+    /// Adds to `warnings` what the caller may not expect from the transfer of one secret to `path`.
+    fn add_warnings(
+        &self,
+        ctx: &mut Context<'_>,
+        secret: &Secret<'_>,
+        path: &SecretPath,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Error> {
+        warnings.extend(self.at_source(ctx, |ctx| self.describe_loss(ctx, secret))?);
+        if !self.moves && self.source.shown() != self.target.shown() {
+            warnings.extend(crate::references::copy_warning(secret, &self.source));
+        }
+
+        if !self.moves
+            && *path != secret.path
+            && self.at_source(ctx, |ctx| secret.is_client_encrypted(ctx))?
+        {
+            warnings.push(format!(
+                "{} is encrypted by its client, and its copy cannot be decrypted under another name: \
+                 write it there with 'conclave kv put -encrypt=KEY'",
+                secret.shown()
+            ));
+        }
+
+        if self.backup.is_some()
+            && let Some(meta) = &secret.meta
+            && v2::destroyed::has_any(ctx, secret.mount, &secret.path, meta)?
+        {
+            let shown = secret.shown();
+            warnings.push(format!("{shown} comes back with versions that were destroyed after the backup"));
+        }
+        Ok(())
     }
 
     /// Plans the transfer of the next batch of secrets, beginning at the key `from`.
@@ -210,9 +219,11 @@ impl<'a> Transfer<'a> {
                     let table = MountTable::load(ctx.view, ctx.barrier)?;
                     slot.copied_authors =
                         value_authors::of_keys(ctx, &table, &secret.shown(), &value.fields(false)?.0)?;
-                    txn.append(data::next_version(ctx, slot, &value, None, &author)?.0.txn);
+                    let (plan, _) = data::next_version(ctx, slot, &value, None, &author)?;
+                    txn.append(plan.txn);
                     secret.require(ctx, &mut txn)?;
-                    (written, bytes) = (written + 1, bytes + value.json.len());
+                    written += 1;
+                    bytes += value.json.len();
                     continue;
                 }
                 None => continue,
@@ -223,15 +234,17 @@ impl<'a> Transfer<'a> {
                 secret.note_move(&mut whole);
             }
             secret.copy_to(ctx, &mut txn, (self.target.mount, &path), &whole, &author)?;
+
             if self.moves {
-                if let Some(hour_ms) = last_read::of(ctx, secret.mount, &secret.path)? {
+                if let Some(hour_ms) = last_read::load(ctx, secret.mount, &secret.path)? {
                     last_read::put(ctx, &mut txn, self.target.mount, &path, hour_ms)?;
                 }
                 secret.remove(ctx, &mut txn)?;
             } else if self.backup.is_none() {
                 secret.require(ctx, &mut txn)?;
             }
-            (written, bytes) = (written + 1, bytes + whole.bytes);
+            written += 1;
+            bytes += whole.bytes;
         }
 
         if written > 0 {
@@ -256,13 +269,14 @@ impl<'a> Transfer<'a> {
     }
 
     /// Describes what the clouds' clients of a secret would miss at the target, if anything.
-    fn loss(&self, ctx: &Context<'_>, secret: &Secret<'_>) -> Result<Option<String>, Error> {
+    fn describe_loss(&self, ctx: &Context<'_>, secret: &Secret<'_>) -> Result<Option<String>, Error> {
         let Some(meta) = secret.meta.as_ref().filter(|meta| meta.is_used_by_clouds()) else {
             return Ok(None);
         };
         let shown = secret.shown();
         let target = self.target.mount;
-        if let Some(number) = meta.readable_version(ctx.now_ms).filter(|_| !target.is_versioned())
+        if !target.is_versioned()
+            && let Some(number) = meta.readable_version(ctx.now_ms)
             && !secret.value(ctx, &meta.details()?, number)?.is_derivable()
         {
             return Ok(Some(format!(
@@ -279,14 +293,7 @@ impl<'a> Transfer<'a> {
 
     /// Runs `read` on the state that holds the source: the backup, or else the cluster's state.
     fn at_source<T>(&self, ctx: &mut Context<'_>, read: impl FnOnce(&Context<'_>) -> T) -> T {
-        let Context { barrier, now_ms, agreed_ms, .. } = *ctx;
-        read(&Context {
-            view: self.backup.unwrap_or(ctx.view),
-            barrier,
-            now_ms,
-            agreed_ms,
-            rng: &mut *ctx.rng,
-        })
+        read(&Context { view: self.backup.unwrap_or(ctx.view), rng: &mut *ctx.rng, ..*ctx })
     }
 
     /// Returns up to `count_max` of the selected secrets, and the key at which the rest begin.
@@ -300,18 +307,14 @@ impl<'a> Transfer<'a> {
         // Rights are checked before anything is looked up, so that the response does not tell unauthorized
         // callers whether the source exists.
         let may_browse = rights::may_name(self.caller, Place::of(mount, &self.source.join("-")?, None));
-        match path {
-            Some(path)
-                if self.selection == Selection::Secret
-                    || (self.selection == Selection::Tree && !may_browse) =>
-            {
-                let found = self.at_source(ctx, |ctx| Secret::find(ctx, mount, path.clone()))?;
-                rights::require_read(self.caller, Place::of(mount, path, found.as_ref()))?;
-                if found.is_some() || self.selection == Selection::Secret {
-                    return Ok((Vec::from_iter(found), None));
-                }
+        let takes_one =
+            self.selection == Selection::Secret || (self.selection == Selection::Tree && !may_browse);
+        if takes_one && let Some(path) = path {
+            let found = self.at_source(ctx, |ctx| Secret::find(ctx, mount, path.clone()))?;
+            rights::require_read(self.caller, Place::of(mount, path, found.as_ref()))?;
+            if found.is_some() || self.selection == Selection::Secret {
+                return Ok((Vec::from_iter(found), None));
             }
-            _ => {}
         }
 
         // No secret of a folder may be silently left out, so the caller must be able to list all of it.
@@ -352,11 +355,14 @@ impl<'a> Transfer<'a> {
         warnings: &mut Vec<String>,
     ) -> Result<Option<Step>, Error> {
         let mount = self.target.mount;
-        let path = self.target.join(self.source.relative(&secret.path).unwrap_or_default())?;
-        let path = match mount.moved_to(path.as_str()).filter(|_| self.backup.is_some()) {
-            Some(present) => crate::path_to_change(&present)?,
-            None => path,
-        };
+        let mut path = self.target.join(self.source.relative(&secret.path).unwrap_or_default())?;
+        // A backup may be from before a rename, and its secrets belong into the present folder.
+        if self.backup.is_some()
+            && let Some(present) = mount.moved_to(path.as_str())
+        {
+            path = crate::path_to_change(&present)?;
+        }
+
         let is_inside = match self.selection {
             Selection::Secret => path == secret.path,
             _ => self.source.relative(&path).is_some(),
@@ -369,7 +375,9 @@ impl<'a> Transfer<'a> {
         }
 
         let existing = Secret::find(ctx, mount, path.clone())?;
-        if let Some(existing) = existing.as_ref().filter(|_| self.overwrites) {
+        if self.overwrites
+            && let Some(existing) = &existing
+        {
             return self.check_overwrite(ctx, secret, existing);
         }
 
@@ -398,6 +406,7 @@ impl<'a> Transfer<'a> {
         }
 
         let Some(existing) = existing else { return Ok(Some(Step::Whole(path))) };
+
         // The target exists. If it is already the same, the transfer is being repeated and can skip it.
         let mut differences = String::new();
         if !self.moves && rights::may_read(self.caller, &existing, "data") {
@@ -473,12 +482,16 @@ impl<'a> Transfer<'a> {
         if data::cas_is_required(place.mount, place.meta) {
             return refusal("it requires check-and-set. Use 'conclave kv put -cas'");
         }
-        if existing.path != secret.path && is_client_encrypted(ctx, secret)? {
+        if existing.path != secret.path && secret.is_client_encrypted(ctx)? {
             return refusal(
                 "its source is encrypted by a client, for that path. Use 'conclave kv put -encrypt'",
             );
         }
-        place.meta.map_or(Ok(()), |meta| meta.check_not_deleted().and(meta.check_not_replica()))?;
+
+        if let Some(meta) = place.meta {
+            meta.check_not_deleted()?;
+            meta.check_not_replica()?;
+        }
         if value.has_references {
             let rights = Rights { caller, table: &MountTable::load(ctx.view, ctx.barrier)? };
             expansion::check_write(ctx, Some(&rights), (place.mount, place.path), &mut value)?;
@@ -492,7 +505,7 @@ impl<'a> Transfer<'a> {
         secret.mount.check_deletable(secret.path.as_str())?;
         secret.mount.check_no_approval(Some(secret.path.as_str()), "a secret is moved away")?;
 
-        if *new_path != secret.path && is_client_encrypted(ctx, secret)? {
+        if *new_path != secret.path && secret.is_client_encrypted(ctx)? {
             return Err(Error::invalid(format!(
                 "{} is encrypted by its client, and cannot be decrypted under another name: write it there with \
                  'kv put -encrypt', and then delete it",
@@ -507,17 +520,18 @@ impl<'a> Transfer<'a> {
                 secret.shown()
             )));
         }
-        if !self.target.mount.is_versioned()
-            && (Meta::has_settings(meta) || meta.stored_versions().count() != 1)
-        {
+        if !self.target.mount.is_versioned() && (meta.has_settings() || meta.stored_versions().count() != 1) {
             return Err(Error::invalid(format!(
                 "{} would lose its older versions or its metadata, since {} keeps none: copy it, and then delete it",
                 secret.shown(),
                 self.target.mount.path()
             )));
         }
-        self.loss(ctx, secret)?
-            .map_or(Ok(()), |loss| Err(Error::invalid(format!("{loss}: copy it, and then delete it"))))
+
+        if let Some(loss) = self.describe_loss(ctx, secret)? {
+            return Err(Error::invalid(format!("{loss}: copy it, and then delete it")));
+        }
+        Ok(())
     }
 
     /// Names the aspects in which `target` differs from `source`, as far as both mounts keep them.
@@ -584,7 +598,8 @@ impl<'a> Transfer<'a> {
         Ok(aspects.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect())
     }
 
-    fn nothing_there(&self) -> Error {
+    /// Returns the error for a source that selects no secret.
+    fn no_source_error(&self) -> Error {
         let shown = self.source.shown();
         Error::invalid(match (self.backup, self.selection) {
             (Some(_), _) => format!("the backup has no secret at or below {shown}"),

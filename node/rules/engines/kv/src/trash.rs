@@ -29,6 +29,7 @@ const SCHEDULED: &str = "scheduled";
 /// A cursor after all keys, which means that only secrets that are scheduled for deletion are left.
 const BEHIND_ALL: [u8; 2] = [u8::MAX; 2];
 
+/// The selected paths, each with its entries in the trash.
 type Selected = Vec<(SecretPath, Vec<Stored<Entry>>)>;
 
 /// Adds to `page` the secrets in the trash whose paths begin with `prefix`.
@@ -43,21 +44,22 @@ pub fn list(
     for mount in table.iter().filter(|mount| mount.is_kv() && may_match(mount.path())) {
         trashed::each(ctx, (mount, None), None, |path, entries| {
             let shown = format!("{}{}", mount.path(), path.as_str());
-            if shown.starts_with(prefix) {
-                for Stored { value: entry, expires_at_ms, .. } in
-                    nameable(ctx, caller, (mount, &path), entries)?
-                {
-                    page.add(format!("{shown} {:020} {}", entry.deleted_ms, entry.id), || TrashEntry {
-                        path: shown.clone(),
-                        kind: "secret".to_owned(),
-                        versions: Some(entry.version_count()),
-                        id: entry.id,
-                        deleted_by: entry.deleted_by,
-                        deleted_time: time_text(entry.deleted_ms),
-                        purge_time: Some(time_text(expires_at_ms)),
-                        ..TrashEntry::default()
-                    });
-                }
+            if !shown.starts_with(prefix) {
+                return Ok(ControlFlow::Continue(()));
+            }
+
+            let entries = visible_entries(ctx, caller, (mount, &path), entries)?;
+            for Stored { value: entry, expires_at_ms, .. } in entries {
+                page.add(format!("{shown} {:020} {}", entry.deleted_ms, entry.id), || TrashEntry {
+                    path: shown.clone(),
+                    kind: "secret".to_owned(),
+                    versions: Some(entry.version_count()),
+                    id: entry.id,
+                    deleted_by: entry.deleted_by,
+                    deleted_time: time_text(entry.deleted_ms),
+                    purge_time: Some(time_text(expires_at_ms)),
+                    ..TrashEntry::default()
+                });
             }
             Ok(ControlFlow::Continue(()))
         })?;
@@ -68,7 +70,7 @@ pub fn list(
         let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid && may_match(mount.path())) else {
             return Ok(());
         };
-        let found = scheduled(ctx, mount, path)?
+        let found = find_scheduled(ctx, mount, path)?
             .filter(|secret| secret.shown().starts_with(prefix) && rights::may_name(caller, secret));
         if let Some(secret @ Secret { meta: Some(meta), .. }) = &found {
             page.add(format!("{} {:020} {SCHEDULED}", secret.shown(), meta.deleted_ms), || TrashEntry {
@@ -87,7 +89,11 @@ pub fn list(
 }
 
 /// Finds the secret at `path` if it is scheduled for deletion.
-fn scheduled<'m>(ctx: &Context<'_>, mount: &'m Mount, path: SecretPath) -> Result<Option<Secret<'m>>, Error> {
+fn find_scheduled<'m>(
+    ctx: &Context<'_>,
+    mount: &'m Mount,
+    path: SecretPath,
+) -> Result<Option<Secret<'m>>, Error> {
     Ok(Secret::find(ctx, mount, path)?
         .filter(|secret| secret.meta.as_ref().is_some_and(|meta| meta.deleted_ms != 0)))
 }
@@ -98,7 +104,7 @@ fn require_undelete(caller: &Caller, place: Place<'_>) -> Result<(), Error> {
 
 /// Returns those trash entries of a path that a response to the caller may name. Each entry is judged by the
 /// tags and the policy that its secret had.
-fn nameable(
+fn visible_entries(
     ctx: &Context<'_>,
     caller: &Caller,
     (mount, path): (&Mount, &SecretPath),
@@ -151,10 +157,14 @@ impl<'a> Selection<'a> {
         // A scheduled deletion can only be cancelled in place.
         let target = target.unwrap_or_else(|| self.source.clone());
         let is_in_place = target.mount.uuid() == self.source.mount.uuid() && target.path == self.source.path;
-        let scheduled = if is_in_place { self.scheduled(ctx, require_undelete)? } else { BTreeSet::new() };
-        let (selected, mut next) = match self.is_recursive || scheduled.is_empty() {
-            true => self.select(ctx, BATCH_PATHS, rights::require_read)?,
-            false => Default::default(),
+        let scheduled =
+            if is_in_place { self.select_scheduled(ctx, require_undelete)? } else { BTreeSet::new() };
+
+        // For a single path, a scheduled deletion takes precedence over the entries in the trash.
+        let (selected, mut next) = if self.is_recursive || scheduled.is_empty() {
+            self.select(ctx, BATCH_PATHS, rights::require_read)?
+        } else {
+            (Vec::new(), None)
         };
         self.check_found(ctx, selected.len() + scheduled.len())?;
 
@@ -164,6 +174,7 @@ impl<'a> Selection<'a> {
         let mut bytes = 0;
         for (done, (path, entries)) in selected.iter().enumerate() {
             if bytes >= BATCH_BYTES {
+                // The batch is full, so the next one must begin at this path.
                 next = self.select(ctx, done, rights::require_read)?.1;
                 break;
             }
@@ -193,15 +204,11 @@ impl<'a> Selection<'a> {
                     return Err(Error::invalid(message));
                 }
                 None => {
-                    secret.copy_to(
-                        ctx,
-                        &mut txn,
-                        (target.mount, &new_path),
-                        &whole,
-                        &Author::of(requester),
-                    )?;
+                    let author = Author::of(requester);
+                    secret.copy_to(ctx, &mut txn, (target.mount, &new_path), &whole, &author)?;
                     trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
-                    (restored, bytes) = (restored + 1, bytes + whole.bytes);
+                    restored += 1;
+                    bytes += whole.bytes;
                 }
             }
         }
@@ -225,7 +232,7 @@ impl<'a> Selection<'a> {
         }
 
         let batch = TrashBatch { secrets: restored, in_use: Some(in_use), ..TrashBatch::default() };
-        Ok(self.answer(txn, batch, next))
+        Ok(self.finish_batch(txn, batch, next))
     }
 
     /// Purges all entries of each selected path. A scheduled deletion promises its owner time to recover, so
@@ -234,12 +241,17 @@ impl<'a> Selection<'a> {
         let (selected, next) = self.select(ctx, BATCH_PATHS, rights::require_delete)?;
         let mut txn = Txn::default();
         for (path, entries) in &selected {
-            entries.iter().for_each(|entry| trashed::remove(ctx, &mut txn, self.source.mount, path, entry));
+            for entry in entries {
+                trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
+            }
         }
         let mut purged: usize = selected.iter().map(|(_, entries)| entries.len()).sum();
 
-        let mut scheduled =
-            if self.from.is_none() { self.scheduled(ctx, rights::require_delete)? } else { BTreeSet::new() };
+        let mut scheduled = if self.from.is_none() {
+            self.select_scheduled(ctx, rights::require_delete)?
+        } else {
+            BTreeSet::new()
+        };
         self.check_found(ctx, purged + scheduled.len())?;
         if purged == 0
             && !self.is_recursive
@@ -248,16 +260,20 @@ impl<'a> Selection<'a> {
             purged += usize::from(crate::v2::whole::remove(ctx, &mut txn, self.source.mount, &path)?);
         }
 
-        let mut plan = self.answer(txn, TrashBatch { secrets: purged as u64, ..TrashBatch::default() }, next);
-        plan.reply.warnings.extend((!scheduled.is_empty()).then(|| {
-            format!("Secrets that a cloud's API has scheduled for deletion stay until each is purged by its path: {}", scheduled.len())
-        }));
+        let mut plan =
+            self.finish_batch(txn, TrashBatch { secrets: purged as u64, ..TrashBatch::default() }, next);
+        if !scheduled.is_empty() {
+            plan.reply.warnings.push(format!(
+                "Secrets that a cloud's API has scheduled for deletion stay until each is purged by its path: {}",
+                scheduled.len()
+            ));
+        }
         Ok(plan)
     }
 
     /// Returns the selected secrets that are scheduled for deletion, and for which the caller passes
     /// `require`. Except in a dry run, stops at one more than a batch, which shows that more are left.
-    fn scheduled(
+    fn select_scheduled(
         &self,
         ctx: &Context<'_>,
         require: fn(&Caller, Place<'_>) -> Result<(), Error>,
@@ -268,7 +284,7 @@ impl<'a> Selection<'a> {
             if uuid == mount.uuid()
                 && self.source.relative(&path).is_some()
                 && (self.is_dry_run || paths.len() <= BATCH_PATHS)
-                && let Some(secret) = scheduled(ctx, mount, path)?
+                && let Some(secret) = find_scheduled(ctx, mount, path)?
                 && (!self.is_recursive || rights::may_name(self.caller, &secret))
                 && require(self.caller, (&secret).into()).is_ok()
             {
@@ -313,7 +329,8 @@ impl<'a> Selection<'a> {
         Err(Error::invalid(format!("the trash has nothing at {shown}: see 'conclave trash list'{hint}")))
     }
 
-    fn answer(&self, txn: Txn, mut batch: TrashBatch, next: Option<Vec<u8>>) -> Plan {
+    /// Returns the plan for one batch. A dry run gets the same response, but commits nothing.
+    fn finish_batch(&self, txn: Txn, mut batch: TrashBatch, next: Option<Vec<u8>>) -> Plan {
         batch.next = next.map(hex::encode);
         let txn = if self.is_dry_run || txn.writes.is_empty() { Txn::default() } else { txn };
         Plan { txn, reply: Reply::legacy(&batch) }
@@ -333,6 +350,7 @@ impl<'a> Selection<'a> {
             if selected.len() == count_max {
                 return Ok(ControlFlow::Break(()));
             }
+
             entries.retain(|entry| self.id.as_ref().is_none_or(|id| entry.value.id == *id));
             // The right is required even without an entry, so that the error does not reveal what the trash
             // has.
@@ -342,7 +360,10 @@ impl<'a> Selection<'a> {
             for entry in &entries {
                 require(self.caller, (&Secret::of_trash(ctx, mount, &path, &entry.value)?).into())?;
             }
-            selected.extend((!entries.is_empty()).then_some((path, entries)));
+
+            if !entries.is_empty() {
+                selected.push((path, entries));
+            }
             Ok(ControlFlow::Continue(()))
         };
 
@@ -350,11 +371,11 @@ impl<'a> Selection<'a> {
             _ if self.is_recursive => {
                 let folder = (mount, self.source.path.as_ref());
                 next = trashed::each(ctx, folder, self.from.as_deref(), |path, entries| {
-                    let entries = nameable(ctx, self.caller, (mount, &path), entries)?;
+                    let entries = visible_entries(ctx, self.caller, (mount, &path), entries)?;
                     if entries.is_empty() { Ok(ControlFlow::Continue(())) } else { add(path, entries) }
                 })?;
             }
-            Some(path) => drop(add(path.clone(), trashed::at(ctx, mount, path)?)?),
+            Some(path) => drop(add(path.clone(), trashed::entries_at(ctx, mount, path)?)?),
             None => {}
         }
         Ok((selected, next))

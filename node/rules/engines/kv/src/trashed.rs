@@ -29,6 +29,7 @@ const MARK: &str = "\\";
 /// The version number under which KV v2's metadata is stored.
 const METADATA: u64 = 0;
 
+/// One deletion of a secret. A path has several entries if it was reused.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) id: String,
@@ -63,11 +64,11 @@ pub(crate) fn keep_as(
         return Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::no_content() });
     };
 
-    let (secret, id) = (load(ctx)?, new_uuid(ctx));
+    let secret = load(ctx)?;
+    let id = new_uuid(ctx);
+    let metadata = secret.metadata.iter().map(|payload| (&METADATA, payload));
     let mut records = Vec::new();
-    for (number, payload) in
-        secret.metadata.iter().map(|payload| (&METADATA, payload)).chain(&secret.versions)
-    {
+    for (number, payload) in metadata.chain(&secret.versions) {
         let key = version_key(ctx, mount, &id, *number);
         let sealed = ctx.barrier.seal(&key, "", payload, ctx.rng)?;
         txn.put_until(key, sealed, purge_ms);
@@ -92,23 +93,29 @@ pub(crate) fn each(
     let below = folder.into_iter().flat_map(SecretPath::segments);
     let prefix = ctx.barrier.key(Kind::TrashedSecret, std::iter::once(mount.uuid()).chain(below));
     let mut from = from.map_or_else(|| prefix.clone(), <[u8]>::to_vec);
+
+    // Open one entry of each path to learn that path, and then seek past its other entries.
     let mut cursor = ctx.view.cursor_below(&prefix);
     while let Some((key, record)) = cursor.seek(&from)?.filter(|(key, _)| key.starts_with(&prefix)) {
-        let of_path = parent_key(&key).ok_or_else(stored::unknown)?;
+        let path_prefix = parent_key(&key).ok_or_else(stored::unknown)?;
         let path = SecretPath::parse(&ctx.barrier.open(&key, &record.sealed)?.path)
             .map_err(|_| stored::unknown())?;
-        let entries = entries_below(ctx, of_path)?;
+        let entries = entries_below(ctx, path_prefix)?;
         if !entries.is_empty() && visit(path, entries)?.is_break() {
-            return Ok(Some(of_path.to_vec()));
+            return Ok(Some(path_prefix.to_vec()));
         }
-        let Some(beyond) = after_prefix(of_path) else { break };
+        let Some(beyond) = after_prefix(path_prefix) else { break };
         from = beyond;
     }
     Ok(None)
 }
 
 /// Returns the entries of one path, the newest last.
-pub(crate) fn at(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Vec<Stored<Entry>>, Error> {
+pub(crate) fn entries_at(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+) -> Result<Vec<Stored<Entry>>, Error> {
     let segments = std::iter::once(mount.uuid()).chain(path.segments()).chain([MARK]);
     entries_below(ctx, &ctx.barrier.key(Kind::TrashedSecret, segments))
 }
@@ -138,6 +145,7 @@ impl Entry {
         Ok(records::read(ctx, &version_key(ctx, mount, &self.id, METADATA))?.map(|found| found.payload))
     }
 
+    /// Reads the entry's metadata and all its versions.
     pub(crate) fn load(&self, ctx: &Context<'_>, mount: &Mount) -> Result<WholeSecret, Error> {
         let mut secret = WholeSecret::default();
         for number in &self.records {
@@ -153,6 +161,7 @@ impl Entry {
     }
 }
 
+/// Permanently deletes an entry with all its versions.
 pub(crate) fn remove(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -164,7 +173,9 @@ pub(crate) fn remove(
     let key = entry_key(ctx, mount, path, id);
     txn.require(key.clone(), entry.revision);
     txn.delete(key);
-    records.iter().for_each(|number| txn.delete(version_key(ctx, mount, id, *number)));
+    for &number in records {
+        txn.delete(version_key(ctx, mount, id, number));
+    }
 }
 
 /// Deletes versions from an entry, and replaces its metadata. `metadata` must mark these versions as
@@ -178,11 +189,14 @@ pub(crate) fn drop_versions(
     metadata: &[u8],
 ) -> Result<(), Error> {
     entry.records.retain(|number| !numbers.contains(number));
-    numbers.iter().for_each(|number| txn.delete(version_key(ctx, mount, &entry.id, *number)));
+    for &number in numbers {
+        txn.delete(version_key(ctx, mount, &entry.id, number));
+    }
 
     let key = version_key(ctx, mount, &entry.id, METADATA);
     let sealed = ctx.barrier.seal(&key, "", metadata, ctx.rng)?;
     txn.put_until(key, sealed, expires_at_ms);
+
     let key = entry_key(ctx, mount, path, &entry.id);
     stored::put(ctx, txn, &key, path.as_str(), &entry, expires_at_ms)
 }

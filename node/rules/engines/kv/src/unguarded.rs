@@ -11,7 +11,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable};
 
 use crate::references::{self, Rights};
 use crate::store::{Location, Secret};
-use crate::v2::expansion::present_path;
+use crate::v2::reference_target::present_path;
 
 pub const REMEDY: &str = "Propose the value itself, or keep the target in an environment that demands approval \
     ('conclave project update -approve-changes')";
@@ -68,13 +68,16 @@ pub fn each(
             let own = secret.shown();
             let readable = secret.meta.as_ref().zip(secret.readable_version(ctx.now_ms));
             let targets = readable.into_iter().flat_map(|(meta, number)| meta.targets(number));
-            targets.filter(|target| is_unguarded(table, &own, target)).for_each(|target| visit(&own, target));
+            for target in targets.filter(|target| is_unguarded(table, &own, target)) {
+                visit(&own, target);
+            }
             Ok(ControlFlow::Continue(()))
         })?;
     }
     Ok(())
 }
 
+/// Describes an unguarded reference for a warning or a finding.
 pub fn problem(secret: &str, target: &str) -> String {
     format!("{secret} refers to {target}, whose changes need no approval, so one person can change it")
 }

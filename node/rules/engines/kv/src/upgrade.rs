@@ -23,7 +23,7 @@ pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// upgrade has changed.
 pub fn next_batch(context: &mut Context<'_>, table: &MountTable, mount: &Mount) -> Result<Txn, Error> {
     let prefix = context.barrier.key(Kind::KvV1, [mount.uuid()]);
-    let mut txn = records::txn_guarded_by(context, mount);
+    let mut txn = mount.guarded_txn(context);
     let mut from = prefix.clone();
     let mut bytes = 0;
     while bytes < BATCH_BYTES_MAX && txn.writes.len() < BATCH_RECORDS_MAX {
@@ -31,10 +31,12 @@ pub fn next_batch(context: &mut Context<'_>, table: &MountTable, mount: &Mount) 
         let Some((key, record)) = found.filter(|(key, _)| key.starts_with(&prefix)) else { break };
         bytes += record.sealed.len();
         txn.require(key.clone(), record.revision);
+
         let opened = context.barrier.open(&key, &record.sealed)?;
         let path = opened.path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
         let path = path.ok_or_else(|| Error::Corrupt("a KV v1 record's path is malformed".to_owned()))?;
         upgrade_one(context, &mut txn, mount, &path, &Secret::decode(opened.payload)?)?;
+
         from = right_after(&key);
         txn.delete(key);
     }
@@ -47,6 +49,7 @@ pub fn next_batch(context: &mut Context<'_>, table: &MountTable, mount: &Mount) 
     table.into_txn(context)
 }
 
+/// Writes a KV v1 secret as version 1 of a KV v2 secret.
 fn upgrade_one(
     context: &mut Context<'_>,
     txn: &mut Txn,

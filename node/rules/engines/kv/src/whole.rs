@@ -16,10 +16,12 @@ pub(crate) struct WholeSecret {
     pub(crate) metadata: Option<Zeroizing<Vec<u8>>>,
     /// The JSON text of each version that is not destroyed.
     pub(crate) versions: BTreeMap<u64, Zeroizing<Vec<u8>>>,
+    /// The size of all versions together.
     pub(crate) bytes: usize,
 }
 
 impl WholeSecret {
+    /// Adds a version, and refuses if all versions together become too large.
     pub(crate) fn add(
         &mut self,
         ctx: &Context<'_>,
@@ -34,6 +36,7 @@ impl WholeSecret {
                 BYTES_MAX >> 20
             )));
         }
+
         ctx.view.spend(1 + text.len() / BYTES_PER_STEP)?;
         self.versions.insert(number, text);
         Ok(())

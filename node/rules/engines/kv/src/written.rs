@@ -11,6 +11,7 @@ pub struct WrittenVersion {
     pub number: u64,
 }
 
+/// Returns the versions of KV v2 secrets that `txn` writes.
 pub fn versions(ctx: &Context<'_>, txn: &Txn) -> Result<Vec<WrittenVersion>, Error> {
     let mut written = Vec::new();
     for write in txn.writes.iter().filter(|write| Kind::KvData.matches(&write.key)) {
@@ -19,12 +20,12 @@ pub fn versions(ctx: &Context<'_>, txn: &Txn) -> Result<Vec<WrittenVersion>, Err
         let (uuid, rest) = sealed_path.split_once('/').ok_or_else(stored::unknown)?;
         let (name, number) = rest.rsplit_once('/').ok_or_else(stored::unknown)?;
         let number = number.parse().map_err(|_| stored::unknown())?;
+
         let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
-        written.extend(table.iter().find(|mount| mount.uuid() == uuid).map(|mount| WrittenVersion {
-            mount: mount.clone(),
-            data_path: format!("{}data/{name}", mount.path()),
-            number,
-        }));
+        if let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid) {
+            let data_path = format!("{}data/{name}", mount.path());
+            written.push(WrittenVersion { mount: mount.clone(), data_path, number });
+        }
     }
     Ok(written)
 }

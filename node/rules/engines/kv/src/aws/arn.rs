@@ -30,8 +30,8 @@ impl Arns {
     pub(super) fn for_reader(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<String, Error> {
         match Self::of(ctx, secret.mount) {
             Err(Error::Invalid(_)) => {
-                let (mount, name) =
-                    (secret.mount.path().trim_end_matches('/'), name_of(secret.path.as_str()));
+                let mount = secret.mount.path().trim_end_matches('/');
+                let name = name_of(secret.path.as_str());
                 Ok(format!("arn:aws:secretsmanager:conclave:{mount}:secret:{name}"))
             }
             arns => Ok(arns?.arn(secret)),
@@ -48,7 +48,7 @@ impl Arns {
     }
 
     /// Whether `arn` is the secret's, with or without the suffix. ARNs from before a rename of its folder count too.
-    pub(super) fn names(&self, arn: &str, secret: &Secret<'_>) -> bool {
+    pub(super) fn is_arn_of(&self, arn: &str, secret: &Secret<'_>) -> bool {
         let Some(end) = arn.strip_prefix(self.prefix.as_str()) else { return false };
         let name = end.strip_suffix(secret.arn_suffix().as_str()).and_then(|rest| rest.strip_suffix('-'));
         let is_named = |path: &str| end == name_of(path) || name == Some(name_of(path));

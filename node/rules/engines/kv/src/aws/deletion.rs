@@ -27,15 +27,15 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         return purge(ctx, request);
     }
 
-    let days = Some(days.unwrap_or(*WINDOW_DAYS.end()))
-        .filter(|days| WINDOW_DAYS.contains(days))
-        .ok_or_else(|| {
-            errors::invalid_parameter(
-                "The RecoveryWindowInDays value must be between 7 and 30 days (inclusive).",
-            )
-        })?;
+    let days = days.unwrap_or(*WINDOW_DAYS.end());
+    if !WINDOW_DAYS.contains(&days) {
+        return Err(errors::invalid_parameter(
+            "The RecoveryWindowInDays value must be between 7 and 30 days (inclusive).",
+        ));
+    }
 
-    let (mut secret, purge_ms) = (live(ctx, request)?, ctx.now_ms + days.unsigned_abs() * DAY_MS);
+    let mut secret = live(ctx, request)?;
+    let purge_ms = ctx.now_ms + days.unsigned_abs() * DAY_MS;
     secret.plan_deletion(ctx.now_ms, purge_ms, request.author())?;
     let mut json = named(ctx, &secret)?;
     json["DeletionDate"] = seconds(purge_ms).into();
@@ -60,9 +60,12 @@ fn purge(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
 /// response must then not claim a deletion.
 fn has_other_reading(ctx: &Context<'_>, request: &Request<'_>) -> Result<bool, Error> {
     let query = request.inner.query;
-    let (Some(given), None) = (query.first(ARN), query.first(HAS_FALLBACK)) else {
-        return Ok(query.first(HAS_FALLBACK).is_some());
-    };
+    if query.first(HAS_FALLBACK).is_some() {
+        return Ok(true);
+    }
+
+    // If this request is the second reading, the first one named the secret without the ARN's suffix.
+    let Some(given) = query.first(ARN) else { return Ok(false) };
     let Some(path) = arn::without_suffix(request.name).and_then(|path| SecretPath::parse(path).ok()) else {
         return Ok(false);
     };

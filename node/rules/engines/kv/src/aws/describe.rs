@@ -20,12 +20,13 @@ pub(super) fn secret(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let secret = existing(ctx, request)?;
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let region = settings.region_of(request.mount.path()).unwrap_or_default();
-    let mut json = described(ctx, (&secret, region), "VersionIdsToStages")?;
+    let mut json = metadata_members(ctx, (&secret, region), "VersionIdsToStages")?;
     rotation::describe(ctx, request, &secret, (&mut json, "VersionIdsToStages"))?;
     replication::describe(ctx, &secret, &mut json)?;
-    Ok(reply(Txn::default(), &Entry::of(&Arns::of(ctx, request.mount)?, &secret, json)))
+    Ok(reply(Txn::default(), &Entry::new(&Arns::of(ctx, request.mount)?, &secret, json)))
 }
 
+/// A secret as `DescribeSecret` and `ListSecrets` show it.
 #[derive(Serialize)]
 struct Entry<'a> {
     #[serde(rename = "ARN")]
@@ -33,28 +34,29 @@ struct Entry<'a> {
     #[serde(rename = "Name")]
     name: &'a str,
     #[serde(flatten)]
-    described: Map<String, Value>,
+    members: Map<String, Value>,
 }
 
 impl<'a> Entry<'a> {
-    fn of(arns: &Arns, secret: &'a Secret<'_>, described: Map<String, Value>) -> Self {
-        Self { arn: arns.arn(secret), name: name_of(secret.path.as_str()), described }
+    fn new(arns: &Arns, secret: &'a Secret<'_>, members: Map<String, Value>) -> Self {
+        Self { arn: arns.arn(secret), name: name_of(secret.path.as_str()), members }
     }
 }
 
 /// Returns the members that describe a secret, except its name, its ARN, and those about rotation and
 /// replicas. Members that are not set are left out.
-fn described(
+fn metadata_members(
     ctx: &Context<'_>,
     (secret, region): (&Secret<'_>, &str),
     stages_key: &str,
 ) -> Result<Map<String, Value>, Error> {
     let text = |text: String| (!text.is_empty()).then_some(Value::String(text));
     let time = |time_ms: Option<u64>| time_ms.map(|time_ms| seconds(time_ms).into());
+
     let mut versions = Map::new();
     for (_, number) in secret.stages() {
         if let Some(version) = secret.version(ctx, number).filter(|version| version.state == State::Enabled) {
-            versions.insert(version.id(), stages::of(secret, number).into());
+            versions.insert(version.id(), stages::labels(secret, number).into());
         }
     }
 
@@ -98,11 +100,12 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
 
     // The filters' folders are used only if the first is the one that policies have judged. Members of
     // earlier releases forward any operation that a client names, with any path.
-    let is_judged =
-        |folders: &Vec<String>| folders[0].trim_end_matches('/') == request.name.trim_end_matches('/');
     let present = |folder: String| request.mount.moved_to(&folder).unwrap_or(folder);
-    let folders = Vec::from_iter(filters.folders().into_iter().map(present));
-    let folders = Some(folders).filter(is_judged).unwrap_or_else(|| vec![request.name.to_owned()]);
+    let mut folders = Vec::from_iter(filters.folders().into_iter().map(present));
+    if folders[0].trim_end_matches('/') != request.name.trim_end_matches('/') {
+        folders = vec![request.name.to_owned()];
+    }
+
     let listing = Listing {
         folders: &folders,
         order: input.choice("SortBy", &orders)?.unwrap_or(Order::Created),
@@ -129,14 +132,16 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     let mut secret_list = Vec::with_capacity(page.len());
     for Listed { secret, is_described, shows_tags } in &page {
         let mut json = if *is_described {
-            described(ctx, (secret, region), "SecretVersionsToStages")?
+            metadata_members(ctx, (secret, region), "SecretVersionsToStages")?
+        } else if *shows_tags && let Some(tags) = tags(secret) {
+            Map::from_iter([("Tags".to_owned(), tags)])
         } else {
-            Map::from_iter(tags(secret).filter(|_| *shows_tags).map(|tags| ("Tags".to_owned(), tags)))
+            Map::new()
         };
         if *is_described && has_rotations {
             rotation::describe(ctx, request, secret, (&mut json, "SecretVersionsToStages"))?;
         }
-        secret_list.push(Entry::of(&arns, secret, json));
+        secret_list.push(Entry::new(&arns, secret, json));
     }
     Ok(reply(Txn::default(), &SecretList { secret_list, next_token }))
 }
@@ -152,12 +157,13 @@ pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
     let secret = existing(ctx, request)?;
     let kms_key =
         Some(secret.setting::<String>(KMS_KEY)).filter(|key| !key.is_empty() && key != DEFAULT_KMS_KEY);
+
     let enabled = secret
         .versions(ctx)
         .rev()
         .filter(|version| version.number <= from && version.state == State::Enabled);
     let mut shown = enabled
-        .map(|version| (version, stages::of(&secret, version.number)))
+        .map(|version| (version, stages::labels(&secret, version.number)))
         .filter(|(_, labels)| includes_deprecated || !labels.is_empty());
     let page = shown.by_ref().take(size).map(|(version, labels)| {
         let mut json = json!({

@@ -1,7 +1,7 @@
 //! The filters of `ListSecrets`. A secret must pass every filter, and passes a filter by matching one of its
 //! values.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::{Error, Mount};
 use conclave_proto::path::SecretPath;
@@ -62,11 +62,9 @@ impl Filters {
                 let key = filter.required_text("Key", 0..=usize::MAX)?;
                 return Err(errors::invalid_parameter(format_args!("Invalid filter values for key: {key}")));
             };
-            if !values
-                .concat()
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || VALUE_SIGNS.contains(&byte))
-            {
+
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || VALUE_SIGNS.contains(&byte);
+            if !values.concat().bytes().all(is_allowed) {
                 let pattern = r"satisfy regular expression pattern: ^\!?[a-zA-Z0-9 :_@\/\+\=\.\-\!]*$";
                 return Err(input::violation("Values", pattern));
             }
@@ -79,6 +77,7 @@ impl Filters {
         self.0.iter().filter(|filter| filter.key == Attribute::Name)
     }
 
+    /// Whether a secret passes the filters on names, for which the secret need not be read.
     pub(super) fn admit_name(&self, mount: &Mount, path: &str) -> bool {
         self.by_name().all(|filter| filter.admits(|prefix| has_prefix(mount, path, prefix)))
     }
@@ -88,29 +87,38 @@ impl Filters {
     /// use the filter, and other folders are not read.
     pub(super) fn folders(&self) -> Vec<String> {
         let folder = |prefix: &String| {
+            // A negated prefix admits secrets in any folder.
+            if prefix.starts_with('!') {
+                return None;
+            }
             let path = path_of(prefix);
-            let (folder, _) = path.rsplit_once('/').filter(|_| !prefix.starts_with('!'))?;
+            let (folder, _) = path.rsplit_once('/')?;
             SecretPath::parse(folder).is_ok().then(|| format!("{folder}/"))
         };
-        let of_filter = |filter: &Filter| filter.values.iter().map(folder).collect::<Option<BTreeSet<_>>>();
-        let fewest = self.by_name().filter_map(of_filter).min_by_key(BTreeSet::len);
+
+        // A secret must pass every filter, so the folders of any one filter suffice.
+        let filter_folders =
+            |filter: &Filter| filter.values.iter().map(folder).collect::<Option<BTreeSet<_>>>();
+        let fewest = self.by_name().filter_map(filter_folders).min_by_key(BTreeSet::len);
         fewest.map_or_else(|| vec![String::new()], Vec::from_iter)
     }
 
     /// Whether a secret passes all filters. Attributes that the caller may not read count as absent.
     pub(super) fn admit(&self, listed: &Listed<'_>, region: &str) -> bool {
-        let (name, secret) =
-            (name_of(listed.secret.path.as_str()), listed.is_described.then_some(&listed.secret));
+        let name = name_of(listed.secret.path.as_str());
+        let secret = if listed.is_described { Some(&listed.secret) } else { None };
         let description = secret.map_or("", |secret| secret.description());
-        let tags = || listed.secret.tags().iter().filter(|_| listed.shows_tags);
+        let no_tags = BTreeMap::new();
+        let tags = if listed.shows_tags { listed.secret.tags() } else { &no_tags };
+
         self.0.iter().all(|filter| {
             filter.admits(|wanted| match filter.key {
                 Attribute::Name => has_prefix(listed.secret.mount, listed.secret.path.as_str(), wanted),
-                Attribute::TagKey => tags().any(|(key, _)| key.starts_with(wanted)),
-                Attribute::TagValue => tags().any(|(_, value)| value.starts_with(wanted)),
+                Attribute::TagKey => tags.iter().any(|(key, _)| key.starts_with(wanted)),
+                Attribute::TagValue => tags.iter().any(|(_, value)| value.starts_with(wanted)),
                 Attribute::Description => has_words(&[description], wanted),
                 Attribute::All => {
-                    let tags = tags().flat_map(|(key, value)| [key.as_str(), value.as_str()]);
+                    let tags = tags.iter().flat_map(|(key, value)| [key.as_str(), value.as_str()]);
                     has_words(&[name, description].into_iter().chain(tags).collect::<Vec<_>>(), wanted)
                 }
                 Attribute::PrimaryRegion => secret
@@ -152,10 +160,10 @@ fn has_words(texts: &[&str], wanted: &str) -> bool {
 fn word_starts(text: &str) -> impl Iterator<Item = usize> {
     let pairs = text.char_indices().zip(std::iter::once(' ').chain(text.chars()));
     pairs.filter_map(|((start, this), before)| {
-        let goes_on = before.is_alphanumeric()
+        let continues_word = before.is_alphanumeric()
             && before.is_numeric() == this.is_numeric()
             && !(before.is_lowercase() && this.is_uppercase());
-        (this.is_alphanumeric() && !goes_on).then_some(start)
+        (this.is_alphanumeric() && !continues_word).then_some(start)
     })
 }
 

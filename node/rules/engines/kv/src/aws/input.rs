@@ -58,7 +58,7 @@ impl<'a> Input<'a> {
     }
 
     pub(crate) fn text(self, name: &str, chars: RangeInclusive<usize>) -> Result<Option<&'a str>, Error> {
-        self.get(name).map(|value| text_of(name, value, &chars)).transpose()
+        self.get(name).map(|value| checked_text(name, value, &chars)).transpose()
     }
 
     pub(crate) fn required_text(self, name: &str, chars: RangeInclusive<usize>) -> Result<&'a str, Error> {
@@ -111,11 +111,11 @@ impl<'a> Input<'a> {
         length: RangeInclusive<usize>,
         chars: RangeInclusive<usize>,
     ) -> Result<Option<Vec<String>>, Error> {
-        self.list(name, length, |item| text_of(name, item, &chars).map(str::to_owned))
+        self.list(name, length, |item| checked_text(name, item, &chars).map(str::to_owned))
     }
 }
 
-fn text_of<'v>(name: &str, value: &'v Value, chars: &RangeInclusive<usize>) -> Result<&'v str, Error> {
+fn checked_text<'v>(name: &str, value: &'v Value, chars: &RangeInclusive<usize>) -> Result<&'v str, Error> {
     let text = value.as_str().ok_or_else(|| wrong_type(name, "a string"))?;
     check_range(name, "length", text.chars().count(), chars).map(|()| text)
 }

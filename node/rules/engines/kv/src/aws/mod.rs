@@ -63,18 +63,21 @@ fn find<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Option<Secret<'a
     let Some(given) = request.inner.query.first(target::ARN) else { return Ok(found) };
     let arns = Arns::of(ctx, request.mount)?;
     arns.check_account_and_region(given)?;
-    Ok(found.filter(|secret| arns.names(given, secret)))
+    Ok(found.filter(|secret| arns.is_arn_of(given, secret)))
 }
 
+/// Like [`find`], but refuses if there is no such secret.
 fn existing<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
     find(ctx, request)?.ok_or_else(errors::no_secret)
 }
 
 /// Like [`existing`], but refuses a secret that is scheduled for deletion.
 fn live<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
-    Some(existing(ctx, request)?)
-        .filter(|secret| secret.deletion().is_none())
-        .ok_or_else(errors::marked_for_deletion)
+    let secret = existing(ctx, request)?;
+    if secret.deletion().is_some() {
+        return Err(errors::marked_for_deletion());
+    }
+    Ok(secret)
 }
 
 /// Returns the members that most responses begin with: `ARN` and `Name`.

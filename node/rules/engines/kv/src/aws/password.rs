@@ -41,10 +41,12 @@ pub(super) fn random(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         }
     }
     types.retain(|characters| !characters.is_empty());
+
     let requires_each = input.flag("RequireEachIncludedType")?.unwrap_or(true);
     if requires_each && length < types.len() {
         return Err(errors::invalid_parameter("Password length is too short based on the required types."));
     }
+
     if input.flag("IncludeSpace")?.unwrap_or(false) && !excluded.contains(&b' ') {
         types.push(vec![b' ']);
     }
@@ -55,15 +57,16 @@ pub(super) fn random(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
 
     let mut random_password = Zeroizing::new(String::with_capacity(length));
     for drawn in 0..length {
-        let characters = types.get(drawn).filter(|_| requires_each).unwrap_or(&all);
+        let characters = if requires_each { types.get(drawn).unwrap_or(&all) } else { &all };
         // Each character is inserted at a random position, so that the required ones can be anywhere.
-        random_password.insert(below(ctx, drawn + 1), characters[below(ctx, characters.len())].into());
+        random_password
+            .insert(random_below(ctx, drawn + 1), characters[random_below(ctx, characters.len())].into());
     }
     Ok(reply(Txn::default(), &Password { random_password }))
 }
 
 /// Returns a random number below `bound`. The bound is so small compared with 64 bits that the modulo bias is
 /// not measurable.
-fn below(ctx: &mut Context<'_>, bound: usize) -> usize {
+fn random_below(ctx: &mut Context<'_>, bound: usize) -> usize {
     usize::try_from(ctx.rng.next_u64() % bound as u64).unwrap_or_default()
 }

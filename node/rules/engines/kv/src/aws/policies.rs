@@ -16,7 +16,7 @@ const DEFAULT: &str = "default";
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let name = policy_name(Input::of(request)?)?;
     let secret = live(ctx, request)?;
-    let mut answer = answer(ctx, &secret, name)?;
+    let mut answer = policy_response(ctx, &secret, name)?;
     if !secret.meta.resource_policy.is_empty() {
         answer["ResourcePolicy"] = secret.meta.resource_policy.as_str().into();
     }
@@ -36,9 +36,10 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
 
 pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let input = Input::of(request)?;
-    let (name, blocks_public) = (policy_name(input)?, input.flag("BlockPublicPolicy")? == Some(true));
-    let (text, document) = document(input)?;
-    let mut secret = to_change(ctx, request)?;
+    let name = policy_name(input)?;
+    let blocks_public = input.flag("BlockPublicPolicy")? == Some(true);
+    let (text, document) = parse_document(input)?;
+    let mut secret = load_for_change(ctx, request)?;
 
     for finding in document.findings(Some(&Arns::of(ctx, secret.mount)?.arn(&secret))) {
         match finding {
@@ -48,7 +49,7 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
             }
             // A denial without effect is refused, because this API has no warnings, and the author would
             // believe that the secret is protected.
-            Finding::IdleDeny(why) => return Err(malformed(&why)),
+            Finding::IdleDeny(why) => return Err(malformed_policy(&why)),
             Finding::Public(_) | Finding::IdleAllow(_) => {}
         }
     }
@@ -60,19 +61,19 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
         &mut secret.meta.principal_bindings,
     )?;
     text.clone_into(&mut secret.meta.resource_policy);
-    Ok(reply(secret.save(ctx)?, &answer(ctx, &secret, name)?))
+    Ok(reply(secret.save(ctx)?, &policy_response(ctx, &secret, name)?))
 }
 
 pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let name = policy_name(Input::of(request)?)?;
-    let mut secret = to_change(ctx, request)?;
+    let mut secret = load_for_change(ctx, request)?;
     secret.meta.resource_policy.clear();
     secret.meta.principal_bindings.clear();
-    Ok(reply(secret.save(ctx)?, &answer(ctx, &secret, name)?))
+    Ok(reply(secret.save(ctx)?, &policy_response(ctx, &secret, name)?))
 }
 
 pub(super) fn validate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let (_, document) = document(Input::of(request)?)?;
+    let (_, document) = parse_document(Input::of(request)?)?;
     let arn = match request.name {
         "" => None,
         _ => Some(Arns::of(ctx, request.mount)?.arn(&existing(ctx, request)?)),
@@ -92,23 +93,21 @@ pub(super) fn validate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
 
 /// Loads the secret for a change of its policy. A policy can let anybody read the secret, so the right to
 /// change metadata is not enough: the caller needs `sudo`, unless statements allow the action.
-fn to_change<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
+fn load_for_change<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
     let secret = live(ctx, request)?;
     if !request.is_by_statements {
-        request
-            .caller
-            .acl()
-            .require(&request.right(&secret, Operation::Write, "metadata").with_sudo(true))?;
+        let right = request.right(&secret, Operation::Write, "metadata").with_sudo(true);
+        request.caller.acl().require(&right)?;
     }
     Ok(secret)
 }
 
-fn document(input: Input<'_>) -> Result<(&str, Document), Error> {
+fn parse_document(input: Input<'_>) -> Result<(&str, Document), Error> {
     let text = input.required_text("ResourcePolicy", 1..=POLICY_CHARS_MAX)?;
-    Ok((text, Document::parse(text, Attachment::Secret).map_err(|why| malformed(&why))?))
+    Ok((text, Document::parse(text, Attachment::Secret).map_err(|why| malformed_policy(&why))?))
 }
 
-fn malformed(why: &str) -> Error {
+fn malformed_policy(why: &str) -> Error {
     errors::refusal(
         "MalformedPolicyDocumentException",
         format_args!("This resource policy is not accepted: {why}."),
@@ -124,7 +123,11 @@ fn policy_name(input: Input<'_>) -> Result<Option<&str>, Error> {
     }
 }
 
-fn answer(ctx: &Context<'_>, secret: &Secret<'_>, policy_name: Option<&str>) -> Result<Value, Error> {
+fn policy_response(
+    ctx: &Context<'_>,
+    secret: &Secret<'_>,
+    policy_name: Option<&str>,
+) -> Result<Value, Error> {
     let mut answer = named(ctx, secret)?;
     if let Some(name) = policy_name {
         answer["PolicyName"] = name.into();

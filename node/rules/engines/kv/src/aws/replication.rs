@@ -49,8 +49,8 @@ pub(super) fn save_with_replicas(
     secret.meta.check_not_replica()?;
     let overwrites = input.flag("ForceOverwriteReplicaSecret")?.unwrap_or(false);
 
-    let (table, settings) =
-        (MountTable::load(ctx.view, ctx.barrier)?, CloudApis::load(ctx.view, ctx.barrier)?.value);
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let own_region = settings.region_of(request.mount.path()).unwrap_or_default();
     let source =
         store::Secret { mount: request.mount, path: secret.path.clone(), meta: Some(secret.meta.clone()) };
@@ -59,33 +59,35 @@ pub(super) fn save_with_replicas(
     }
 
     // Link each region, and remove any other secret at the replica's path if the request allows that.
-    let (mut removals, mut added) = (Txn::default(), Vec::new());
+    let mut removals = Txn::default();
+    let mut added = Vec::new();
     for region in regions {
-        let mount = mount_of(&table, &settings, request.mount, &region)?;
+        let mount = replica_mount(&table, &settings, request.mount, &region)?;
         rights::require_copy(request.caller, &source, (mount, &secret.path), ctx.now_ms)?;
         let link = link_to(ctx, &mut secret.meta, mount, region)?;
-        match Secret::load(ctx, mount, secret.path.clone())?
-            .filter(|other| !link.joins(request.mount, &other.meta))
+        if let Some(other) = Secret::load(ctx, mount, secret.path.clone())?
+            && !link.joins(request.mount, &other.meta)
         {
-            None => {}
-            Some(other) if overwrites => {
-                require_delete(request, &other)?;
-                removals.append(other.trash(ctx, request.inner)?);
+            if !overwrites {
+                // The link stays without a replica, so the region is listed as failed, as in AWS.
+                continue;
             }
-            // The link stays without a replica, so the region is listed as failed, as in AWS.
-            Some(_) => continue,
+            require_delete(request, &other)?;
+            removals.append(other.trash(ctx, request.inner)?);
         }
-        added.push((
-            mount,
-            Link { id: link.id, mount_uuid: request.mount.uuid().to_owned(), region: own_region.to_owned() },
-        ));
+
+        let to_primary =
+            Link { id: link.id, mount_uuid: request.mount.uuid().to_owned(), region: own_region.to_owned() };
+        added.push((mount, to_primary));
     }
 
     // The primary is saved first, because its new versions must be in the transaction.
-    let (mut txn, slot) = (secret.save(ctx)?, Slot::load(ctx, request.mount, &secret.path)?);
-    for other in [slot.guard(), request.mount.guarded_txn(ctx), removals] {
-        txn.append(other);
-    }
+    let mut txn = secret.save(ctx)?;
+    let slot = Slot::load(ctx, request.mount, &secret.path)?;
+    txn.append(slot.guard());
+    txn.append(request.mount.guarded_txn(ctx));
+    txn.append(removals);
+
     let written: Vec<String> = added.iter().map(|(_, primary)| primary.id.clone()).collect();
     for (mount, primary) in added {
         replicas::create(ctx, &mut txn, (&slot, &secret.meta), mount, primary)?;
@@ -95,7 +97,8 @@ pub(super) fn save_with_replicas(
     Ok(txn)
 }
 
-fn mount_of<'t>(
+/// Returns the mount for a replica in `region`. `own` is the primary's mount.
+fn replica_mount<'t>(
     table: &'t MountTable,
     settings: &CloudApis,
     own: &Mount,
@@ -152,12 +155,16 @@ pub(super) fn remove(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let mut secret = live(ctx, request)?;
     secret.meta.check_not_replica()?;
 
-    let (table, mut txn) = (MountTable::load(ctx.view, ctx.barrier)?, Txn::default());
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let mut txn = Txn::default();
     for region in BTreeSet::from_iter(regions) {
-        let place = secret.meta.replicas.iter().position(|link| link.region == region);
-        let link = secret.meta.replicas.remove(place.ok_or_else(|| {
-            errors::invalid_parameter(format_args!("The secret is not replicated to the region {region}."))
-        })?);
+        let Some(index) = secret.meta.replicas.iter().position(|link| link.region == region) else {
+            return Err(errors::invalid_parameter(format_args!(
+                "The secret is not replicated to the region {region}."
+            )));
+        };
+        let link = secret.meta.replicas.remove(index);
+
         let Some(mount) = &link.mount(&table) else { continue };
         if let Some(replica) = Secret::load(ctx, mount, secret.path.clone())?
             .filter(|other| link.joins(request.mount, &other.meta))
@@ -181,12 +188,13 @@ pub(super) fn stop(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
             "Operation not permitted on a primary secret. Make the call in the replica's region.",
         )
     })?;
-    let (table, mut txn) = (MountTable::load(ctx.view, ctx.barrier)?, secret.save(ctx)?);
+    let table = MountTable::load(ctx.view, ctx.barrier)?;
+    let mut txn = secret.save(ctx)?;
 
     // If the primary still exists, it forgets this replica.
-    let mount = link.mount(&table);
-    let primary = mount.as_ref().map(|mount| Secret::load(ctx, mount, secret.path.clone())).transpose()?;
-    if let Some(mut primary) = primary.flatten() {
+    if let Some(mount) = &link.mount(&table)
+        && let Some(mut primary) = Secret::load(ctx, mount, secret.path.clone())?
+    {
         primary
             .meta
             .replicas

@@ -35,13 +35,14 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         }
     }
 
-    let (arn, rules) =
-        (input.text("RotationLambdaARN", 0..=2_048)?.filter(|arn| !arn.is_empty()), rules(input)?);
+    let arn = input.text("RotationLambdaARN", 0..=2_048)?.filter(|arn| !arn.is_empty());
+    let rules = rules(input)?;
     let schedule = rules
         .clone()
         .map(|rules| Schedule::of_rules(ctx, rules))
         .transpose()
         .map_err(errors::invalid_parameter)?;
+
     let token = input.text("ClientRequestToken", ID_CHARS)?.map_or_else(|| new_uuid(ctx), str::to_owned);
     if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         // The token is sent in a header.
@@ -64,8 +65,8 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
 
     // Only a change of the rotator or the schedule needs the right to configure the rotation.
     let before_arn = before.as_ref().and_then(|before| before.rotator_arn.as_deref());
-    let new_arn = arn
-        .filter(|arn| Some(*arn) != before_arn || before.as_ref().is_some_and(|before| !before.is_enabled));
+    let was_disabled = before.as_ref().is_some_and(|before| !before.is_enabled);
+    let new_arn = arn.filter(|arn| Some(*arn) != before_arn || was_disabled);
     let changes_schedule =
         before.as_ref().is_none_or(|before| !before.is_enabled || (rules.is_some() && rules != before.rules));
     if before.is_none() && arn.is_none() {
@@ -84,17 +85,18 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let mut role = before.and_then(|before| before.static_role);
     if let Some(arn) = new_arn {
         let rotator = rotator(ctx, request, arn)?;
-        if let Rotator::StaticRole(asked) = &rotator {
-            role = Some((format!("{}/", asked.mount), asked.static_role.clone()));
+        if let Rotator::StaticRole(followed) = &rotator {
+            role = Some((format!("{}/", followed.mount), followed.static_role.clone()));
         }
         change.set_rotator(ctx, request.inner.engines, arn, rotator)?;
     }
 
     // A static role that is to be rotated later is planned anew, as a write of that role would do.
-    for (folder, is_needed) in [("static-roles", changes_schedule || !is_now), ("rotate-role", is_now)] {
-        if is_needed {
-            require_at_role(request, role.as_ref(), folder)?;
-        }
+    if changes_schedule || !is_now {
+        require_at_role(request, role.as_ref(), "static-roles")?;
+    }
+    if is_now {
+        require_at_role(request, role.as_ref(), "rotate-role")?;
     }
 
     let next = if is_now { (NextRotation::Now, Some(token)) } else { (NextRotation::OnSchedule, None) };
@@ -116,9 +118,12 @@ fn is_repeated(
         return Ok(true);
     }
     if secret.version_by_id(ctx, token).is_some() {
-        let taken =
-            || errors::invalid_parameter("ClientRequestToken is already in use for a version of the secret.");
-        return before.filter(|before| before.is_enabled).map(|_| true).ok_or_else(taken);
+        if before.is_some_and(|before| before.is_enabled) {
+            return Ok(true);
+        }
+        return Err(errors::invalid_parameter(
+            "ClientRequestToken is already in use for a version of the secret.",
+        ));
     }
 
     if pending.is_some() {
@@ -155,10 +160,10 @@ fn rotator(ctx: &Context<'_>, request: &Request<'_>, arn: &str) -> Result<Rotato
         _ => arn,
     };
     if let Some((mount, role)) = name.rsplit_once(STATIC_ROLES) {
-        let asked = FollowRequest::new(mount, role);
+        let followed = FollowRequest::new(mount, role);
         // All readers of the secret will see the role's password, so the caller must be allowed to read it.
-        request.caller.acl().require(&Right::new(Read, format!("{}/static-creds/{role}", asked.mount)))?;
-        return Ok(Rotator::StaticRole(asked));
+        request.caller.acl().require(&Right::new(Read, format!("{}/static-creds/{role}", followed.mount)))?;
+        return Ok(Rotator::StaticRole(followed));
     }
 
     rights::require_rotator(request.caller, request.mount, name)?;
@@ -204,6 +209,7 @@ pub(super) fn cancel(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let before =
         status(ctx, request, &secret)?.filter(|before| before.is_enabled || before.pending.is_some());
     let Some(before) = before else { return Ok(reply(Txn::default(), &json)) };
+
     require_settings(request, &secret, false)?;
     require_at_role(request, before.static_role.as_ref(), "static-roles")?;
     let change = Change::new(ctx, request.mount, &secret.path, Arns::of(ctx, request.mount)?.arn(&secret))?;
@@ -222,8 +228,9 @@ pub(super) fn describe(
 
     // Rotations go by the cluster's time, which may be ahead of the wall clocks.
     let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
-    let time = |at_ms: Option<u64>| {
-        at_ms.filter(|_| status.is_enabled).map(|at_ms| json!(seconds(at_ms.saturating_sub(ahead_ms))))
+    let time = |at_ms: Option<u64>| match at_ms {
+        Some(at_ms) if status.is_enabled => Some(json!(seconds(at_ms.saturating_sub(ahead_ms)))),
+        _ => None,
     };
     let members = [
         ("RotationEnabled", Some(json!(status.is_enabled))),

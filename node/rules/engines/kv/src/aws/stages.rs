@@ -10,12 +10,16 @@ use crate::cloud::{CURRENT, PREVIOUS, Request, Secret, State, Version, reply};
 pub(super) const LABELS_MAX: usize = 20;
 
 /// Returns the labels of one version.
-pub(super) fn of<'s>(secret: &'s Secret<'_>, number: u64) -> Vec<&'s str> {
+pub(super) fn labels<'s>(secret: &'s Secret<'_>, number: u64) -> Vec<&'s str> {
     secret.stages().filter(|(_, labelled)| *labelled == number).map(|(label, _)| label).collect()
 }
 
 /// Finds an enabled version by its ID. AWS's API knows no versions without a value.
-pub(super) fn enabled<'s>(ctx: &Context<'_>, secret: &'s Secret<'_>, id: &str) -> Result<Version<'s>, Error> {
+pub(super) fn find_enabled<'s>(
+    ctx: &Context<'_>,
+    secret: &'s Secret<'_>,
+    id: &str,
+) -> Result<Version<'s>, Error> {
     let found = secret.version_by_id(ctx, id).filter(|version| version.state == State::Enabled);
     found.ok_or_else(|| errors::no_version(id))
 }
@@ -38,10 +42,11 @@ pub(super) fn attach(secret: &mut Secret<'_>, label: &str, number: u64) -> Resul
 pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let input = Input::of(request)?;
     let label = input.required_text("VersionStage", LABEL_CHARS)?;
-    let (from, to) = (input.text("RemoveFromVersionId", ID_CHARS)?, input.text("MoveToVersionId", ID_CHARS)?);
+    let from = input.text("RemoveFromVersionId", ID_CHARS)?;
+    let to = input.text("MoveToVersionId", ID_CHARS)?;
 
     let mut secret = live(ctx, request)?;
-    let target = to.map(|id| enabled(ctx, &secret, id).map(|version| version.number)).transpose()?;
+    let target = to.map(|id| find_enabled(ctx, &secret, id).map(|version| version.number)).transpose()?;
     check_holder(secret.labelled(ctx, label), label, from, to)?;
     match (target, label) {
         (Some(number), _) => attach(&mut secret, label, number)?,

@@ -35,8 +35,11 @@ pub(super) fn set(input: Input<'_>, secret: &mut Secret<'_>) -> Result<(), Error
 }
 
 pub(super) fn add(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input =
-        Some(Input::of(request)?).filter(|input| input.has("Tags")).ok_or_else(|| input::missing("Tags"))?;
+    let input = Input::of(request)?;
+    if !input.has("Tags") {
+        return Err(input::missing("Tags"));
+    }
+
     let mut secret = live(ctx, request)?;
     set(input, &mut secret)?;
     Ok(reply(secret.save(ctx)?, &Map::new()))

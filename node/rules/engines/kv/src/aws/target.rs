@@ -32,6 +32,7 @@ pub struct Target {
 }
 
 impl Target {
+    /// Loads the secret that this request names in `mount`, following renames.
     fn secret<'t>(
         &self,
         ctx: &Context<'_>,
@@ -96,7 +97,7 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
         query.extend(as_parameters(body)?);
     }
 
-    let at = |path: String, query| Target {
+    let to_target = |path: String, query| Target {
         cloud: CloudOperation { api: Api::Aws, name: row.name },
         operation: row.operation,
         path,
@@ -105,11 +106,15 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
         fallback: None,
     };
     let in_folder = |path: &str| [row.folder, "/", path].concat();
+
+    // These operations name no existing secret.
     match action {
-        "CreateSecret" => return Ok(at(in_folder(new_path(input)?.as_str()), query)),
-        "ListSecrets" => return Ok(at(in_folder(&filters::Filters::of(input)?.folders()[0]), query)),
-        "GetRandomPassword" => return Ok(at(row.folder.to_owned(), query)),
-        "ValidateResourcePolicy" if !input.has(SECRET_ID) => return Ok(at(row.folder.to_owned(), query)),
+        "CreateSecret" => return Ok(to_target(in_folder(new_path(input)?.as_str()), query)),
+        "ListSecrets" => return Ok(to_target(in_folder(&filters::Filters::of(input)?.folders()[0]), query)),
+        "GetRandomPassword" => return Ok(to_target(row.folder.to_owned(), query)),
+        "ValidateResourcePolicy" if !input.has(SECRET_ID) => {
+            return Ok(to_target(row.folder.to_owned(), query));
+        }
         _ => {}
     }
 
@@ -117,7 +122,7 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
     let path = |name: &str| SecretPath::parse(&path_of(name)).ok().map(|path| in_folder(path.as_str()));
     let id = input.required_text(SECRET_ID, 1..=2_048)?;
     if !id.starts_with("arn:") {
-        return Ok(at(path(id).ok_or_else(errors::no_secret)?, query));
+        return Ok(to_target(path(id).ok_or_else(errors::no_secret)?, query));
     }
 
     let (region, end) = arn::parse(id).ok_or_else(|| {
@@ -125,9 +130,11 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
             "Invalid ARN. A secret has one such as arn:aws:secretsmanager:REGION:ACCOUNT:secret:NAME-a1b2c3",
         )
     })?;
+
     query.push((ARN.to_owned(), id.to_owned()));
-    let reading =
-        |name: &str| Some(Target { region: Some(region.to_owned()), ..at(path(name)?, query.clone()) });
+    let reading = |name: &str| {
+        Some(Target { region: Some(region.to_owned()), ..to_target(path(name)?, query.clone()) })
+    };
     match (arn::without_suffix(end).and_then(reading), reading(end)) {
         (Some(mut complete), Some(partial)) => {
             complete.query.0.push((HAS_FALLBACK.to_owned(), "true".to_owned()));
@@ -137,6 +144,7 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
     }
 }
 
+/// Finds an operation's row in [`ACTIONS`].
 fn row(action: &str, input: Input<'_>) -> Result<&'static Action, Error> {
     if matches!(action, "AssociateCrossAccountReplica" | "DisassociateCrossAccountReplica") {
         return Err(errors::across_accounts(action));
@@ -161,6 +169,7 @@ fn as_parameters(body: &Map<String, Value>) -> Result<impl Iterator<Item = (Stri
         .map(|(name, value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))))
 }
 
+/// Validates the name of a new secret, and returns its path.
 fn new_path(input: Input<'_>) -> Result<SecretPath, Error> {
     let name = input.required_text("Name", 1..=512)?;
     if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || NAME_SIGNS.contains(&byte)) {

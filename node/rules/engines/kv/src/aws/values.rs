@@ -41,12 +41,14 @@ struct SecretValue<'a> {
 
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let input = Input::of(request)?;
-    let (id, label) = (input.text("VersionId", ID_CHARS)?, input.text("VersionStage", LABEL_CHARS)?);
+    let id = input.text("VersionId", ID_CHARS)?;
+    let label = input.text("VersionStage", LABEL_CHARS)?;
+
     let secret = live(ctx, request)?;
-    let version = requested(ctx, &secret, id, label)?;
+    let version = requested_version(ctx, &secret, id, label)?;
     request.read(ctx, &secret, &version, |value| {
         let bytes = value.bytes()?;
-        let secret_string = str::from_utf8(&bytes).ok().filter(|_| !value.is_binary);
+        let secret_string = if value.is_binary { None } else { str::from_utf8(&bytes).ok() };
         let mut json = JsonText::with_capacity(bytes.len() / 3 * 4 + READ_FRAME_BYTES);
         json.push_json(&SecretValue {
             arn: Arns::for_reader(ctx, &secret)?,
@@ -54,7 +56,7 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
             version_id: version.id(),
             secret_string,
             secret_binary: secret_string.is_none().then(|| to_base64(&bytes)),
-            version_stages: stages::of(&secret, version.number),
+            version_stages: stages::labels(&secret, version.number),
             created_date: seconds(version.created_ms),
         });
         Ok(json.reply(200).into())
@@ -62,7 +64,7 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
 }
 
 /// Finds the version that a read asks for by ID, by label or by both. The default is `AWSCURRENT`.
-fn requested<'s>(
+fn requested_version<'s>(
     ctx: &Context<'_>,
     secret: &'s Secret<'_>,
     id: Option<&str>,
@@ -79,8 +81,8 @@ fn requested<'s>(
         );
     };
 
-    let version = stages::enabled(ctx, secret, id)?;
-    if label.is_some_and(|label| !stages::of(secret, version.number).contains(&label)) {
+    let version = stages::find_enabled(ctx, secret, id)?;
+    if label.is_some_and(|label| !stages::labels(secret, version.number).contains(&label)) {
         return Err(errors::invalid_request(
             "You provided a VersionStage that is not associated to the provided VersionId.",
         ));
@@ -89,13 +91,13 @@ fn requested<'s>(
 }
 
 /// A value that a request brings, and the ID for its version.
-struct Given<'a> {
+struct NewValue<'a> {
     value: Value,
     id: &'a str,
 }
 
-impl<'a> Given<'a> {
-    fn of(input: Input<'a>) -> Result<Option<Self>, Error> {
+impl<'a> NewValue<'a> {
+    fn parse(input: Input<'a>) -> Result<Option<Self>, Error> {
         let id = input.text("ClientRequestToken", ID_CHARS)?;
         let any = 0..=usize::MAX;
         let (name, bytes, is_binary) = match (
@@ -126,7 +128,7 @@ impl<'a> Given<'a> {
     }
 
     /// Whether this request is a retry of the one that made `version`.
-    fn repeats(
+    fn is_retry(
         &self,
         ctx: &Context<'_>,
         request: &Request<'_>,
@@ -141,9 +143,9 @@ impl<'a> Given<'a> {
             return Ok(false);
         }
 
-        let (stored, mac) = (secret.value(ctx, version)?, |value: &Value| {
-            value.bytes().map(|bytes| ctx.barrier.token_mac(&bytes))
-        });
+        // Keyed hashes are compared, so that the time of the comparison reveals nothing.
+        let stored = secret.value(ctx, version)?;
+        let mac = |value: &Value| value.bytes().map(|bytes| ctx.barrier.token_mac(&bytes));
         Ok(stored.is_binary == self.value.is_binary && mac(&stored)? == mac(&self.value)?)
     }
 
@@ -157,7 +159,7 @@ impl<'a> Given<'a> {
         labels: &[String],
     ) -> Result<u64, Error> {
         if let Some(version) = secret.version_by_id(ctx, self.id) {
-            if self.repeats(ctx, request, secret, &version)? {
+            if self.is_retry(ctx, request, secret, &version)? {
                 return Ok(version.number);
             }
             return Err(errors::exists(format_args!(
@@ -174,7 +176,9 @@ impl<'a> Given<'a> {
             created_ms: ctx.now_ms,
             author: request.author(),
         });
-        labels.iter().try_for_each(|label| stages::attach(secret, label, number))?;
+        for label in labels {
+            stages::attach(secret, label, number)?;
+        }
         Ok(number)
     }
 }
@@ -184,10 +188,10 @@ pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     if input.has("CrossAccountPrimaryARN") {
         return Err(errors::across_accounts("CrossAccountPrimaryARN"));
     }
-    let given = Given::of(input)?;
+    let given = NewValue::parse(input)?;
     if let Some(secret) = request.load(ctx)? {
         check_repeat(ctx, request, &secret, given.as_ref())?;
-        return Ok(reply(Txn::default(), &written(ctx, &secret, given.as_ref())?));
+        return Ok(reply(Txn::default(), &write_response(ctx, &secret, given.as_ref())?));
     }
 
     let mut secret = request.create(ctx)?;
@@ -198,7 +202,7 @@ pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     }
 
     let number = given.as_ref().map(|given| given.add(ctx, request, &mut secret, &[])).transpose()?;
-    let mut json = written(ctx, &secret, given.as_ref())?;
+    let mut json = write_response(ctx, &secret, given.as_ref())?;
     let txn = super::replication::save_with_replicas(ctx, request, &mut secret, &mut json)?;
     Ok(with_version(reply(txn, &json), number))
 }
@@ -208,7 +212,7 @@ fn check_repeat(
     ctx: &Context<'_>,
     request: &Request<'_>,
     secret: &Secret<'_>,
-    given: Option<&Given<'_>>,
+    given: Option<&NewValue<'_>>,
 ) -> Result<(), Error> {
     if secret.deletion().is_some() {
         return Err(errors::invalid_request(
@@ -217,57 +221,56 @@ fn check_repeat(
     }
     if let Some(given) = given
         && let Some(version) = secret.version_by_id(ctx, given.id)
-        && given.repeats(ctx, request, secret, &version)?
+        && given.is_retry(ctx, request, secret, &version)?
     {
         return Ok(());
     }
 
     let name = name_of(secret.path.as_str());
-    let hint = secret
-        .deleted_ms(ctx)
-        .map_or("", |_| " Its current version is deleted: use RestoreSecret or PutSecretValue.");
+    let hint = match secret.deleted_ms(ctx) {
+        Some(_) => " Its current version is deleted: use RestoreSecret or PutSecretValue.",
+        None => "",
+    };
     Err(errors::exists(format_args!("The operation failed because the secret {name} already exists.{hint}")))
 }
 
 pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let input = Input::of(request)?;
     let labels = input.texts("VersionStages", 1..=stages::LABELS_MAX, LABEL_CHARS)?.unwrap_or_default();
-    let given = Given::of(input)?
+    let given = NewValue::parse(input)?
         .ok_or_else(|| errors::invalid_request("You must provide either SecretString or SecretBinary."))?;
 
     let mut secret = live(ctx, request)?;
     let number = given.add(ctx, request, &mut secret, &labels)?;
-    let mut json = written(ctx, &secret, Some(&given))?;
-    json["VersionStages"] = stages::of(&secret, number).into();
+    let mut json = write_response(ctx, &secret, Some(&given))?;
+    json["VersionStages"] = stages::labels(&secret, number).into();
     Ok(with_version(reply(secret.save(ctx)?, &json), Some(number)))
 }
 
 pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let input = Input::of(request)?;
-    let given = Given::of(input)?;
+    let given = NewValue::parse(input)?;
     let mut secret = live(ctx, request)?;
 
     // Policies have judged only the folder of the request's row, so a change of the other needs its own
     // right.
     let changes = [("metadata", set_attributes(input, &mut secret)?), ("data", given.is_some())];
-    for (folder, _) in
-        changes.iter().filter(|(folder, is_given)| *is_given && *folder != request.action.folder)
-    {
-        request.require(&secret, Operation::Write, folder)?;
+    for (folder, is_changed) in changes {
+        if is_changed && folder != request.action.folder {
+            request.require(&secret, Operation::Write, folder)?;
+        }
     }
 
     let number = given.as_ref().map(|given| given.add(ctx, request, &mut secret, &[])).transpose()?;
-    Ok(with_version(reply(secret.save(ctx)?, &written(ctx, &secret, given.as_ref())?), number))
+    Ok(with_version(reply(secret.save(ctx)?, &write_response(ctx, &secret, given.as_ref())?), number))
 }
 
 /// Sets the description, KMS key and type from the request. Returns whether the request has any of them.
 fn set_attributes(input: Input<'_>, secret: &mut Secret<'_>) -> Result<bool, Error> {
-    let given = [
-        input.text("Description", 0..=2_048)?,
-        input.text("KmsKeyId", 0..=2_048)?,
-        input.text("Type", 0..=256)?,
-    ];
-    let [description, kms_key, kind] = given;
+    let description = input.text("Description", 0..=2_048)?;
+    let kms_key = input.text("KmsKeyId", 0..=2_048)?;
+    let kind = input.text("Type", 0..=256)?;
+
     if let Some(description) = description {
         secret.set_description(description);
     }
@@ -277,13 +280,14 @@ fn set_attributes(input: Input<'_>, secret: &mut Secret<'_>) -> Result<bool, Err
     if let Some(kind) = kind {
         secret.set_setting(TYPE, &kind)?;
     }
-    Ok(given.iter().any(Option::is_some))
+    Ok(description.is_some() || kms_key.is_some() || kind.is_some())
 }
 
-fn written(
+/// Returns the members of the response to a write: the secret's names, and the ID of a new version.
+fn write_response(
     ctx: &Context<'_>,
     secret: &Secret<'_>,
-    given: Option<&Given<'_>>,
+    given: Option<&NewValue<'_>>,
 ) -> Result<serde_json::Value, Error> {
     let mut json = named(ctx, secret)?;
     if let Some(given) = given {

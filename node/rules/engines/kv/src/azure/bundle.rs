@@ -51,7 +51,8 @@ impl Bundle<'_> {
     /// Describes a version for a caller who may not read the metadata: only the IDs, the state, and the times
     /// of a deletion.
     pub fn brief(request: &Request<'_>, secret: &Secret<'_>, version: Option<&Version<'_>>) -> Self {
-        let (vault, name) = (vault(request), secret.path.as_str());
+        let vault = vault(request);
+        let name = secret.path.as_str();
         let deletion = secret.deletion();
         Self {
             id: match version {
@@ -72,15 +73,20 @@ impl Bundle<'_> {
     }
 
     /// Describes a version with all its attributes, but without its value.
-    pub fn of(request: &Request<'_>, secret: &Secret<'_>, version: &Version<'_>) -> Self {
+    pub fn full(request: &Request<'_>, secret: &Secret<'_>, version: &Version<'_>) -> Self {
         let Properties { content_type, nbf, exp, updated_ms, tags } = version.setting(SETTING);
         let brief = Self::brief(request, secret, Some(version));
-        let (created, updated) =
-            (version.created_ms / 1_000, updated_ms.unwrap_or(version.created_ms) / 1_000);
+        let created = version.created_ms / 1_000;
+        let updated = updated_ms.unwrap_or(version.created_ms) / 1_000;
         let attributes =
             Attributes { nbf, exp, created: Some(created), updated: Some(updated), ..brief.attributes };
-        let tags = tags.filter(|_| version.number != secret.meta.current());
-        Self { content_type, attributes, tags: tags.unwrap_or_else(|| secret.tags().clone()), ..brief }
+
+        // Only a version that is not current can have tags of its own.
+        let tags = match tags {
+            Some(tags) if version.number != secret.meta.current() => tags,
+            _ => secret.tags().clone(),
+        };
+        Self { content_type, attributes, tags, ..brief }
     }
 
     /// Removes the version from the ID, because a list of secrets names them without their versions.
@@ -89,6 +95,7 @@ impl Bundle<'_> {
     }
 }
 
+/// Returns the URL by which the client has reached this node.
 pub(super) fn vault<'r>(request: &Request<'r>) -> &'r str {
     request.inner.query.first(VAULT).unwrap_or_default()
 }

@@ -29,7 +29,9 @@ pub(super) fn deleted_secrets(ctx: &mut Context<'_>, request: &Request<'_>) -> R
 }
 
 fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<Plan, Error> {
-    let (size, token) = (size(request)?, request.inner.query.first(SKIP_TOKEN));
+    let size = page_size(request)?;
+    let token = request.inner.query.first(SKIP_TOKEN);
+
     // Clients read each listed secret, and fail if one has no value.
     let is_wanted = |Listed { secret, .. }: &Listed<'_>| match secret.deletion() {
         Some(_) => are_deleted,
@@ -49,7 +51,7 @@ fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<P
         let bundle = match secret.current(ctx) {
             // The right to read the value suffices, because that read returns all these attributes.
             Some(current) if *is_described || (*shows_tags && secret.deleted_ms(ctx).is_none()) => {
-                Bundle::of(request, secret, &current)
+                Bundle::full(request, secret, &current)
             }
             // Even the brief form has the state, because clients skip an item that does not say that it is
             // enabled.
@@ -63,7 +65,7 @@ fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<P
 
 /// Lists a secret's versions, oldest first. A page's token is the number of its last version.
 pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let size = size(request)?;
+    let size = page_size(request)?;
     let after: u64 =
         request.inner.query.first(SKIP_TOKEN).map_or(Ok(0), str::parse).map_err(|_| bad_token())?;
 
@@ -72,7 +74,7 @@ pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
         secret.versions(ctx).filter(|version| version.number > after && version.state != State::Destroyed);
     let found: Vec<_> = rest.take(size + 1).collect();
     let token = (found.len() > size).then(|| found[size - 1].number.to_string());
-    let items = found.iter().take(size).map(|version| Bundle::of(request, &secret, version)).collect();
+    let items = found.iter().take(size).map(|version| Bundle::full(request, &secret, version)).collect();
     Ok(page(request, &format!("secrets/{}/versions", request.name), size, items, token))
 }
 
@@ -93,7 +95,7 @@ fn page(
     reply(Txn::default(), &Page { value, next_link })
 }
 
-fn size(request: &Request<'_>) -> Result<usize, Error> {
+fn page_size(request: &Request<'_>) -> Result<usize, Error> {
     let Some(given) = request.inner.query.first(MAX_RESULTS) else { return Ok(RESULTS_MAX) };
     let size = given.parse().ok().filter(|size| (1..=RESULTS_MAX).contains(size));
     size.ok_or_else(|| bad_parameter(format!("{MAX_RESULTS} must be 1 to {RESULTS_MAX}.")))

@@ -61,11 +61,8 @@ impl Parameters {
 
         // SDKs cannot read back a time beyond the year 9999.
         let Attributes { nbf, exp, .. } = read.attributes();
-        if [nbf, exp]
-            .into_iter()
-            .flatten()
-            .any(|time| jiff::Timestamp::from_second(time).is_err() || time < 0)
-        {
+        let is_out_of_range = |time: i64| time < 0 || jiff::Timestamp::from_second(time).is_err();
+        if nbf.is_some_and(is_out_of_range) || exp.is_some_and(is_out_of_range) {
             return Err(bad_parameter("Properties nbf and exp are seconds since 1970."));
         }
         Ok(read)

@@ -18,12 +18,13 @@ const BINARY: &str = "application/octet-stream; encoding=base64";
 /// Reads a version. As in Key Vault, `nbf` and `exp` are not enforced: the reader must heed them.
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let secret = existing(ctx, request)?;
-    let version = asked(ctx, request, &secret)?;
+    let version = requested_version(ctx, request, &secret)?;
     if version.state != State::Enabled {
         return Err(disabled());
     }
     request.read(ctx, &secret, &version, |value| {
-        let (bytes, mut bundle) = (value.bytes()?, Bundle::of(request, &secret, &version));
+        let bytes = value.bytes()?;
+        let mut bundle = Bundle::full(request, &secret, &version);
         Ok(match str::from_utf8(&bytes) {
             Ok(text) => reply(Txn::default(), &with_value(bundle, text)),
             Err(_) => {
@@ -44,8 +45,8 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
         None => request.create(ctx)?,
     };
 
-    let adds = |tags: &&Tags| tags.iter().any(|(key, value)| secret.tags().get(key) != Some(value));
-    if let Some(tags) = given.tags.as_ref().filter(adds) {
+    let adds_tags = |tags: &&Tags| tags.iter().any(|(key, value)| secret.tags().get(key) != Some(value));
+    if let Some(tags) = given.tags.as_ref().filter(adds_tags) {
         request.require(&secret, Write, "metadata")?;
         check_tags(tags)?;
         let earlier = secret.tags().clone();
@@ -53,7 +54,8 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
         secret.tags_mut().extend(tags.clone());
         // The version that was current keeps the tags that it had.
         if let Some(current) = secret.current(ctx) {
-            let (number, properties) = (current.number, current.setting(SETTING));
+            let number = current.number;
+            let properties = current.setting(SETTING);
             secret.set_version_setting(number, SETTING, &Properties { tags: Some(earlier), ..properties })?;
         }
     }
@@ -66,12 +68,13 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
         author: request.author(),
     });
     let attributes = given.attributes();
-    let (content_type, nbf, exp) = (given.content_type.clone(), attributes.nbf, attributes.exp);
-    secret.set_version_setting(
-        number,
-        SETTING,
-        &Properties { content_type, nbf, exp, ..Properties::default() },
-    )?;
+    let properties = Properties {
+        content_type: given.content_type.clone(),
+        nbf: attributes.nbf,
+        exp: attributes.exp,
+        ..Properties::default()
+    };
+    secret.set_version_setting(number, SETTING, &properties)?;
 
     if attributes.enabled == Some(false) {
         request.require(&secret, Write, "delete")?;
@@ -82,15 +85,15 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
 
     let txn = secret.save(ctx)?;
     let version = secret.version(ctx, number).ok_or(Error::NotFound)?;
-    Ok(with_version(reply(txn, &with_value(Bundle::of(request, &secret, &version), text)), Some(number)))
+    Ok(with_version(reply(txn, &with_value(Bundle::full(request, &secret, &version), text)), Some(number)))
 }
 
 pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let given = Parameters::read(request.inner.body)?;
     let mut secret = existing(ctx, request)?;
-    let version = asked(ctx, request, &secret)?;
-    let (number, state, mut properties) =
-        (version.number, version.state, version.setting::<Properties>(SETTING));
+    let version = requested_version(ctx, request, &secret)?;
+    let Version { number, state, .. } = version;
+    let mut properties: Properties = version.setting(SETTING);
 
     if given.has_properties() {
         request.require(&secret, Write, "metadata")?;
@@ -104,44 +107,53 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     }
 
     // The current version's tags are the secret's. An older version keeps its own.
-    match given.tags {
-        Some(tags) if number != secret.meta.current() => {
-            properties.tags = Some(check_tags(&tags).map(|()| tags)?)
+    if let Some(tags) = given.tags {
+        if number != secret.meta.current() {
+            check_tags(&tags)?;
+            properties.tags = Some(tags);
+        } else if tags != *secret.tags() {
+            check_tags(&tags)?;
+            *secret.tags_mut() = tags;
         }
-        Some(tags) if tags != *secret.tags() => *secret.tags_mut() = check_tags(&tags).map(|()| tags)?,
-        _ => {}
     }
+
     properties.content_type = given.content_type.or(properties.content_type);
-    (properties.nbf, properties.exp) = (attributes.nbf.or(properties.nbf), attributes.exp.or(properties.exp));
+    properties.nbf = attributes.nbf.or(properties.nbf);
+    properties.exp = attributes.exp.or(properties.exp);
     properties.updated_ms = Some(ctx.now_ms);
     secret.set_version_setting(number, SETTING, &properties)?;
 
     let txn = secret.save(ctx)?;
-    Ok(reply(txn, &changed(ctx, request, &secret, number)))
+    Ok(reply(txn, &describe_for_caller(ctx, request, &secret, number)))
 }
 
 /// Describes a version in the response to a change, with no more than the caller may read.
-pub(super) fn changed(
+pub(super) fn describe_for_caller(
     ctx: &Context<'_>,
     request: &Request<'_>,
     secret: &Secret<'_>,
     number: u64,
 ) -> Bundle<'static> {
     match secret.version(ctx, number) {
-        Some(version) if request.may(secret, Read, "metadata") => Bundle::of(request, secret, &version),
+        Some(version) if request.may(secret, Read, "metadata") => Bundle::full(request, secret, &version),
         version => Bundle::brief(request, secret, version.as_ref()),
     }
 }
 
+/// Loads the secret that the request names. A secret that is scheduled for deletion counts as not found.
 pub(super) fn existing<'r>(ctx: &Context<'_>, request: &Request<'r>) -> Result<Secret<'r>, Error> {
     request.load(ctx)?.filter(|secret| secret.deletion().is_none()).ok_or_else(|| not_found(request.name))
 }
 
 /// Finds the version that the request names. Key Vault knows no destroyed versions, so they count as not
 /// found.
-fn asked<'s>(ctx: &Context<'_>, request: &Request<'_>, secret: &'s Secret<'_>) -> Result<Version<'s>, Error> {
+fn requested_version<'s>(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    secret: &'s Secret<'_>,
+) -> Result<Version<'s>, Error> {
     let id = request.inner.query.first(VERSION);
-    let version = secret.named(ctx, id.map_or(VersionName::Current, VersionName::HexId));
+    let version = secret.version_by_name(ctx, id.map_or(VersionName::Current, VersionName::HexId));
     version.filter(|version| version.state != State::Destroyed).ok_or_else(|| match id {
         Some(id) => not_found(&format!("{}/{id}", request.name)),
         None => not_found(request.name),

@@ -54,7 +54,10 @@ pub fn request(
         }
         _ => return Err(bad_parameter("Key Vault has no operation with this method and path.")),
     };
-    name.into_iter().chain(version).try_for_each(|part| check_name(part))?;
+
+    for part in name.into_iter().chain(version) {
+        check_name(part)?;
+    }
     if query.first("outContentType").is_some() {
         return Err(bad_parameter(
             "outContentType is for certificates, which Conclave does not keep as secrets.",
@@ -66,6 +69,7 @@ pub fn request(
     let mut request = Translated::new(Api::Azure, row, name.map_or("", |name| name))
         .with(VAULT, vault)
         .with(VERSION, version.map_or("", |version| version));
+
     // The listing operations are those whose names are plurals.
     if action.ends_with('s') {
         for parameter in [MAX_RESULTS, SKIP_TOKEN, API_VERSION] {
@@ -85,7 +89,10 @@ pub fn request(
 /// Chooses the folder by which an update is authorized. A caller who only enables or disables a version needs
 /// only the right for that.
 fn folder_of_update(given: &Parameters) -> &'static str {
-    match given.attributes().enabled.filter(|_| !given.has_properties()) {
+    if given.has_properties() {
+        return "metadata";
+    }
+    match given.attributes().enabled {
         Some(true) => "undelete",
         Some(false) => "delete",
         None => "metadata",

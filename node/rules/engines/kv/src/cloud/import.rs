@@ -23,6 +23,7 @@ use crate::v2::{Author, Meta, Slot, VERSIONS_MAX, replaced};
 
 pub const ACTIONS: &[Action] = &[Action::new("Secret", Operation::Write, "import", write)];
 
+/// The name under which [`Digests`] are stored among the settings of a secret.
 const SETTING: &str = "import";
 /// Maximum size of all values together, in bytes, because they are written in one log entry.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -32,9 +33,10 @@ const DESCRIPTION_CHARS_MAX: usize = 2_048;
 /// The end of the year 9999.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
+/// A secret as the import sends it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct ImportedSecret {
     created_ms: u64,
     description: String,
     arn_suffix: String,
@@ -42,13 +44,13 @@ struct Given {
     /// Settings that one API keeps for itself, by their names.
     settings: BTreeMap<String, serde_json::Value>,
     /// The versions, oldest first.
-    versions: Vec<GivenVersion>,
+    versions: Vec<ImportedVersion>,
 }
 
 /// A version as the import sends it. Without `text` and `base64`, it is stored as destroyed.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct GivenVersion {
+struct ImportedVersion {
     /// The version's number, or 0 if it has an ID instead.
     number: u64,
     id: String,
@@ -65,6 +67,7 @@ struct GivenVersion {
     settings: BTreeMap<String, serde_json::Value>,
 }
 
+/// What a secret remembers of its last import.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 struct Digests {
     /// Digest of the secret as the import sent it.
@@ -91,7 +94,7 @@ fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     }
 
     // The parser's message is dropped, because it could quote a value.
-    let given = body.get("secret").and_then(|given| Given::deserialize(given).ok());
+    let given = body.get("secret").and_then(|given| ImportedSecret::deserialize(given).ok());
     let mut given =
         given.ok_or_else(|| Error::invalid("secret is not as 'conclave import' of this release sends it"))?;
     // `unread` is sent beside the secret, because earlier releases refuse new fields inside it.
@@ -126,6 +129,7 @@ fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let dropped = secret.apply_limits(ctx)?;
     secret.set_setting(SETTING, &Digests { source, stored: secret.digest(), listing: listing.to_owned() })?;
     secret.waive_cas();
+
     let mut txn = secret.save_without_tombstone(ctx, &slot)?;
     let trashed = replaced::keep_versions(ctx, &mut txn, &slot, &secret.meta, request.inner.requester)?;
     let txn = if flag("dry_run")? { Txn::default() } else { txn };
@@ -145,12 +149,15 @@ fn compare(before: Option<&Secret<'_>>, listing: &str) -> &'static str {
 
 /// Keeps the settings of the replaced secret that no cloud has, or that an import does not bring.
 fn keep_own_settings(before: &Meta, meta: &mut Meta) {
-    (meta.cas_required, meta.metadata_cas_required) = (before.cas_required, before.metadata_cas_required);
-    (meta.max_versions, meta.delete_version_after_s) = (before.max_versions, before.delete_version_after_s);
-    (meta.metadata_version, meta.expires_ms) = (before.metadata_version, before.expires_ms);
+    meta.cas_required = before.cas_required;
+    meta.metadata_cas_required = before.metadata_cas_required;
+    meta.max_versions = before.max_versions;
+    meta.delete_version_after_s = before.delete_version_after_s;
+    meta.metadata_version = before.metadata_version;
+    meta.expires_ms = before.expires_ms;
 }
 
-impl Given {
+impl ImportedSecret {
     fn check(&self) -> Result<(), Error> {
         let versions = || self.versions.iter();
         let values = versions().flat_map(|version| version.text.iter().chain(&version.base64));
@@ -159,42 +166,30 @@ impl Given {
         }
 
         let suffix = &self.arn_suffix;
-        let mut ids = BTreeSet::new();
+        let is_suffix_valid = [0, SUFFIX_CHARS].contains(&suffix.len())
+            && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        let mut times = versions().map(|version| version.created_ms).chain([self.created_ms]);
+        let mut seen_ids = BTreeSet::new();
+        let are_ids_valid = versions().all(|ImportedVersion { id, .. }| {
+            id.len() <= ID_BYTES_MAX && (id.is_empty() || seen_ids.insert(id))
+        });
+        let mut labels = versions().flat_map(|version| &version.labels);
+
         let faults = [
             ("description", self.description.chars().count() > DESCRIPTION_CHARS_MAX),
-            (
-                "ARN",
-                ![0, SUFFIX_CHARS].contains(&suffix.len())
-                    || !suffix.bytes().all(|byte| byte.is_ascii_alphanumeric()),
-            ),
-            (
-                "time",
-                versions()
-                    .map(|version| version.created_ms)
-                    .chain([self.created_ms])
-                    .any(|at_ms| at_ms > TIME_MS_MAX),
-            ),
-            (
-                "version ID",
-                versions().any(|GivenVersion { id, .. }| {
-                    id.len() > ID_BYTES_MAX || !(id.is_empty() || ids.insert(id))
-                }),
-            ),
+            ("ARN", !is_suffix_valid),
+            ("time", times.any(|at_ms| at_ms > TIME_MS_MAX)),
+            ("version ID", !are_ids_valid),
             ("version number", versions().any(|version| version.number > u64::from(u32::MAX))),
-            (
-                "label",
-                versions()
-                    .flat_map(|version| &version.labels)
-                    .any(|label| !(1..=LABEL_BYTES_MAX).contains(&label.len())),
-            ),
+            ("label", labels.any(|label| !(1..=LABEL_BYTES_MAX).contains(&label.len()))),
         ];
-
         match faults.iter().find(|(_, is_wrong)| *is_wrong) {
             Some((what, _)) => Err(Error::invalid(format!("the secret has an invalid {what}"))),
             None => Ok(()),
         }
     }
 
+    /// Returns the earliest creation time of the secret and its versions.
     fn first_ms(&self) -> u64 {
         self.versions.iter().map(|version| version.created_ms).fold(self.created_ms, u64::min)
     }
@@ -217,7 +212,7 @@ impl Given {
         let mut labels = BTreeMap::new();
         // Vault's clients know a version by its number, so a version keeps its number, and no other version
         // gets it.
-        let known = |version: &GivenVersion| Some(before?.version_by_id(ctx, &version.id)?.number);
+        let known = |version: &ImportedVersion| Some(before?.version_by_id(ctx, &version.id)?.number);
         let first_known =
             self.versions.iter().enumerate().find_map(|(index, version)| Some((index, known(version)?)));
         for (index, version) in self.versions.iter().enumerate() {
@@ -240,11 +235,14 @@ impl Given {
             secret.set_current(current);
             secret.set_previous(previous);
         }
-        labels.into_iter().try_for_each(|(label, number)| secret.set_label(label, Some(number)))
+        for (label, number) in labels {
+            secret.set_label(label, Some(number))?;
+        }
+        Ok(())
     }
 }
 
-impl GivenVersion {
+impl ImportedVersion {
     /// Returns the value that an earlier import brought for this version, if the source withheld it this
     /// time.
     fn kept_value(&self, ctx: &Context<'_>, before: Option<&Secret<'_>>) -> Result<Option<Value>, Error> {
@@ -252,7 +250,7 @@ impl GivenVersion {
             return Ok(None);
         };
         let found = if self.number > 0 {
-            // A secret that was made anew has the same numbers.
+            // The time is compared too, because a secret that was created anew at the source reuses the numbers.
             before.version(ctx, self.number).filter(|found| found.created_ms == self.created_ms)
         } else {
             before.version_by_id(ctx, &self.id)
@@ -281,7 +279,7 @@ impl GivenVersion {
             (None, None) => kept,
         };
 
-        let none = Value::from_bytes(b"", false);
+        let placeholder = Value::from_bytes(b"", false);
         let created_ms = self.created_ms;
         loop {
             if secret.added.len() >= usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
@@ -291,7 +289,7 @@ impl GivenVersion {
             let is_gap = secret.meta.current_version + 1 < wanted;
             let (value, id) = if is_gap { (None, None) } else { (value.as_ref(), Some(self.id.as_str())) };
             let new = NewVersion {
-                value: value.unwrap_or(&none),
+                value: value.unwrap_or(&placeholder),
                 id,
                 becomes_current: true,
                 created_ms,
@@ -299,13 +297,14 @@ impl GivenVersion {
             };
             let number = secret.add_version(&new);
             secret.meta.set_deletion(number, None);
+
             if value.is_none() {
                 secret.set_state(ctx, number, State::Destroyed)?;
             }
             if !is_gap {
-                self.settings
-                    .iter()
-                    .try_for_each(|(name, setting)| secret.set_version_setting(number, name, setting))?;
+                for (name, setting) in &self.settings {
+                    secret.set_version_setting(number, name, setting)?;
+                }
                 return Ok(number);
             }
         }
@@ -335,6 +334,7 @@ impl Secret<'_> {
         for (number, _) in &self.added {
             self.meta.set_deletion(*number, deletion_ms);
         }
+
         self.meta.set_details(&self.details);
         let dropped = self.meta.prune(self.meta.versions_to_keep(config));
         self.details = self.meta.details()?;

@@ -39,6 +39,7 @@ pub(crate) enum Order {
     Accessed,
 }
 
+/// A request for one page of a listing.
 pub(crate) struct Listing<'a> {
     /// The folders to look in. Policies have judged only the first.
     pub(crate) folders: &'a [String],
@@ -52,6 +53,7 @@ pub(crate) struct Listing<'a> {
     pub(crate) bad_token: fn() -> Error,
 }
 
+/// A secret in a listing, with what the caller may see of it.
 pub(crate) struct Listed<'a> {
     pub(crate) secret: Secret<'a>,
     /// Whether the caller may read the secret's metadata.
@@ -70,12 +72,17 @@ struct Token {
     after: (u64, String),
 }
 
-/// The mount's uuid, the folders, and the order.
-type IndexKey = (String, Vec<String>, Order);
+/// Says which listings can share an index.
+#[derive(PartialEq, Eq)]
+struct IndexKey {
+    mount_uuid: String,
+    folders: Vec<String>,
+    order: Order,
+}
 
 /// The secrets below some folders in one order.
 struct Index {
-    of: IndexKey,
+    key: IndexKey,
     built_ms: u64,
     bytes: usize,
     /// For each secret, the time that it is sorted by, and its path.
@@ -89,11 +96,11 @@ pub struct Indexes(Mutex<Vec<(u64, Arc<Index>)>>);
 
 impl Indexes {
     /// Returns a kept index that was built no earlier than the listing began.
-    fn find(&self, of: &IndexKey, began_ms: u64) -> Option<Arc<Index>> {
+    fn find(&self, key: &IndexKey, began_ms: u64) -> Option<Arc<Index>> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.iter()
             .map(|(_, index)| index)
-            .find(|index| index.of == *of && index.built_ms >= began_ms)
+            .find(|index| index.key == *key && index.built_ms >= began_ms)
             .cloned()
     }
 
@@ -101,11 +108,11 @@ impl Indexes {
     /// limits.
     fn keep(&self, index: Arc<Index>, now_ms: u64) {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.iter().any(|(_, other)| other.of == index.of && other.built_ms > index.built_ms) {
+        if kept.iter().any(|(_, other)| other.key == index.key && other.built_ms > index.built_ms) {
             return;
         }
 
-        kept.retain(|(used_ms, other)| other.of != index.of && used_ms + KEPT_FOR_MS > now_ms);
+        kept.retain(|(used_ms, other)| other.key != index.key && used_ms + KEPT_FOR_MS > now_ms);
         kept.push((now_ms, index));
         while kept.len() > KEPT_MAX
             || kept.iter().map(|(_, index)| index.bytes).sum::<usize>() > NAMES_BYTES_MAX
@@ -116,9 +123,9 @@ impl Indexes {
 }
 
 impl Index {
-    fn build(ctx: &Context<'_>, request: &Request<'_>, of: IndexKey) -> Result<Self, Error> {
-        let mut index = Self { of, built_ms: ctx.now_ms, bytes: 0, entries: Vec::new() };
-        for folder in index.of.1.clone() {
+    fn build(ctx: &Context<'_>, request: &Request<'_>, key: IndexKey) -> Result<Self, Error> {
+        let mut index = Self { key, built_ms: ctx.now_ms, bytes: 0, entries: Vec::new() };
+        for folder in index.key.folders.clone() {
             index.add(ctx, &Location { mount: request.mount, path: prefix_to_list(&folder)? })?;
         }
         index.entries.sort_unstable();
@@ -127,16 +134,19 @@ impl Index {
     }
 
     fn add(&mut self, ctx: &Context<'_>, folder: &Location<'_>) -> Result<(), Error> {
-        let Self { of, entries, bytes, .. } = self;
+        let Self { key, entries, bytes, .. } = self;
         let stopped = folder.each(ctx, None, |secret| {
-            let Some(meta) = secret.meta.filter(|_| folder.path.as_ref() != Some(&secret.path)) else {
+            // A secret at the folder's own path is not below the folder.
+            if folder.path.as_ref() == Some(&secret.path) {
                 return Ok(ControlFlow::Continue(()));
-            };
-            let time_ms = match of.2 {
+            }
+            let Some(meta) = secret.meta else { return Ok(ControlFlow::Continue(())) };
+
+            let time_ms = match key.order {
                 Order::Name => 0,
                 Order::Created => meta.created_ms,
                 Order::Changed => meta.updated_ms,
-                Order::Accessed => last_read::of(ctx, folder.mount, &secret.path)?.unwrap_or_default(),
+                Order::Accessed => last_read::load(ctx, folder.mount, &secret.path)?.unwrap_or_default(),
             };
             *bytes += ENTRY_BYTES + secret.path.as_str().len();
             entries.push((time_ms, secret.path));
@@ -164,19 +174,25 @@ impl Listing<'_> {
         has_name: impl Fn(&str) -> bool,
         is_wanted: impl Fn(&Listed<'_>) -> bool,
     ) -> Result<(Vec<Listed<'r>>, Option<String>), Error> {
-        let token = self.token.map(|text| self.parse(text).ok_or_else(self.bad_token)).transpose()?;
+        let token = self.token.map(|text| self.parse_token(text).ok_or_else(self.bad_token)).transpose()?;
         let size =
             Page::of(request.inner.query)?.limit.map_or(self.size, |limit| limit.min(self.size)).max(1);
         self.require_folders(request)?;
 
-        let of = (request.mount.uuid().to_owned(), self.folders.to_vec(), self.order);
-        let index = match token.as_ref().and_then(|token| request.indexes.find(&of, token.began_ms)) {
+        let key = IndexKey {
+            mount_uuid: request.mount.uuid().to_owned(),
+            folders: self.folders.to_vec(),
+            order: self.order,
+        };
+        let index = match token.as_ref().and_then(|token| request.indexes.find(&key, token.began_ms)) {
             Some(index) => index,
-            None => Arc::new(Index::build(ctx, request, of)?),
+            None => Arc::new(Index::build(ctx, request, key)?),
         };
 
         let rest = self.rest(&index.entries, token.as_ref());
-        let (mut page, mut after, mut has_more) = (Vec::new(), None, false);
+        let mut page = Vec::new();
+        let mut after = None;
+        let mut has_more = false;
         for passed in 0..rest.len() {
             ctx.view.spend(usize::from(passed % NAMES_PER_STEP == 0))?;
             let (time_ms, path) = &rest[if self.descending { rest.len() - 1 - passed } else { passed }];
@@ -187,11 +203,8 @@ impl Listing<'_> {
             ctx.view.spend(1)?;
             let Some(secret) = Secret::load(ctx, request.mount, path.clone())? else { continue };
             let top = self.folders.iter().rfind(|folder| path.as_str().starts_with(*folder));
-            if !rights::may_name_below(
-                request.caller,
-                rights::Place { mount: request.mount, path, meta: Some(&secret.meta) },
-                top.map_or("", String::as_str),
-            ) {
+            let place = rights::Place { mount: request.mount, path, meta: Some(&secret.meta) };
+            if !rights::may_name_below(request.caller, place, top.map_or("", String::as_str)) {
                 continue;
             }
 
@@ -211,7 +224,11 @@ impl Listing<'_> {
             after = Some((*time_ms, path));
         }
 
-        let Some((time_ms, path)) = after.filter(|_| has_more) else { return Ok((page, None)) };
+        if !has_more {
+            return Ok((page, None));
+        }
+        let Some((time_ms, path)) = after else { return Ok((page, None)) };
+
         let began_ms = token.map_or(index.built_ms, |token| token.began_ms.min(index.built_ms));
         let after = (time_ms, path.as_str().to_owned());
         let next = Token { order: self.order, descending: self.descending, began_ms, after };
@@ -223,12 +240,10 @@ impl Listing<'_> {
     /// out would look empty. Only a caller who may list the whole mount expects some folders to be hidden.
     fn require_folders(&self, request: &Request<'_>) -> Result<(), Error> {
         let may_list = |folder: &str| {
+            // The made-up name `-` stands for any secret in the folder.
             let any = crate::path_to_change(&format!("{folder}-"))?;
-            Ok::<_, Error>(rights::may_name_below(
-                request.caller,
-                rights::Place::of(request.mount, &any, None),
-                folder,
-            ))
+            let place = rights::Place::of(request.mount, &any, None);
+            Ok::<_, Error>(rights::may_name_below(request.caller, place, folder))
         };
         for folder in self.folders.iter().skip(1) {
             if !may_list(folder)? && !may_list("")? {
@@ -241,7 +256,7 @@ impl Listing<'_> {
         Ok(())
     }
 
-    fn parse(&self, text: &str) -> Option<Token> {
+    fn parse_token(&self, text: &str) -> Option<Token> {
         let token: Token = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()?;
         (token.order == self.order && token.descending == self.descending).then_some(token)
     }

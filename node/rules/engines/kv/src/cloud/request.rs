@@ -105,6 +105,7 @@ impl<'a> Request<'a> {
         Right { creates, ..Right::new(operation, path) }
     }
 
+    /// Returns the secret as rights are decided for it. For a change, that is with its stored metadata.
     fn place<'s>(&'s self, secret: &'s Secret<'_>) -> Place<'s> {
         let meta = if self.inner.operation.changes() { self.stored.as_ref() } else { Some(&secret.meta) };
         Place { mount: self.mount, path: &secret.path, meta }
@@ -120,7 +121,7 @@ impl<'a> Request<'a> {
     /// `ListSecrets` includes that.
     pub(crate) fn may_describe(&self, secret: &Secret<'_>) -> bool {
         self.may(secret, Operation::Read, "metadata")
-            || (self.is_part(&self.right(secret, Operation::Read, "metadata"))
+            || (self.is_covered_by_statements(&self.right(secret, Operation::Read, "metadata"))
                 && !self.place(secret).is_denied(self.caller, &[AwsAction::DescribeSecret]))
     }
 
@@ -151,11 +152,11 @@ impl<'a> Request<'a> {
     /// Requires a right for one part of an AWS action. Statements judge the action as a whole, so the right
     /// is checked only if ACL rules allowed the action, or restrict this part.
     pub(crate) fn require_part(&self, right: &Right) -> Result<(), Error> {
-        if self.is_part(right) { Ok(()) } else { self.caller.acl().require(right) }
+        if self.is_covered_by_statements(right) { Ok(()) } else { self.caller.acl().require(right) }
     }
 
     /// Whether statements have allowed the action, and no rule denies or restricts this part of it.
-    fn is_part(&self, right: &Right) -> bool {
+    fn is_covered_by_statements(&self, right: &Right) -> bool {
         self.is_by_statements && !self.caller.acl().restricts(right)
     }
 }
@@ -168,6 +169,8 @@ pub(crate) fn reply(txn: Txn, json: &impl Serialize) -> Plan {
 /// Tells the audit log which version was read or written, because no cloud's JSON has the version number in
 /// clear.
 pub(crate) fn with_version(mut plan: Plan, number: Option<u64>) -> Plan {
-    plan.reply.headers.extend(number.map(|number| (VERSION_HEADER.to_owned(), number.to_string())));
+    if let Some(number) = number {
+        plan.reply.headers.push((VERSION_HEADER.to_owned(), number.to_string()));
+    }
     plan
 }

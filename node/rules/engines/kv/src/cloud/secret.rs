@@ -23,6 +23,7 @@ const TAG_VALUE_CHARS_MAX: usize = 512;
 /// Maximum size of the JSON text of one setting, in bytes.
 const SETTING_BYTES_MAX: usize = 32 * 1024;
 
+/// A secret that a handler has loaded or created. Changes take effect only through [`Secret::save`].
 pub(crate) struct Secret<'a> {
     pub(crate) mount: &'a Mount,
     pub(crate) path: SecretPath,
@@ -51,7 +52,8 @@ impl<'a> Secret<'a> {
 
     /// Makes a new secret without versions.
     pub(crate) fn new(mount: &'a Mount, path: SecretPath, created_ms: u64) -> Self {
-        let (mut meta, details) = (Meta::new(created_ms), Details::default());
+        let details = Details::default();
+        let mut meta = Meta::new(created_ms);
         meta.versions_default = VERSIONS_DEFAULT;
         Self { mount, path, meta, details, added: Vec::new(), is_new: true, waives_cas: false }
     }
@@ -70,7 +72,7 @@ impl<'a> Secret<'a> {
 
     /// Returns the start of the hour in which the secret was last read, as far as reads are committed.
     pub(crate) fn last_read_ms(&self, ctx: &Context<'_>) -> Result<Option<u64>, Error> {
-        last_read::of(ctx, self.mount, &self.path)
+        last_read::load(ctx, self.mount, &self.path)
     }
 
     /// Returns a hash that changes with every change of the secret, by any API. Call this before changing the
@@ -124,15 +126,18 @@ impl<'a> Secret<'a> {
         (deleted_ms != 0).then_some(Deletion { deleted_ms, purge_ms })
     }
 
+    /// Schedules the secret for deletion. It counts as deleted from now on, and is removed at `purge_ms`.
     pub(crate) fn plan_deletion(&mut self, now_ms: u64, purge_ms: u64, by: Author) -> Result<(), Error> {
         self.check_deletable()?;
         self.meta.deleted_by = by.actor;
-        (self.meta.deleted_ms, self.meta.purge_ms) = (now_ms, purge_ms);
+        self.meta.deleted_ms = now_ms;
+        self.meta.purge_ms = purge_ms;
         Ok(())
     }
 
     pub(crate) fn cancel_deletion(&mut self) {
-        (self.meta.deleted_ms, self.meta.purge_ms) = (0, 0);
+        self.meta.deleted_ms = 0;
+        self.meta.purge_ms = 0;
     }
 
     /// Returns when the secret expires and is permanently removed. It stays readable until then.
@@ -143,7 +148,9 @@ impl<'a> Secret<'a> {
     /// Sets or clears the expiry. Setting one amounts to deleting the secret, so the caller must have checked
     /// that right.
     pub(crate) fn set_expiry(&mut self, expires_ms: Option<u64>) -> Result<(), Error> {
-        expires_ms.map_or(Ok(()), |_| self.check_deletable())?;
+        if expires_ms.is_some() {
+            self.check_deletable()?;
+        }
         self.meta.expires_ms = expires_ms.unwrap_or_default();
         Ok(())
     }
@@ -189,7 +196,9 @@ impl<'a> Secret<'a> {
             check_tags(self.tags())?;
             self.meta.metadata_version += 1;
         }
-        before.map_or(Ok(()), |before| self.check_change(before, changes_tags))?;
+        if let Some(before) = before {
+            self.check_change(before, changes_tags)?;
+        }
 
         if !self.is_new {
             self.meta.updated_ms = ctx.now_ms;
@@ -199,6 +208,7 @@ impl<'a> Secret<'a> {
             self.details = self.meta.details()?;
         }
 
+        // Delete the records of destroyed and pruned versions, and write those of the new versions.
         let is_stored = |number| self.meta.version(number).is_some_and(|version| !version.destroyed);
         let mut txn = slot.txn(ctx)?;
         for number in before.into_iter().flat_map(Meta::stored_versions).filter(|number| !is_stored(*number))
@@ -210,7 +220,8 @@ impl<'a> Secret<'a> {
                 .map_err(crate::of_secret)?;
         }
 
-        let (from_ms, to_ms) = (before.and_then(Meta::removal_ms), self.meta.removal_ms());
+        let from_ms = before.and_then(Meta::removal_ms);
+        let to_ms = self.meta.removal_ms();
         removal::reschedule(ctx, &mut txn, (self.mount, &self.path), from_ms, to_ms)?;
         slot.put_meta(ctx, &mut txn, &self.meta)?;
         Ok(txn)
@@ -222,14 +233,18 @@ impl<'a> Secret<'a> {
             before.check_not_deleted()?;
         }
 
+        if self.waives_cas {
+            return Ok(());
+        }
+
         let config = self.mount.kv_config();
-        let replaces = !self.added.is_empty() && before.current_version > 0;
-        let setting = match self.waives_cas {
-            false if replaces && (config.cas_required || before.cas_required) => "cas_required",
-            false if changes_tags && (config.metadata_cas_required || before.metadata_cas_required) => {
-                "metadata_cas_required"
-            }
-            _ => return Ok(()),
+        let replaces_value = !self.added.is_empty() && before.current_version > 0;
+        let setting = if replaces_value && (config.cas_required || before.cas_required) {
+            "cas_required"
+        } else if changes_tags && (config.metadata_cas_required || before.metadata_cas_required) {
+            "metadata_cas_required"
+        } else {
+            return Ok(());
         };
         Err(Error::invalid(format!(
             "the secret or its mount has {setting} set, and this API has no check-and-set: use Vault's API, or unset it"

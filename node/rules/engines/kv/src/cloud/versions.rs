@@ -105,7 +105,8 @@ impl Secret<'_> {
         self.version(ctx, self.meta.number_of_id(&self.details, id)?)
     }
 
-    pub(crate) fn named(&self, ctx: &Context<'_>, name: VersionName<'_>) -> Option<Version<'_>> {
+    /// Finds a version by any of the names that a request can give it.
+    pub(crate) fn version_by_name(&self, ctx: &Context<'_>, name: VersionName<'_>) -> Option<Version<'_>> {
         self.version(ctx, self.meta.resolve(&self.details, name)?)
     }
 
@@ -133,6 +134,7 @@ impl Secret<'_> {
             Some(number) => self.details.labels.insert(label.to_owned(), number),
             None => self.details.labels.remove(label),
         };
+
         if self.details.labels.len() > LABELS_MAX {
             return Err(Error::invalid(format!(
                 "a secret has at most {LABELS_MAX} labels: remove one first"
@@ -156,11 +158,14 @@ impl Secret<'_> {
 
     /// Adds a version, and returns its number.
     pub(crate) fn add_version(&mut self, new: &NewVersion<'_>) -> u64 {
-        let (current, previous) = (self.meta.current(), self.meta.previous());
+        let current = self.meta.current();
+        let previous = self.meta.previous();
         let deletion_ms = self.meta.deletion_of_version_made(new.created_ms, self.mount.kv_config());
         let number = self.meta.push_version(new.created_ms, deletion_ms);
         self.meta.set_author(number, &new.author);
 
+        // The new version has become the current one, which must be undone for a version that is only
+        // staged.
         if !new.becomes_current && current != 0 {
             self.meta.set_stages(current, previous);
         } else {
@@ -220,7 +225,7 @@ impl Secret<'_> {
             None => crate::store::Secret { mount: self.mount, path: self.path.clone(), meta: None }
                 .read(ctx, version.number)?,
         };
-        Ok(Value::from_stored(json, version.details)
-            .with_references(self.meta.has_references(version.number)))
+        let has_references = self.meta.has_references(version.number);
+        Ok(Value::from_stored(json, version.details).with_references(has_references))
     }
 }

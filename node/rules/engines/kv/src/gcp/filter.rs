@@ -63,6 +63,7 @@ impl Filter {
     }
 }
 
+/// Whether a comparison with this operator holds, given the order of its two sides.
 fn holds(operator: &str, ordering: Ordering) -> bool {
     match operator {
         "<" => ordering.is_lt(),
@@ -106,6 +107,8 @@ impl<'t> Parser<'t> {
         Ok(Filter::All(all))
     }
 
+    /// Parses a negation, a filter in parentheses, or a comparison. A word without a field is looked for in
+    /// the name.
     fn term(&mut self, outer: Outer<'t>, depth: usize) -> Result<Filter, String> {
         if depth > DEPTH_MAX {
             return Err("it is nested too deeply".into());
@@ -175,12 +178,20 @@ impl<'t> Parser<'t> {
 
     /// Consumes `sign` if it comes next, and returns whether it did.
     fn sign(&mut self, sign: &str) -> bool {
-        self.rest.trim_start().strip_prefix(sign).map(|after| self.rest = after).is_some()
+        let Some(after) = self.rest.trim_start().strip_prefix(sign) else { return false };
+        self.rest = after;
+        true
     }
 
+    /// Consumes `word` if it comes next as a word of its own, and returns whether it did.
     fn keyword(&mut self, word: &str) -> bool {
-        let after = self.rest.trim_start().strip_prefix(word);
-        after.filter(|after| after.starts_with([' ', '('])).map(|after| self.rest = after).is_some()
+        match self.rest.trim_start().strip_prefix(word) {
+            Some(after) if after.starts_with([' ', '(']) => {
+                self.rest = after;
+                true
+            }
+            _ => false,
+        }
     }
 }
 

@@ -73,19 +73,21 @@ impl Secret {
     /// kept.
     pub fn check_supported(&self) -> Result<(), Error> {
         let has_key = self.replication.as_ref().is_some_and(Replication::has_key);
-        [
+        let unsupported = [
             ("topics", !self.topics.is_empty()),
             ("rotation", self.rotation.is_some()),
             ("version_destroy_ttl", self.version_destroy_ttl.is_some()),
             ("customer_managed_encryption", has_key || self.customer_managed_encryption.is_some()),
             ("tags", !self.tags.is_empty()),
             ("secret_type", self.secret_type != 0),
-        ]
-        .into_iter()
-        .find(|(_, is_set)| *is_set)
-        .map_or(Ok(()), |(name, _)| {
-            Err(invalid(format!("Conclave does not support the field {name}: leave it out.")))
-        })
+        ];
+
+        match unsupported.into_iter().find(|(_, is_set)| *is_set) {
+            Some((name, _)) => {
+                Err(invalid(format!("Conclave does not support the field {name}: leave it out.")))
+            }
+            None => Ok(()),
+        }
     }
 }
 
@@ -105,7 +107,7 @@ pub(super) struct Replication {
 
 impl Replication {
     /// Returns a user-managed replication to these locations, or automatic replication if there are none.
-    pub fn of(locations: &[String]) -> Self {
+    pub fn from_locations(locations: &[String]) -> Self {
         if locations.is_empty() {
             return Self { automatic: Some(Automatic::default()), user_managed: None };
         }

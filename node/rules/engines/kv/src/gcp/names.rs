@@ -34,11 +34,11 @@ pub(super) enum Level {
 impl<'n> Name<'n> {
     pub fn parse(text: &'n str, level: Level) -> Result<Self, Error> {
         let mut segments = text.split('/').peekable();
-        let mut after =
+        let mut id_after =
             |collection: &str| segments.next_if_eq(&collection).map(|_| segments.next().unwrap_or(""));
-        let parts = ["projects", "locations", "secrets", "versions"].map(&mut after);
+        let parts = ["projects", "locations", "secrets", "versions"].map(&mut id_after);
 
-        let (found, form) = (parts.map(|part| part.is_some()), "projects/MOUNT");
+        let found = parts.map(|part| part.is_some());
         let (is_whole, below) = match level {
             Level::Project => (matches!(found, [true, _, false, false]), ""),
             Level::Secret => (matches!(found, [true, _, true, false]), "/secrets/NAME"),
@@ -46,7 +46,7 @@ impl<'n> Name<'n> {
         };
         if !is_whole || parts.contains(&Some("")) || segments.next().is_some() {
             return Err(invalid(format!(
-                "The resource name does not match the expected format [{form}{below}]."
+                "The resource name does not match the expected format [projects/MOUNT{below}]."
             )));
         }
 

@@ -36,12 +36,12 @@ pub(super) struct Timestamp {
 }
 
 impl Timestamp {
-    pub fn of(unix_ms: u64) -> Self {
+    pub fn from_unix_ms(unix_ms: u64) -> Self {
         Self { seconds: (unix_ms / 1_000) as i64, nanos: (unix_ms % 1_000) as i32 * 1_000_000 }
     }
 
     pub fn parse(text: &str) -> Option<Self> {
-        u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok().map(Self::of)
+        u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok().map(Self::from_unix_ms)
     }
 
     pub fn unix_ms(self) -> u64 {

@@ -54,11 +54,11 @@ pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     for field in ["labels", "annotations", "version_aliases", "expire_time"] {
         set(ctx, request, &mut secret, field, &given)?;
     }
-    Ok(reply(secret.save(ctx)?, &described(request, &secret, true)))
+    Ok(reply(secret.save(ctx)?, &describe(request, &secret, true)))
 }
 
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    Ok(reply(Txn::default(), &described(request, &existing(ctx, request)?, true)))
+    Ok(reply(Txn::default(), &describe(request, &existing(ctx, request)?, true)))
 }
 
 pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -75,7 +75,7 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         set(ctx, request, &mut secret, field, &given)?;
     }
     let is_described = request.may(&secret, Operation::Read, "metadata");
-    Ok(reply(secret.save(ctx)?, &described(request, &secret, is_described)))
+    Ok(reply(secret.save(ctx)?, &describe(request, &secret, is_described)))
 }
 
 pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
@@ -98,7 +98,7 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     let (page, token) = listing.page(ctx, request, is_id, is_wanted)?;
 
     let item = |Listed { secret, is_described, shows_tags }: &Listed<'_>| {
-        let mut item = described(request, secret, *is_described);
+        let mut item = describe(request, secret, *is_described);
         if *shows_tags && !is_described {
             item.labels.clone_from(secret.tags());
         }
@@ -116,7 +116,8 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
 impl Filtered for Listed<'_> {
     fn text(&self, field: &str) -> Option<&str> {
         match field.strip_prefix("labels.") {
-            Some(key) => self.secret.tags().get(key).filter(|_| self.shows_tags).map(String::as_str),
+            Some(key) if self.shows_tags => self.secret.tags().get(key).map(String::as_str),
+            Some(_) => None,
             None => Some(self.secret.path.as_str()),
         }
     }
@@ -194,6 +195,7 @@ fn is_alias(label: &str) -> bool {
         && ![LATEST, "NEW", CURRENT, PREVIOUS, PENDING].contains(&label)
 }
 
+/// Replaces all labels that are valid as Google's aliases.
 fn set_aliases(
     ctx: &Context<'_>,
     request: &Request<'_>,
@@ -232,9 +234,10 @@ fn set_expiry(
     let expires_ms = match (given.expire_time, given.ttl) {
         (Some(_), Some(_)) => return Err(invalid("Give either expire_time or ttl.")),
         (time, None) => time.map(Timestamp::unix_ms),
-        (None, Some(ttl)) => Some(
-            ctx.now_ms.saturating_add(u64::try_from(ttl.seconds).unwrap_or_default().saturating_mul(1_000)),
-        ),
+        (None, Some(ttl)) => {
+            let ttl_ms = u64::try_from(ttl.seconds).unwrap_or_default().saturating_mul(1_000);
+            Some(ctx.now_ms.saturating_add(ttl_ms))
+        }
     };
     if expires_ms == secret.expires_ms() {
         return Ok(());
@@ -251,7 +254,7 @@ fn set_expiry(
 
 /// Describes a secret. Unless `is_described` says that the caller may read its metadata, only the name is
 /// set.
-fn described(request: &Request<'_>, secret: &Secret<'_>, is_described: bool) -> messages::Secret {
+fn describe(request: &Request<'_>, secret: &Secret<'_>, is_described: bool) -> messages::Secret {
     let name = name(request, secret.path.as_str());
     if !is_described {
         return messages::Secret { name, ..messages::Secret::default() };
@@ -260,9 +263,9 @@ fn described(request: &Request<'_>, secret: &Secret<'_>, is_described: bool) -> 
     messages::Secret {
         name,
         replication: replication(request, secret),
-        create_time: Some(Timestamp::of(secret.created_ms())),
+        create_time: Some(Timestamp::from_unix_ms(secret.created_ms())),
         labels: secret.tags().clone(),
-        expire_time: secret.expires_ms().map(Timestamp::of),
+        expire_time: secret.expires_ms().map(Timestamp::from_unix_ms),
         etag: etag(secret),
         version_aliases: aliases.map(|(alias, number)| (alias.clone(), number.cast_signed())).collect(),
         annotations: secret.setting::<Settings>(SETTING).annotations,
@@ -272,9 +275,10 @@ fn described(request: &Request<'_>, secret: &Secret<'_>, is_described: bool) -> 
 
 /// Returns the secret's replication. A secret that the request names with a location has none.
 pub(super) fn replication(request: &Request<'_>, secret: &Secret<'_>) -> Option<Replication> {
-    parameter(request, LOCATION)
-        .is_empty()
-        .then(|| Replication::of(&secret.setting::<Settings>(SETTING).locations))
+    if !parameter(request, LOCATION).is_empty() {
+        return None;
+    }
+    Some(Replication::from_locations(&secret.setting::<Settings>(SETTING).locations))
 }
 
 fn etag(secret: &Secret<'_>) -> String {
@@ -314,10 +318,10 @@ pub(super) fn filter(request: &Request<'_>, fields: Fields) -> Result<Filter, Er
 pub(super) fn page_size(request: &Request<'_>) -> Result<usize, Error> {
     match parameter(request, PAGE_SIZE) {
         "" | "0" => Ok(PAGE_SIZE_DEFAULT),
-        size => Ok(size
-            .parse::<usize>()
-            .map_err(|_| invalid("page_size must not be negative."))?
-            .clamp(1, PAGE_SIZE_MAX)),
+        text => {
+            let size: usize = text.parse().map_err(|_| invalid("page_size must not be negative."))?;
+            Ok(size.clamp(1, PAGE_SIZE_MAX))
+        }
     }
 }
 

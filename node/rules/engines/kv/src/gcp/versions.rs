@@ -30,7 +30,7 @@ struct Settings {
 
 pub(super) fn access(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let secret = existing(ctx, request)?;
-    let version = asked(ctx, request, &secret)?;
+    let version = requested_version(ctx, request, &secret)?;
     if version.state != State::Enabled {
         return Err(in_wrong_state(request, &version));
     }
@@ -62,19 +62,20 @@ pub(super) fn add(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
     });
     let settings = Settings { has_checksum: payload.data_crc32c.is_some(), destroyed_ms: None };
     secret.set_version_setting(number, SETTING, &settings)?;
-    saved(ctx, request, secret, number)
+    save_and_describe(ctx, request, secret, number)
 }
 
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let secret = existing(ctx, request)?;
-    let version = described(request, &asked(ctx, request, &secret)?);
+    let version = describe(request, &requested_version(ctx, request, &secret)?);
     let replication_status = secrets::replication(request, &secret);
     Ok(reply(Txn::default(), &SecretVersion { replication_status, ..version }))
 }
 
 /// Lists a secret's versions, newest first. A page's token is the number of its last version.
 pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let (filter, size) = (secrets::filter(request, FIELDS)?, secrets::page_size(request)?);
+    let filter = secrets::filter(request, FIELDS)?;
+    let size = secrets::page_size(request)?;
     let before = match parameter(request, PAGE_TOKEN) {
         "" => u64::MAX,
         token => token.parse().map_err(|_| bad_token())?,
@@ -86,7 +87,7 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     let mut last = 0;
     for version in secret.versions(ctx).rev().filter(|version| version.number < before) {
         ctx.view.spend(1)?;
-        let described = described(request, &version);
+        let described = describe(request, &version);
         if !filter.matches(&described) {
             continue;
         }
@@ -122,68 +123,72 @@ pub fn try_filter(text: &str) -> bool {
 }
 
 pub(super) fn enable(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    change(ctx, request, State::Enabled)
+    change_state(ctx, request, State::Enabled)
 }
 
 pub(super) fn disable(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    change(ctx, request, State::Disabled)
+    change_state(ctx, request, State::Disabled)
 }
 
 pub(super) fn destroy(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    change(ctx, request, State::Destroyed)
+    change_state(ctx, request, State::Destroyed)
 }
 
-fn change(ctx: &mut Context<'_>, request: &Request<'_>, state: State) -> Result<Plan, Error> {
+fn change_state(ctx: &mut Context<'_>, request: &Request<'_>, state: State) -> Result<Plan, Error> {
     let mut secret = existing(ctx, request)?;
-    let version = asked(ctx, request, &secret)?;
+    let version = requested_version(ctx, request, &secret)?;
     check_etag(&body::<NamedRequest>(request)?.etag, &etag(&version))?;
     if version.state == State::Destroyed {
         return Err(in_wrong_state(request, &version));
     }
 
-    let (number, settings) = (version.number, version.setting::<Settings>(SETTING));
+    let number = version.number;
+    let settings: Settings = version.setting(SETTING);
     secret.set_state(ctx, number, state)?;
     if state == State::Destroyed {
-        secret.set_version_setting(
-            number,
-            SETTING,
-            &Settings { destroyed_ms: Some(ctx.now_ms), ..settings },
-        )?;
+        let settings = Settings { destroyed_ms: Some(ctx.now_ms), ..settings };
+        secret.set_version_setting(number, SETTING, &settings)?;
     }
-    saved(ctx, request, secret, number)
+    save_and_describe(ctx, request, secret, number)
 }
 
-fn saved(
+/// Saves the secret, and responds with the version that was added or changed.
+fn save_and_describe(
     ctx: &mut Context<'_>,
     request: &Request<'_>,
     mut secret: Secret<'_>,
     number: u64,
 ) -> Result<Plan, Error> {
     let txn = secret.save(ctx)?;
-    let version = described(request, &secret.version(ctx, number).ok_or(Error::NotFound)?);
+    let version = describe(request, &secret.version(ctx, number).ok_or(Error::NotFound)?);
     let is_described = request.may(&secret, Operation::Read, "metadata");
-    let replication_status = secrets::replication(request, &secret).filter(|_| is_described);
+    let replication_status = if is_described { secrets::replication(request, &secret) } else { None };
     Ok(with_version(reply(txn, &SecretVersion { replication_status, ..version }), Some(number)))
 }
 
 /// Finds the version that the request names: by its number, as `latest`, or by an alias or a staging label.
-fn asked<'s>(ctx: &Context<'_>, request: &Request<'_>, secret: &'s Secret<'_>) -> Result<Version<'s>, Error> {
-    let (asked, name) = (parameter(request, VERSION), || secrets::name(request, request.name));
-    secret.named(ctx, VersionName::from_google(asked)).ok_or_else(|| {
-        Code::NOT_FOUND.error(match asked {
+fn requested_version<'s>(
+    ctx: &Context<'_>,
+    request: &Request<'_>,
+    secret: &'s Secret<'_>,
+) -> Result<Version<'s>, Error> {
+    let version_name = parameter(request, VERSION);
+    let name = || secrets::name(request, request.name);
+    secret.version_by_name(ctx, VersionName::from_google(version_name)).ok_or_else(|| {
+        Code::NOT_FOUND.error(match version_name {
             LATEST => format!("Secret [{}] not found or has no versions.", name()),
-            _ => format!("Secret Version [{}/versions/{asked}] not found.", name()),
+            _ => format!("Secret Version [{}/versions/{version_name}] not found.", name()),
         })
     })
 }
 
-fn described(request: &Request<'_>, version: &Version<'_>) -> SecretVersion {
+fn describe(request: &Request<'_>, version: &Version<'_>) -> SecretVersion {
     let settings: Settings = version.setting(SETTING);
     SecretVersion {
         name: name(request, version.number),
-        create_time: Some(Timestamp::of(version.created_ms)),
-        destroy_time: settings.destroyed_ms.map(Timestamp::of),
-        state: state_of(version),
+        create_time: Some(Timestamp::from_unix_ms(version.created_ms)),
+        destroy_time: settings.destroyed_ms.map(Timestamp::from_unix_ms),
+        state: state_number(version),
         replication_status: None,
         etag: etag(version),
         client_specified_payload_checksum: settings.has_checksum,
@@ -194,7 +199,7 @@ fn name(request: &Request<'_>, number: u64) -> String {
     format!("{}/versions/{number}", secrets::name(request, request.name))
 }
 
-fn state_of(version: &Version<'_>) -> i32 {
+fn state_number(version: &Version<'_>) -> i32 {
     match version.state {
         State::Enabled => state::ENABLED,
         State::Disabled => state::DISABLED,
@@ -204,11 +209,12 @@ fn state_of(version: &Version<'_>) -> i32 {
 
 /// Returns a version's etag. Nothing in a version changes but its state, so its identity and state suffice.
 fn etag(version: &Version<'_>) -> String {
-    format!("\"{:x}{:x}{}\"", version.created_ms, version.number, state_of(version))
+    format!("\"{:x}{:x}{}\"", version.created_ms, version.number, state_number(version))
 }
 
 fn in_wrong_state(request: &Request<'_>, version: &Version<'_>) -> Error {
-    let (name, state) = (name(request, version.number), state::name(state_of(version)));
+    let name = name(request, version.number);
+    let state = state::name(state_number(version));
     Code::FAILED_PRECONDITION.error(format!("Secret Version [{name}] is in {state} state."))
 }
 

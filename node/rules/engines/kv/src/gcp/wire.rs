@@ -63,7 +63,7 @@ pub fn rest(method: &str, path: &str, query: &Query, body: &[u8]) -> Result<Aske
             filter: parameter(["filter"; 2]),
         })
     };
-    let by_name = |action, etag| named(action, &NamedRequest { name: name.to_owned(), etag });
+    let by_name = |action, etag| translate_by_name(action, &NamedRequest { name: name.to_owned(), etag });
     let by_body = |action| by_name(action, json::<NamedRequest>(body)?.etag);
 
     // Collections and IDs alternate in a name. Their position tells them apart, so a secret may be named
@@ -75,20 +75,20 @@ pub fn rest(method: &str, path: &str, query: &Query, body: &[u8]) -> Result<Aske
     match (method, collection, verb) {
         ("GET", "", "access") => by_name("AccessSecretVersion", String::new()),
         ("GET", "", "") => by_name(if is_version { "GetSecretVersion" } else { "GetSecret" }, String::new()),
-        ("GET", "secrets", "") => listed("ListSecrets", &list(parent)?),
-        ("GET", "versions", "") => listed("ListSecretVersions", &list(parent)?),
-        ("POST", "secrets", "") => created(&CreateSecretRequest {
+        ("GET", "secrets", "") => translate_list("ListSecrets", &list(parent)?),
+        ("GET", "versions", "") => translate_list("ListSecretVersions", &list(parent)?),
+        ("POST", "secrets", "") => translate_create(&CreateSecretRequest {
             parent: parent.to_owned(),
             secret_id: parameter(["secretId", "secret_id"]),
             secret: Some(json(body)?),
         }),
         ("POST", "", "addVersion") => {
-            added(&AddSecretVersionRequest { parent: name.to_owned(), ..json(body)? })
+            translate_add_version(&AddSecretVersionRequest { parent: name.to_owned(), ..json(body)? })
         }
         ("POST", "", "disable") => by_body("DisableSecretVersion"),
         ("POST", "", "enable") => by_body("EnableSecretVersion"),
         ("POST", "", "destroy") => by_body("DestroySecretVersion"),
-        ("PATCH", "", "") => updated(UpdateSecretRequest {
+        ("PATCH", "", "") => translate_update(UpdateSecretRequest {
             secret: Some(Secret { name: name.to_owned(), ..json(body)? }),
             update_mask: Some(FieldMask { paths: vec![parameter(["updateMask", "update_mask"])] }),
         }),
@@ -103,11 +103,11 @@ pub fn rest(method: &str, path: &str, query: &Query, body: &[u8]) -> Result<Aske
 /// A refusal in Google's terms.
 pub fn grpc(method: &str, frame: &[u8]) -> Result<Asked, Error> {
     match method {
-        "AddSecretVersion" => added(&message(frame)?),
-        "CreateSecret" => created(&message(frame)?),
-        "UpdateSecret" => updated(message(frame)?),
-        "ListSecrets" | "ListSecretVersions" => listed(method, &message(frame)?),
-        _ if ACTIONS.iter().any(|row| row.name == method) => named(method, &message(frame)?),
+        "AddSecretVersion" => translate_add_version(&message(frame)?),
+        "CreateSecret" => translate_create(&message(frame)?),
+        "UpdateSecret" => translate_update(message(frame)?),
+        "ListSecrets" | "ListSecretVersions" => translate_list(method, &message(frame)?),
+        _ if ACTIONS.iter().any(|row| row.name == method) => translate_by_name(method, &message(frame)?),
         _ => Err(not_served()),
     }
 }
@@ -163,7 +163,7 @@ fn message<M: Message + Default>(frame: &[u8]) -> Result<M, Error> {
 
 /// Builds the request to the mount. The body is serialized again from the parsed message, so it has only what
 /// was understood.
-fn asked(action: &str, name: &Name<'_>, body: &impl Serialize) -> Result<Asked, Error> {
+fn to_request(action: &str, name: &Name<'_>, body: &impl Serialize) -> Result<Asked, Error> {
     let row = ACTIONS.iter().find(|row| row.name == action).ok_or_else(not_served)?;
     let mut request = Translated::new(Api::Google, row, name.secret)
         .with(LOCATION, name.location)
@@ -174,45 +174,45 @@ fn asked(action: &str, name: &Name<'_>, body: &impl Serialize) -> Result<Asked, 
     Ok(Asked { project: name.project.to_owned(), request })
 }
 
-fn named(action: &str, given: &NamedRequest) -> Result<Asked, Error> {
+fn translate_by_name(action: &str, given: &NamedRequest) -> Result<Asked, Error> {
     let level = if action.ends_with("Version") { Level::Version } else { Level::Secret };
-    asked(action, &Name::parse(&given.name, level)?, given)
+    to_request(action, &Name::parse(&given.name, level)?, given)
 }
 
-fn listed(action: &str, given: &ListRequest) -> Result<Asked, Error> {
+fn translate_list(action: &str, given: &ListRequest) -> Result<Asked, Error> {
     let level = if action == "ListSecrets" { Level::Project } else { Level::Secret };
-    let Asked { project, request } = asked(action, &Name::parse(&given.parent, level)?, &())?;
+    let Asked { project, request } = to_request(action, &Name::parse(&given.parent, level)?, &())?;
     let request = request
         .with(PAGE_SIZE, &given.page_size.to_string())
-        .with(PAGE_TOKEN, bounded(PAGE_TOKEN, &given.page_token)?)
-        .with(FILTER, bounded(FILTER, &given.filter)?);
+        .with(PAGE_TOKEN, checked_length(PAGE_TOKEN, &given.page_token)?)
+        .with(FILTER, checked_length(FILTER, &given.filter)?);
     Ok(Asked { project, request })
 }
 
-fn created(given: &CreateSecretRequest) -> Result<Asked, Error> {
+fn translate_create(given: &CreateSecretRequest) -> Result<Asked, Error> {
     let parent = Name::parse(&given.parent, Level::Project)?;
     check_secret_id(&given.secret_id)?;
     let secret = given.secret.clone().unwrap_or_default();
     secret.check_supported()?;
-    asked("CreateSecret", &Name { secret: &given.secret_id, ..parent }, &secret)
+    to_request("CreateSecret", &Name { secret: &given.secret_id, ..parent }, &secret)
 }
 
-fn updated(given: UpdateSecretRequest) -> Result<Asked, Error> {
+fn translate_update(given: UpdateSecretRequest) -> Result<Asked, Error> {
     let secret = given.secret.unwrap_or_default();
     secret.check_supported()?;
     let Asked { project, request } =
-        asked("UpdateSecret", &Name::parse(&secret.name, Level::Secret)?, &secret)?;
+        to_request("UpdateSecret", &Name::parse(&secret.name, Level::Secret)?, &secret)?;
     let mask = given.update_mask.unwrap_or_default().paths.join(",");
-    Ok(Asked { project, request: request.with(UPDATE_MASK, bounded(UPDATE_MASK, &mask)?) })
+    Ok(Asked { project, request: request.with(UPDATE_MASK, checked_length(UPDATE_MASK, &mask)?) })
 }
 
-fn bounded<'t>(name: &str, text: &'t str) -> Result<&'t str, Error> {
+fn checked_length<'t>(name: &str, text: &'t str) -> Result<&'t str, Error> {
     if text.len() <= PARAMETER_BYTES_MAX {
         return Ok(text);
     }
     Err(invalid(format!("{name} is longer than {PARAMETER_BYTES_MAX} bytes.")))
 }
 
-fn added(given: &AddSecretVersionRequest) -> Result<Asked, Error> {
-    asked("AddSecretVersion", &Name::parse(&given.parent, Level::Secret)?, given)
+fn translate_add_version(given: &AddSecretVersionRequest) -> Result<Asked, Error> {
+    to_request("AddSecretVersion", &Name::parse(&given.parent, Level::Secret)?, given)
 }

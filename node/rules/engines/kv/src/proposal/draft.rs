@@ -23,8 +23,8 @@ use crate::reference_syntax::{self, ALL_KEYS, Reference, target_of};
 use crate::references::Rights;
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
-use crate::transfer::is_client_encrypted;
 use crate::v2::expansion::{self, Origin};
+use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
 use crate::v2::write_back::{self, WriteBack};
 use crate::v2::{envelope, rotation, value_authors, whole};
@@ -65,6 +65,7 @@ struct Change<'a> {
 /// `None` if the path stays.
 pub type Retarget<'a> = &'a dyn Fn(&Context<'_>, Reference<'_>) -> Result<Option<String>, Error>;
 
+/// Drafts the proposals of one caller for one folder.
 pub struct Drafter<'a> {
     pub caller: &'a Caller,
     pub table: &'a MountTable,
@@ -107,12 +108,14 @@ impl Drafter<'_> {
             (None | Some(Json::Null), Some(source)) => self.each_promotion(ctx, source, &mut add)?,
             (Some(Json::Array(changes)), _) if changes.len() > SECRETS_MAX => return Err(too_large()),
             (Some(Json::Array(changes)), _) if !changes.is_empty() => {
-                changes.iter().try_for_each(|change| add(change.as_object().ok_or_else(malformed)?))?;
+                for change in changes {
+                    add(change.as_object().ok_or_else(malformed)?)?;
+                }
             }
             _ => return Err(malformed()),
         }
 
-        edits.sort_by(|one, other| one.path.cmp(&other.path));
+        edits.sort_by(|left, right| left.path.cmp(&right.path));
         Ok(Proposal {
             mount: mount.path().to_owned(),
             mount_uuid: mount.uuid().to_owned(),
@@ -137,7 +140,7 @@ impl Drafter<'_> {
             return Err(hidden());
         }
 
-        let visited = source.each(ctx, None, |secret| {
+        source.each(ctx, None, |secret| {
             let name = source.relative(&secret.path).unwrap_or_default();
             if !name.is_empty() && !rights::may_name(self.caller, &secret) {
                 return Err(hidden());
@@ -146,16 +149,19 @@ impl Drafter<'_> {
                 add(&Map::from_iter([("action".into(), "promote".into()), ("secret".into(), name.into())]))?;
             }
             Ok(ControlFlow::Continue(()))
-        });
-        visited.map(drop)
+        })?;
+        Ok(())
     }
 
     /// Drafts the edit for one item of `changes`.
     fn edit(&self, ctx: &Context<'_>, change: &Map<String, Json>) -> Result<Edit, Error> {
-        let action = action_of(change)?;
+        let action = parse_action(change)?;
         let change = &Change::parse(change)?;
-        let name =
-            change.secret.as_deref().map_or(DEFAULT_SECRET, |name| if name == "." { "" } else { name });
+        let name = match change.secret.as_deref() {
+            None => DEFAULT_SECRET,
+            Some(".") => "",
+            Some(name) => name,
+        };
         let mount = self.target.mount;
         let path = self.target.join(name)?;
         let found = Secret::find(ctx, mount, path.clone())?;
@@ -171,14 +177,12 @@ impl Drafter<'_> {
         let base = Base::of(place.meta, ctx.now_ms);
         let expected = change.base_version.get()?;
         check_version(path.as_str(), expected, base.version)?;
-        let secret = name.to_owned();
-        let names_base = expected.is_some();
         let mut edit = Edit {
-            secret,
+            secret: name.to_owned(),
             path: path.as_str().to_owned(),
             action,
             base,
-            names_base,
+            names_base: expected.is_some(),
             is_compared,
             is_partial: action == Action::Rollback && change.keys.get()?.is_some(),
             ..Edit::default()
@@ -188,14 +192,12 @@ impl Drafter<'_> {
         }
 
         // Actions that work key by key cannot be used on a secret that its client has encrypted as a whole.
-        let old = match found.as_ref().filter(|_| base.is_readable && !action.is_of_rotation()) {
-            Some(found)
-                if edit.is_partial || matches!(action, Action::Patch | Action::Promote | Action::Rename) =>
-            {
-                read_plain(ctx, found, base.version)?
-            }
-            Some(found) => read(ctx, found, base.version)?,
-            None => without_keys(),
+        let goes_by_key =
+            edit.is_partial || matches!(action, Action::Patch | Action::Promote | Action::Rename);
+        let old = match &found {
+            Some(found) if base.is_readable && goes_by_key => read_plain(ctx, found, base.version)?,
+            Some(found) if base.is_readable && !action.is_of_rotation() => read(ctx, found, base.version)?,
+            _ => without_keys(),
         };
         let origin = Origin { mount, path: &path, is_current: true };
         let effective = || self.effective(ctx, origin, &old, is_compared);
@@ -206,7 +208,9 @@ impl Drafter<'_> {
             Action::Put => edit.set(reader, &old, &old, change)?,
             Action::Rename => {
                 edit.rename(&old, &effective()?, change)?;
-                edit.warnings.extend(whole::is_rotated(ctx, mount, &path)?.then(|| ROTATED.to_owned()));
+                if whole::is_rotated(ctx, mount, &path)? {
+                    edit.warnings.push(ROTATED.to_owned());
+                }
             }
             Action::Promote => self.promote(ctx, &mut edit, &effective()?, change)?,
             Action::Rotate | Action::ConfirmRotation => rotation::check_proposable(ctx, mount, &path)?,
@@ -260,9 +264,13 @@ impl Drafter<'_> {
         old: &Value,
         is_readable: bool,
     ) -> Result<Value, Error> {
-        match (is_readable && old.has_references).then(|| self.with_inherited(ctx, origin, old)) {
-            None | Some(Err(Error::Invalid(_) | Error::Refused(_))) => Ok(old.clone()),
-            Some(fields) => Ok(old.with_fields(JsonText::of(&fields?.0).into_bytes())),
+        if !is_readable || !old.has_references {
+            return Ok(old.clone());
+        }
+        match self.with_inherited(ctx, origin, old) {
+            Ok(fields) => Ok(old.with_fields(JsonText::of(&fields.0).into_bytes())),
+            Err(Error::Invalid(_) | Error::Refused(_)) => Ok(old.clone()),
+            Err(error) => Err(error),
         }
     }
 
@@ -279,15 +287,17 @@ impl Drafter<'_> {
         let mut rows = BTreeSet::new();
         for (key, value) in fields.as_object_mut().into_iter().flatten() {
             let mut targets = BTreeMap::new();
-            for old in reference_syntax::references(value).into_iter().filter(|one| !one.path.is_empty()) {
-                let path = &*expansion::present_path(self.table, old.path);
-                let new = match is_at_or_below(path, &folder) {
-                    true => Some(self.target.shown() + &path[folder.len()..]),
-                    false => (self.retarget)(ctx, Reference { path, ..old })?,
+            for old in reference_syntax::references(value).into_iter().filter(|old| !old.path.is_empty()) {
+                let path = &*present_path(self.table, old.path);
+                let new = if is_at_or_below(path, &folder) {
+                    Some(self.target.shown() + &path[folder.len()..])
+                } else {
+                    (self.retarget)(ctx, Reference { path, ..old })?
                 };
                 let new = Reference { path: new.as_deref().unwrap_or(old.path), ..old };
                 targets.insert(target_of(old), target_of(new));
             }
+
             reference_syntax::rewrite(value, &mut |old| targets.get(&target_of(old)).cloned());
             rows.extend(targets.into_iter().map(|(from, to)| [key.clone(), from, to]));
         }
@@ -308,6 +318,7 @@ impl Drafter<'_> {
         let found = Secret::find(ctx, source.mount, path.clone())?;
         let place = Place::of(source.mount, &path, found.as_ref());
         rights::require_read(self.caller, place)?;
+
         let current = found.as_ref().and_then(|found| Some((found, found.readable_version(ctx.now_ms)?)));
         let (found, version) = current
             .ok_or_else(|| Error::invalid(format!("{} does not exist, or is deleted", path.as_str())))?;
@@ -330,6 +341,7 @@ impl Drafter<'_> {
             edit.promoted_references = self.map_references(ctx, source, &mut offered.0)?;
         }
 
+        // Choose the keys that the request names, or else all that the source offers.
         let offered = entries(&offered);
         let present = entries(&present);
         let keys = change.keys.get()?;
@@ -347,10 +359,12 @@ impl Drafter<'_> {
         let set = Value::from_fields(JsonText::of(&chosen).into_bytes()).with_references(new.has_references);
         edit.compare(old, &set, |_| false)?;
         edit.promoted_references.retain(|[key, ..]| edit.added.contains(key) || edit.changed.contains(key));
+
         // A value that replaces all keys is stored whole, so that it keeps its form for the clouds' clients.
         if keeps_form && !(edit.is_compared && old.is_same(&new)) {
             edit.changed = present.keys().map(|&key| key.to_owned()).collect();
-            (edit.fields, edit.has_references) = (text_of(&new.json)?, false);
+            edit.fields = to_text(&new.json)?;
+            edit.has_references = false;
             edit.form = Some(new.details("").encode_to_vec());
         }
         Ok(())
@@ -358,12 +372,15 @@ impl Drafter<'_> {
 }
 
 impl Edit {
+    /// Whether writing the edit would change anything.
     fn has_effect(&self) -> bool {
         let restores_version =
             !self.is_partial && self.version.is_some_and(|number| number != self.base.version);
         self.keys().next().is_some() || !self.adds_version() || restores_version
     }
 
+    /// Fills the edit from the fields `key` and `to` of a rename. `effective` is `old` with the keys that it
+    /// inherits.
     fn rename(&mut self, old: &Value, effective: &Value, change: &Change<'_>) -> Result<(), Error> {
         let from = change.key.get()?;
         let to = change.to.get()?;
@@ -394,6 +411,7 @@ impl Edit {
         self.check_new_names()
     }
 
+    /// Fills the edit for a rollback to the value `earlier`: of all keys, or of those that the change names.
     fn roll_back(&mut self, old: &Value, earlier: &Value, change: &Change<'_>) -> Result<(), Error> {
         let Some(keys) = change.keys.get()? else { return self.compare(old, earlier, |_| true) };
         if keys.is_empty() {
@@ -435,7 +453,9 @@ impl Edit {
         }
 
         let own = old.fields(false)?;
-        let parent = reference_syntax::parent(&own.0).filter(|_| old.has_references && self.is_compared);
+        // The parent's path is a value, so it counts only for an author who may read the secret.
+        let parent =
+            if old.has_references && self.is_compared { reference_syntax::parent(&own.0) } else { None };
         let is_ordinary = |key: &&String| parent.is_none() || *key != ALL_KEYS;
         let present = effective.fields(false)?;
         require_keys(&self.path, removed.iter().filter(is_ordinary), &entries(&present))?;
@@ -449,15 +469,16 @@ impl Edit {
         }
 
         let is_put = self.action == Action::Put;
-        let asked = change.references.get()?;
-        let has_references = asked.unwrap_or(old.has_references && !is_put);
-        if asked.is_none() && !has_references {
+        let references_option = change.references.get()?;
+        let has_references = references_option.unwrap_or(old.has_references && !is_put);
+        if references_option.is_none() && !has_references {
             self.warnings.extend(reference_syntax::text_warning(set));
         }
         if has_references {
             let has_key = |key: &str| set.contains_key(key) || present.0.get(key).is_some();
             self.warnings.extend(reference_syntax::variable_warning(set, has_key));
         }
+
         let mut new = Value::from_fields(JsonText::of(set).into_bytes()).with_references(has_references);
         if envelope::is_envelope(&old.json) && !envelope::is_envelope(&new.json) {
             return Err(Error::invalid(format!(
@@ -515,18 +536,19 @@ impl Edit {
         let json = JsonText::of(&new).into_bytes();
         self.has_references =
             has_references && reference_syntax::targets(&WipedValue::parse(&json)?.0)?.is_some();
-        self.fields = text_of(&json)?;
+        self.fields = to_text(&json)?;
         Ok(())
     }
 }
 
+/// Returns a secret's fields by their names.
 pub(super) fn entries(fields: &WipedValue) -> BTreeMap<&str, &Json> {
     fields.0.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value)).collect()
 }
 
 /// Parses the action of a change. A field that the action would ignore is refused, because its sender expects
 /// something else to happen.
-fn action_of(change: &Map<String, Json>) -> Result<Action, Error> {
+fn parse_action(change: &Map<String, Json>) -> Result<Action, Error> {
     let action = change.get("action").filter(|action| !action.is_null()).map(Action::deserialize).transpose();
     let action = action
         .map_err(|_| {
@@ -571,6 +593,7 @@ fn require_keys<'k>(
     }
 }
 
+/// Refuses if the request expects another version than the current one.
 fn check_version(path: &str, expected: Option<u64>, current: u64) -> Result<(), Error> {
     let Some(expected) = expected.filter(|expected| *expected != current) else { return Ok(()) };
     Err(Error::invalid(format!(
@@ -586,7 +609,7 @@ fn read(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Value, Er
 
 /// Like `read`, but refuses a secret that its client has encrypted.
 fn read_plain(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Value, Error> {
-    if is_client_encrypted(ctx, secret)? {
+    if secret.is_client_encrypted(ctx)? {
         return Err(Error::invalid(format!(
             "{} is encrypted by its client, as a whole and for its path, so its keys cannot be changed or promoted: leave it out",
             secret.shown()
@@ -607,7 +630,7 @@ pub(super) fn without_keys() -> Value {
     Value::from_fields(b"{}".to_vec().into())
 }
 
-fn text_of(json: &[u8]) -> Result<Zeroizing<String>, Error> {
+fn to_text(json: &[u8]) -> Result<Zeroizing<String>, Error> {
     Ok(str::from_utf8(json).map_err(|_| stored::unknown())?.to_owned().into())
 }
 

@@ -12,8 +12,9 @@ use super::{Action, BYTES_PER_STEP, Base, Edit, draft};
 use crate::references::{self, Rights};
 use crate::rights::Place;
 use crate::v2::details::VersionDetails;
+use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
-use crate::v2::{Meta, Slot, data, envelope, expansion};
+use crate::v2::{Meta, Slot, data, envelope};
 use crate::{path_to_change, reference_syntax, unguarded};
 
 impl Edit {
@@ -66,20 +67,26 @@ impl Edit {
             if !references::are_keys_known(ctx, rights, target)? {
                 self.target_keys.remove(target);
             }
-            self.targets.extend(references::is_known(ctx, rights, target)?.then(|| target.clone()));
+            if references::is_known(ctx, rights, target)? {
+                self.targets.push(target.clone());
+            }
         }
         unguarded::refuse_new(ctx, rights, &own, &targets)
     }
 
     /// Records the targets that these fields name directly.
     pub(super) fn note_targets(&mut self, table: &MountTable, fields: &Json) {
-        for reference in reference_syntax::references(fields).iter().filter(|one| !one.path.is_empty()) {
-            let path = expansion::present_path(table, reference.path).into_owned();
+        for reference in reference_syntax::references(fields) {
+            if reference.path.is_empty() {
+                continue;
+            }
+            let path = present_path(table, reference.path).into_owned();
             self.target_keys.entry(path).or_default().insert(reference.field.to_owned());
         }
         self.targets = self.target_keys.keys().cloned().collect();
     }
 
+    /// Returns the keys that the edit adds, changes or removes.
     pub(super) fn keys(&self) -> impl Iterator<Item = &String> {
         self.added.iter().chain(&self.changed).chain(&self.removed)
     }
@@ -90,12 +97,13 @@ impl Edit {
         let path = path_to_change(&self.path)?;
         let slot = Slot::load(ctx, mount, &path)?;
         let meta = slot.meta.as_ref();
+
         let is_gone =
             |number| !meta.into_iter().flat_map(Meta::stored_versions).any(|stored| stored == number);
-        let whole = Ok(Some(Vec::new()));
+        let conflicts_as_whole = Ok(Some(Vec::new()));
         let now = Base::of(meta, ctx.now_ms);
         if self.version.is_some_and(is_gone) {
-            return whole;
+            return conflicts_as_whole;
         }
         if now == self.base {
             return Ok(None);
@@ -109,7 +117,7 @@ impl Edit {
         let base = meta.and_then(|meta| meta.version(self.base.version));
         let has_base = base.is_some_and(|base| !base.destroyed && base.created_ms == self.base.written_ms);
         if !goes_by_key || !now.is_readable || (self.base.version > 0 && !has_base) {
-            return whole;
+            return conflicts_as_whole;
         }
 
         let current = data::read_value(ctx, &slot, now.version)?;
@@ -120,17 +128,20 @@ impl Edit {
         if envelope::is_envelope(&current.json)
             || reference_syntax::parent(&before.0) != reference_syntax::parent(&after.0)
         {
-            return whole;
+            return conflicts_as_whole;
         }
 
         let keys: Vec<_> = self.keys().filter(|key| before.0.get(key) != after.0.get(key)).cloned().collect();
         Ok((!keys.is_empty()).then_some(keys))
     }
 
+    /// Reads the version that the edit was made for. A deleted or missing version counts as one without
+    /// keys.
     fn base_value(&self, ctx: &Context<'_>, slot: &Slot<'_>) -> Result<Value, Error> {
-        match self.base.is_readable {
-            true => data::read_value(ctx, slot, self.base.version),
-            false => Ok(draft::without_keys()),
+        if self.base.is_readable {
+            data::read_value(ctx, slot, self.base.version)
+        } else {
+            Ok(draft::without_keys())
         }
     }
 

@@ -30,6 +30,7 @@ pub use self::rename::{Followed, RenamedKey};
 use crate::references::{self, Rights};
 use crate::rights::{self, Place};
 use crate::v2::expansion;
+use crate::v2::reference_target::{present_path, require_target};
 use crate::v2::value_authors::KeyAuthors;
 use crate::v2::{self, Author, Meta, Slot, data, rotation, versions};
 use crate::wiped::WipedValue;
@@ -54,6 +55,7 @@ pub struct Proposal {
     warnings: Vec<String>,
 }
 
+/// The change of one secret.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Edit {
     /// The secret's name below the folder.
@@ -139,7 +141,12 @@ impl Proposal {
         // Lists load many proposals to ask this, so their size is counted as work.
         ctx.view.spend(self.edits.iter().map(|edit| edit.fields.len()).sum::<usize>() / BYTES_PER_STEP)?;
         let Ok(mount) = self.mount(table) else { return Ok(true) };
-        self.edits.iter().try_fold(false, |found, edit| Ok(found || edit.conflicts(ctx, mount)?.is_some()))
+        for edit in &self.edits {
+            if edit.conflicts(ctx, mount)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns, for each row, the secrets and keys that readers will need. They are known only until the
@@ -156,7 +163,7 @@ impl Proposal {
     /// Updates the proposal's paths if a project or an environment was renamed after it was stored.
     pub fn follow_moves(&mut self, table: &MountTable) {
         let Ok(mount) = self.mount(table) else { return };
-        let present = |path: &String| expansion::present_path(table, path).into_owned();
+        let present = |path: &String| present_path(table, path).into_owned();
         for edit in &mut self.edits {
             if let Some(path) = mount.moved_to(&edit.path) {
                 edit.path = path;
@@ -224,7 +231,7 @@ impl Proposal {
         caller: &Caller,
         is_author: bool,
     ) -> Result<Reply, Error> {
-        // The JSON of `ProposedValues`, in memory that is wiped.
+        // The response is a `ProposedValues`. It is built by hand, so that its memory is wiped.
         let mut values = WipedValue(json!({ "values": {} }));
         self.each_place(ctx, table, |edit, place| {
             // The author did not type promoted values, and may have lost the right to read them.
@@ -263,14 +270,14 @@ impl Proposal {
                 _ if edit.base.version == 0 => "create",
                 _ => "update",
             };
+
+            // A rotation writes its version later, if at all.
+            let number = edit.written_version.or(edit.version).unwrap_or(edit.base.version);
+            let version = if edit.action.is_of_rotation() { None } else { Some(number) };
             TargetRead {
                 path: format!("{}{}", self.mount, edit.path),
                 data_path: format!("{}data/{}", self.mount, edit.path),
-                version: edit
-                    .written_version
-                    .or(edit.version)
-                    .or(Some(edit.base.version))
-                    .filter(|_| !edit.action.is_of_rotation()),
+                version,
                 operation: Some(operation.to_owned()),
                 ..TargetRead::default()
             }
@@ -278,6 +285,7 @@ impl Proposal {
         self.edits.iter().map(write).chain(self.followers.iter().cloned()).collect()
     }
 
+    /// Drops the new values and their targets, which are not needed once the proposal is decided.
     pub fn forget_values(&mut self) {
         for edit in &mut self.edits {
             edit.fields = Zeroizing::default();
@@ -307,8 +315,10 @@ impl Proposal {
         caller: &Caller,
     ) -> Result<(), Error> {
         self.each_place(ctx, table, |edit, place| {
-            let needed = edit.rights(place, ctx.now_ms);
-            needed.iter().try_for_each(|(right, folder)| place.require(caller, right, folder))
+            for (right, folder) in edit.rights(place, ctx.now_ms) {
+                place.require(caller, &right, folder)?;
+            }
+            Ok(())
         })
     }
 
@@ -316,9 +326,12 @@ impl Proposal {
     /// not override a denial.
     fn refuse_denied(&self, ctx: &Context<'_>, table: &MountTable, caller: &Caller) -> Result<(), Error> {
         self.each_place(ctx, table, |edit, place| {
-            let needed = edit.rights(place, ctx.now_ms);
-            let mut denied = needed.iter().filter(|(right, folder)| place.denies(caller, right, folder));
-            denied.try_for_each(|(right, folder)| place.require(caller, right, folder))
+            for (right, folder) in edit.rights(place, ctx.now_ms) {
+                if place.denies(caller, &right, folder) {
+                    place.require(caller, &right, folder)?;
+                }
+            }
+            Ok(())
         })
     }
 
@@ -331,12 +344,13 @@ impl Proposal {
             let mapped = edit.promoted_references.iter().filter(|[_, from, to]| from != to);
             let mapped: BTreeSet<_> = mapped.map(|[.., to]| to).collect();
             for reference in reference_syntax::references(&fields.0) {
-                // The promotion chose these targets, so only the person who writes it needs the rights to
-                // them.
-                let follows =
+                // A promotion itself chooses the targets that it redirects, and those within the secret. So only
+                // the person who writes the proposal needs the rights to these targets.
+                let is_redirected =
                     reference.path.is_empty() || mapped.contains(&reference_syntax::target_of(reference));
-                if !(follows && edit.action == Action::Promote) {
-                    expansion::require_target(ctx, rights, &own, reference)?;
+                let is_chosen_by_promotion = edit.action == Action::Promote && is_redirected;
+                if !is_chosen_by_promotion {
+                    require_target(ctx, rights, &own, reference)?;
                 }
             }
         }
@@ -344,7 +358,9 @@ impl Proposal {
         // A trial run could reveal values, so it needs an author who may read them all.
         let mount = self.mount(rights.table)?.approved();
         if self.edits.iter().any(|edit| !edit.is_compared) {
-            self.edits.iter_mut().try_for_each(|edit| edit.check_named_targets(ctx, rights, &mount))?;
+            for edit in &mut self.edits {
+                edit.check_named_targets(ctx, rights, &mount)?;
+            }
             return Ok(None);
         }
 
@@ -376,8 +392,9 @@ impl Proposal {
         })?;
 
         self.require_rights(ctx, rights.table, rights.caller)?;
-        self.plan(ctx, rights, self.mount(rights.table)?, &Author::of(requester))
-            .inspect(|_| self.forget_values())
+        let txn = self.plan(ctx, rights, self.mount(rights.table)?, &Author::of(requester))?;
+        self.forget_values();
+        Ok(txn)
     }
 
     /// Plans the proposal after `caller` has approved it or declared an emergency. An approver must also pass
@@ -432,12 +449,16 @@ impl Proposal {
                     slot.keeps_all_versions = self.is_emergency;
                     slot.is_project_change = true;
                     slot.copied_authors.clone_from(&edit.authors);
-                    slot.meta.as_ref().map_or(Ok(()), Meta::check_not_deleted)?;
+                    if let Some(meta) = &slot.meta {
+                        meta.check_not_deleted()?;
+                    }
+
                     edit.base = Base::of(slot.meta.as_ref(), ctx.now_ms);
                     let value = edit.result(ctx, rights.table, &slot, &self.mount)?;
                     if let Some((renamed, meta)) = edit.renamed_key(&self.mount).zip(slot.meta.as_mut()) {
                         renamed.move_note(meta);
                     }
+
                     ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;
                     let (plan, meta) = data::next_version(ctx, slot, &value, None, author)?;
                     edit.written_version = Some(meta.current());
@@ -469,12 +490,14 @@ impl Proposal {
         Ok(txn)
     }
 
+    /// Returns the proposal's mount, and refuses if another mount has its path by now.
     fn mount<'t>(&self, table: &'t MountTable) -> Result<&'t Mount, Error> {
         table.find(&self.mount).filter(|mount| mount.uuid() == self.mount_uuid).ok_or_else(|| {
             Error::invalid(format!("{} was moved or disabled since: propose the change again", self.mount))
         })
     }
 
+    /// Calls `visit` with each edit, and the present state of the edit's secret.
     fn each_place(
         &self,
         ctx: &Context<'_>,
@@ -482,9 +505,11 @@ impl Proposal {
         mut visit: impl FnMut(&Edit, Place<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mount = self.mount(table)?;
-        self.edits.iter().try_for_each(|edit| {
+        for edit in &self.edits {
             let path = path_to_change(&edit.path)?;
-            visit(edit, Place { mount, path: &path, meta: v2::whole::meta(ctx, mount, &path)?.as_ref() })
-        })
+            let meta = v2::whole::meta(ctx, mount, &path)?;
+            visit(edit, Place { mount, path: &path, meta: meta.as_ref() })?;
+        }
+        Ok(())
     }
 }

@@ -15,7 +15,7 @@ use super::{Action, BYTES_PER_STEP, Edit, Proposal};
 use crate::references::{Referrers, Rights};
 use crate::rights::{self, Place};
 use crate::store::Secret;
-use crate::v2::expansion::present_path;
+use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
 use crate::v2::{Author, CUSTOM_METADATA_KEY_BYTES_MAX, Meta, Slot, data};
 use crate::{reference_syntax, whole};
@@ -75,14 +75,15 @@ impl RenamedKey {
         let mut fields = value.fields(false)?;
         let mut is_changed = value.has_references
             && reference_syntax::rewrite(&mut fields.0, &mut |reference| {
-                let (path, is_meant) = match reference.path {
+                let (path, names_secret) = match reference.path {
                     "" => ("", has_key),
                     path => (self.secret.as_str(), present_path(table, path) == self.secret),
                 };
-                (is_meant && reference.field == self.from).then(|| [path, &self.to].join("#"))
+                (names_secret && reference.field == self.from).then(|| [path, &self.to].join("#"))
             });
 
-        if let Some(members) = fields.0.as_object_mut().filter(|_| has_key)
+        if has_key
+            && let Some(members) = fields.0.as_object_mut()
             && let Some(moved) = members.remove(&self.from)
         {
             members.insert(self.to.clone(), moved);
@@ -103,7 +104,8 @@ impl Proposal {
         folder: &str,
         txn: &mut Txn,
     ) -> Result<Followed, Error> {
-        let mut open: Vec<_> = self.edits.iter().filter_map(|edit| edit.renamed_key(&self.mount)).collect();
+        let mut to_follow: Vec<_> =
+            self.edits.iter().filter_map(|edit| edit.renamed_key(&self.mount)).collect();
         let mut rewriter = Rewriter {
             rights,
             folder,
@@ -113,7 +115,7 @@ impl Proposal {
         };
 
         // This loop ends, because a secret that inherits in a circle could not have been written.
-        while let Some(key) = open.pop() {
+        while let Some(key) = to_follow.pop() {
             let preview = Preview::new(ctx.view, &txn.writes, None);
             let after = &mut Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
             let mut referrers = BTreeMap::new();
@@ -124,7 +126,7 @@ impl Proposal {
 
             let mut step = Txn::default();
             for referrer in referrers.values() {
-                open.extend(rewriter.rewrite(after, &key, referrer, &mut step)?);
+                to_follow.extend(rewriter.rewrite(after, &key, referrer, &mut step)?);
                 if txn.size_bytes() + step.size_bytes() > whole::BYTES_MAX {
                     return Err(Error::TooLarge(TOO_LARGE.to_owned()));
                 }
@@ -136,6 +138,7 @@ impl Proposal {
     }
 }
 
+/// Rewrites the referrers of renamed keys, and collects the outcome.
 struct Rewriter<'a> {
     rights: &'a Rights<'a>,
     folder: &'a str,
@@ -165,6 +168,7 @@ impl Rewriter<'_> {
         let fields = value.fields(false)?;
         let inherits =
             reference_syntax::parent(&fields.0).is_some_and(|path| present_path(table, path) == key.secret);
+
         let renamed = key.apply(table, &value, inherits)?;
         let is_taken = inherits && fields.0.get(&key.to).is_some();
         if is_taken || (renamed.is_some() && !self.may_write(referrer)) {
@@ -190,6 +194,7 @@ impl Rewriter<'_> {
         Ok(inherits.then(|| RenamedKey { secret: referrer.shown(), ..key.clone() }))
     }
 
+    /// Whether the caller may read and write the referrer, without an approval besides that of the proposal.
     fn may_write(&self, referrer: &Secret<'_>) -> bool {
         let caller = self.rights.caller;
         let place = Place::from(referrer);

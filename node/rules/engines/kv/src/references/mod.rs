@@ -15,13 +15,15 @@ use conclave_kernel::finding::Finding;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, ResolvedPath};
 use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
-use crate::reference_syntax::{self, Reference, target_of};
+use crate::reference_syntax::{self, target_of};
 use crate::rights::{self, Place};
 use crate::statements;
 use crate::store::{Location, Secret};
-use crate::v2::expansion::{self, DEPTH_MAX, InheritedKeys, Origin, Target};
+use crate::v2::expansion::{self, DEPTH_MAX, InheritedKeys, Origin};
+use crate::v2::reference_target::{self, Target, present_path};
 use crate::v2::{Meta, referrers};
 use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
@@ -85,11 +87,12 @@ impl<'t> Referrers<'t> {
             for target in self.table.former_paths(target).iter().map(String::as_str).chain([target]) {
                 referrers::each(ctx, mount, (target, is_recursive), |path, named| {
                     ctx.view.spend(4)?;
-                    let found = Secret::find(ctx, mount, path)?
-                        .filter(|found| found.readable_version(ctx.now_ms).is_some());
-                    found.map_or(Ok(Continue(())), |found| {
-                        visit(found, &expansion::present_path(self.table, named))
-                    })
+                    match Secret::find(ctx, mount, path)? {
+                        Some(referrer) if referrer.readable_version(ctx.now_ms).is_some() => {
+                            visit(referrer, &present_path(self.table, named))
+                        }
+                        _ => Ok(Continue(())),
+                    }
                 })?;
             }
         }
@@ -136,11 +139,12 @@ pub fn referring_paths(
 ) -> Result<Option<Vec<String>>, Error> {
     let Some(target) = table.resolve_path(data_path).path_of_values() else { return Ok(Some(Vec::new())) };
     let found = Referrers::load(ctx, table)?.reaching(ctx, target, REFERRING_PATHS_MAX)?;
-    Ok(found.map(|referrers| {
-        referrers.iter().map(|one| format!("{}data/{}", one.mount.path(), one.path.as_str())).collect()
-    }))
+    let to_data_path =
+        |referrer: &Secret<'_>| format!("{}data/{}", referrer.mount.path(), referrer.path.as_str());
+    Ok(found.map(|referrers| referrers.iter().map(to_data_path).collect()))
 }
 
+/// Whether a response may name the secret, because the caller may list it or read it.
 fn may_know(caller: &Caller, place: Place<'_>) -> bool {
     rights::may_name(caller, place) || rights::may_read(caller, place, "data")
 }
@@ -171,14 +175,13 @@ pub fn list(
     let mount = location.mount;
     let own = find(ctx, table, typed)?;
 
-    let knows = |path| {
-        Ok::<_, Error>(may_know(
-            caller,
-            Place::of(mount, &path, Secret::find(ctx, mount, path.clone())?.as_ref()),
-        ))
+    let may_know_path = |path: SecretPath| -> Result<bool, Error> {
+        let found = Secret::find(ctx, mount, path.clone())?;
+        Ok(may_know(caller, Place::of(mount, &path, found.as_ref())))
     };
+
     // For a folder, the made-up name `-` stands for any secret in it.
-    if !knows(location.join(if is_recursive { "-" } else { "" })?)? {
+    if !may_know_path(location.join(if is_recursive { "-" } else { "" })?)? {
         return Err(Error::refused(format!(
             "permission denied: this needs the right to list or read {}",
             location.shown()
@@ -190,7 +193,7 @@ pub fn list(
     let mut hidden = 0;
     Referrers::load(ctx, table)?.each(ctx, (&location.shown(), is_recursive), |referrer, target| {
         let below = crate::path_to_change(target.strip_prefix(mount.path()).unwrap_or(target))?;
-        if may_know(caller, (&referrer).into()) && knows(below)? {
+        if may_know(caller, (&referrer).into()) && may_know_path(below)? {
             page.add(format!("{} {target}", referrer.shown()), || Referrer {
                 path: referrer.shown(),
                 target: target.to_owned(),
@@ -201,10 +204,12 @@ pub fn list(
         Ok(Continue(()))
     })?;
 
+    // The secret's own targets are part of its value, so only its readers get them.
     let readable =
         own.filter(|own| own.readable_version(ctx.now_ms).is_some() && rights::may_read(caller, own, "data"));
     let meta = readable.and_then(|own| own.meta);
     let refers_to = meta.iter().flat_map(|meta| meta.targets(meta.current())).map(str::to_owned).collect();
+
     let Rows { rows, total, next } = page.into_rows();
     Ok(SecretReferences { refers_to, referrers: rows, hidden, total, next })
 }
@@ -224,6 +229,7 @@ pub(crate) fn find<'t>(
 /// The result of a trial read: the targets that it uses, or `None` if a reference is broken.
 pub type Trial = Option<Vec<TargetRead>>;
 
+/// Tries to read a secret's current version with these rights.
 fn try_secret(ctx: &Context<'_>, rights: &Rights<'_>, secret: &Secret<'_>) -> Result<Trial, Error> {
     let has_references = |number: &u64| secret.meta.as_ref().is_some_and(|meta| meta.has_references(*number));
     let Some(number) = secret.readable_version(ctx.now_ms).filter(has_references) else {
@@ -278,11 +284,11 @@ pub fn events<'t>(
 ) -> Result<Option<Vec<(&'t Mount, Announcement)>>, Error> {
     let operation = event_type.split_once('/').unwrap_or_default().1;
     // A patch is also reported as a write, so the patch's own event is not passed on.
-    let Some(target) =
-        table.resolve_path(data_path).path_of_values().filter(|_| !operation.ends_with("-patch"))
-    else {
+    if operation.ends_with("-patch") {
         return Ok(Some(Vec::new()));
-    };
+    }
+
+    let Some(target) = table.resolve_path(data_path).path_of_values() else { return Ok(Some(Vec::new())) };
     let event_type = match operation {
         "write" | "data-write" | "undelete" => "kv-v2/data-write".to_owned(),
         // The referrer itself is not deleted, and a tool that mirrors it must not think so.
@@ -320,13 +326,13 @@ pub fn each_with_targets(
     mut visit: impl FnMut(&str) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let Ok(folder) = Location::find(table, typed) else { return Ok(()) };
-    let visited = folder.each(ctx, None, |secret| {
+    folder.each(ctx, None, |secret| {
         if has_targets(&secret) {
             visit(&secret.shown())?;
         }
         Ok(Continue(()))
-    });
-    visited.map(drop)
+    })?;
+    Ok(())
 }
 
 /// Checks that the caller may use the targets of all versions of a copied secret, and the targets of those
@@ -347,27 +353,35 @@ pub(crate) fn check_copy(
     }
 
     let rights = Rights { caller, table: &MountTable::load(ctx.view, ctx.barrier)? };
+
+    // `to_check` has the JSON texts whose references are still to be checked.
     let with_references = whole.versions.iter().filter(|(number, _)| meta.has_references(**number));
-    let mut open: Vec<_> = with_references.map(|(_, json)| json.clone()).collect();
-    let mut checked = BTreeSet::new();
-    let mut opened = BTreeSet::new();
-    while let Some(json) = open.pop() {
+    let mut to_check: Vec<_> = with_references.map(|(_, json)| json.clone()).collect();
+    let mut checked_references = BTreeSet::new();
+    let mut loaded_paths = BTreeSet::new();
+    while let Some(json) = to_check.pop() {
         let fields = WipedValue::parse(&json)?;
-        let is_new = |one: &Reference<'_>| !one.path.is_empty() && checked.insert(target_of(*one));
-        for reference in reference_syntax::references(&fields.0).into_iter().filter(is_new) {
-            let Target { mount, path, is_readable, .. } = match expansion::locate(ctx, &rights, reference) {
-                // The target's mount does not exist, but may be restored next.
-                Err(Error::Invalid(_)) => continue,
-                Ok(Target { is_inherited: true, .. }) => return Err(expansion::unreadable(reference.path)),
-                located => located?,
-            };
+        for reference in reference_syntax::references(&fields.0) {
+            if reference.path.is_empty() || !checked_references.insert(target_of(reference)) {
+                continue;
+            }
+
+            let Target { mount, path, is_readable, .. } =
+                match reference_target::locate(ctx, &rights, reference) {
+                    // The target's mount does not exist, but may be restored next.
+                    Err(Error::Invalid(_)) => continue,
+                    Ok(Target { is_inherited: true, .. }) => {
+                        return Err(reference_target::unreadable(reference.path));
+                    }
+                    located => located?,
+                };
             if is_readable
-                && opened.insert(reference.path.to_owned())
+                && loaded_paths.insert(reference.path.to_owned())
                 && let Some(target) = Secret::find(ctx, mount, path)?.filter(has_targets)
                 && let Some(number) = target.meta.as_ref().map(Meta::current)
                 && target.stored_versions().contains(&number)
             {
-                open.push(target.read(ctx, number)?);
+                to_check.push(target.read(ctx, number)?);
             }
         }
     }
@@ -402,9 +416,6 @@ pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> 
     Ok(findings)
 }
 
-#[cfg(test)]
-mod tests;
-
 /// Whether the secret certainly has no such key. A secret that inherits may get the key from its parent, so
 /// it never counts.
 pub fn lacks_key(ctx: &Context<'_>, table: &MountTable, typed: &str, key: &str) -> Result<bool, Error> {
@@ -413,3 +424,6 @@ pub fn lacks_key(ctx: &Context<'_>, table: &MountTable, typed: &str, key: &str) 
     let fields = WipedValue::parse(&secret.read(ctx, number)?)?;
     Ok(fields.0.get(key).is_none() && fields.0.get(reference_syntax::ALL_KEYS).is_none())
 }
+
+#[cfg(test)]
+mod tests;

@@ -45,9 +45,10 @@ impl Asked<'_> {
     pub(super) fn question(&self, secret: Option<(&Meta, &Details)>) -> Question {
         let mut question = match self.cloud.and_then(A::from_operation) {
             _ if !self.is_for_statements() => Question::default(),
-            Some(action) => self.of_aws(action),
-            None => self.of_vault(),
+            Some(action) => self.aws_question(action),
+            None => self.vault_question(),
         };
+
         if question.needs.has(A::CreateSecret) {
             question.facts.set(P::Name, Some(vec![name_of(self.name).to_owned()]));
         }
@@ -58,9 +59,10 @@ impl Asked<'_> {
     }
 
     /// Maps a request that is not itself an AWS action to actions, by its folder and operation.
-    fn of_vault(&self) -> Question {
+    fn vault_question(&self) -> Question {
         const DELETION: &[P] = &[P::ForceDeleteWithoutRecovery, P::RecoveryWindowInDays];
         const ROTATION: &[P] = &[P::RotationLambdaArn, P::RotateImmediately];
+
         // `unknown` has the condition keys for which this request has no definite value.
         let (needs, unknown): (&[A], &[P]) = match (self.folder, self.operation) {
             (_, List | Scan) => (&[A::ListSecrets], &[]),
@@ -76,7 +78,7 @@ impl Asked<'_> {
             (None | Some("metadata"), Delete) | (Some("destroy"), Write) => (&[A::DeleteSecret], DELETION),
             (Some("undelete"), Write) => (&[A::RestoreSecret], &[]),
             (Some("metadata" | "rotation"), Read) => (&[A::DescribeSecret], &[]),
-            (Some("metadata"), Write | Patch) => return self.of_metadata(),
+            (Some("metadata"), Write | Patch) => return self.metadata_question(),
             (Some("rotate" | "confirm-rotation" | "rotation"), Write) => (&[A::RotateSecret], ROTATION),
             (Some("rotation"), Delete) => (&[A::CancelRotateSecret], &[]),
             (Some("random-password"), Read) => (&[A::GetRandomPassword], &[]),
@@ -99,22 +101,26 @@ impl Asked<'_> {
         };
 
         let mut facts = Facts::default();
-        unknown.iter().for_each(|parameter| facts.set(*parameter, None));
+        for &parameter in unknown {
+            facts.set(parameter, None);
+        }
         Question { needs: Actions::of(needs), denied_with, facts, ..Question::default() }
     }
 
     /// Maps a write of `metadata/` to actions, by the fields that it sets.
-    fn of_metadata(&self) -> Question {
+    fn metadata_question(&self) -> Question {
         const TAGS: &str = "custom_metadata";
-        let parameters = self.fields.filter(|_| self.cloud.is_none());
-        let has = |is_meant: &dyn Fn(&str) -> bool| {
-            parameters.is_none_or(|fields| fields.keys().any(|name| is_meant(name)))
+
+        // Only the fields of Vault's API are understood here. Any other request may set any field.
+        let parameters = if self.cloud.is_none() { self.fields } else { None };
+        let may_set = |is_wanted: &dyn Fn(&str) -> bool| {
+            parameters.is_none_or(|fields| fields.keys().any(|name| is_wanted(name)))
         };
         let has_tags = match (self.cloud, self.fields) {
             (Some(CloudOperation { api: Api::Google, name: "CreateSecret" }), Some(secret)) => secret
                 .get("labels")
                 .is_some_and(|labels| labels.as_object().is_none_or(|labels| !labels.is_empty())),
-            _ => has(&|name| name == TAGS),
+            _ => may_set(&|name| name == TAGS),
         };
 
         // Google's `CreateSecret` never changes an existing secret. It counts as a creation even then, so
@@ -123,7 +129,7 @@ impl Asked<'_> {
         let needs = match (creates, has_tags) {
             (true, true) => Actions::of(&[A::CreateSecret, A::TagResource]),
             (true, false) => Actions::of(&[A::CreateSecret]),
-            (false, true) if has(&|name| name != TAGS && name != "metadata_cas") => {
+            (false, true) if may_set(&|name| name != TAGS && name != "metadata_cas") => {
                 TAGGING.with(Actions::of(&[A::UpdateSecret]))
             }
             (false, true) => TAGGING,
@@ -139,7 +145,7 @@ impl Asked<'_> {
         // Settings that limit the versions can delete data, so a denial of deletion applies.
         question.denied_with = match parameters {
             _ if creates => Actions::NONE,
-            Some(_) if has(&|name| matches!(name, "max_versions" | "delete_version_after")) => {
+            Some(_) if may_set(&|name| matches!(name, "max_versions" | "delete_version_after")) => {
                 question.facts.set(P::ForceDeleteWithoutRecovery, None);
                 question.facts.set(P::RecoveryWindowInDays, None);
                 Actions::of(&[A::DeleteSecret])
@@ -150,7 +156,7 @@ impl Asked<'_> {
     }
 
     /// Builds the question for an action of AWS's own API, from the members of its request.
-    fn of_aws(&self, action: A) -> Question {
+    fn aws_question(&self, action: A) -> Question {
         let needs_sudo = matches!(action, A::PutResourcePolicy | A::DeleteResourcePolicy);
         let mut question = Question { needs: Actions::of(&[action]), needs_sudo, ..Question::default() };
         let Some(members) = self.fields else { return Question { facts: Facts::unknown(), ..question } };
@@ -159,9 +165,10 @@ impl Asked<'_> {
         let items = |name| member(name).and_then(Value::as_array).into_iter().flatten();
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let facts = &mut question.facts;
+
         // Only the action's own members count. Any other member could meet a condition without having an
         // effect.
-        for (name, parameter) in parameters_of(action) {
+        for (name, parameter) in condition_members(action) {
             facts.set(*parameter, Some(Vec::from_iter(member(name).map(text))));
         }
         if matches!(action, A::CreateSecret | A::TagResource) {
@@ -181,12 +188,11 @@ impl Asked<'_> {
         }
 
         // Tags and replicas need further actions.
-        for (is_needed, further) in
-            [(!facts.tags.is_empty(), A::TagResource), (replicates, A::ReplicateSecretToRegions)]
-        {
-            if is_needed {
-                question.needs = question.needs.with(Actions::of(&[further]));
-            }
+        if !facts.tags.is_empty() {
+            question.needs = question.needs.with(Actions::of(&[A::TagResource]));
+        }
+        if replicates {
+            question.needs = question.needs.with(Actions::of(&[A::ReplicateSecretToRegions]));
         }
 
         question.denied_with = match action {
@@ -215,10 +221,10 @@ impl Asked<'_> {
             let labels = meta.stages(details).filter(|(_, labelled)| *labelled == number);
             labels.map(|(label, _)| label.to_owned()).collect()
         };
-        let asked =
+        let requested_label =
             || if let Some(VersionName::Label(label)) = name { Some(vec![label.to_owned()]) } else { None };
         facts.set(P::VersionId, number.map(|number| Vec::from_iter(meta.id_of(details, number))));
-        facts.set(P::VersionStage, number.map(labels_of).or_else(asked));
+        facts.set(P::VersionStage, number.map(labels_of).or_else(requested_label));
     }
 }
 
@@ -253,7 +259,7 @@ fn version_name(cloud: Option<CloudOperation>, fields: &Map<String, Value>) -> O
 }
 
 /// Returns the members of an action that are condition keys with a single value.
-fn parameters_of(action: A) -> &'static [(&'static str, P)] {
+fn condition_members(action: A) -> &'static [(&'static str, P)] {
     const OVERWRITE: (&str, P) = ("ForceOverwriteReplicaSecret", P::ForceOverwriteReplicaSecret);
     match action {
         A::CreateSecret => &[("Description", P::Description), OVERWRITE],

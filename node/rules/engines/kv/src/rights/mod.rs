@@ -50,8 +50,10 @@ impl<'a> Place<'a> {
     /// Returns the scope for a decision about this secret. Calls `question` only if statements must be
     /// evaluated.
     fn scope_with(self, caller: &Caller, question: impl FnOnce(&CloudApis) -> Question) -> Scope {
-        let settings = caller.settings().filter(|_| caller.is_judged(resource::has_policy(self.meta)));
-        settings.map_or_else(|| resource::brief_scope(self.meta), |settings| question(settings).into())
+        match caller.settings() {
+            Some(settings) if caller.is_judged(resource::has_policy(self.meta)) => question(settings).into(),
+            _ => resource::brief_scope(self.meta),
+        }
     }
 
     fn scope(self, caller: &Caller, right: &Right, folder: &'a str) -> Scope {
@@ -59,6 +61,7 @@ impl<'a> Place<'a> {
         self.scope_with(caller, |settings| resource::question(settings, self.mount, &asked, self.meta))
     }
 
+    /// Whether the caller has `right`, which must be a right for this secret in `folder`.
     pub(crate) fn holds(self, caller: &Caller, right: &Right, folder: &'a str) -> bool {
         caller.decide(&right.access(), &self.scope(caller, right, folder)).is_allowed()
     }
@@ -116,28 +119,36 @@ pub(crate) fn may_name_below(caller: &Caller, place: Place<'_>, top: &str) -> bo
     }
 
     let Place { mount, path, .. } = place;
-    let (acl, path) = (caller.acl(), path.as_str());
-    let listed = |length: usize| api_path(mount, "metadata", &path[..length]);
-    let folders = || std::iter::once(0).chain(path.match_indices('/').map(|(slash, _)| slash + 1));
-    let may_browse =
-        || acl.may_browse(&api_path(mount, "metadata", top), &listed(folders().last().unwrap_or_default()));
+    let acl = caller.acl();
+    let path = path.as_str();
+
+    // A folder is given by its length, as a prefix of the secret's path.
+    let list_path = |length: usize| api_path(mount, "metadata", &path[..length]);
+    let folder_lengths = || std::iter::once(0).chain(path.match_indices('/').map(|(slash, _)| slash + 1));
+    let may_browse = || {
+        acl.may_browse(
+            &api_path(mount, "metadata", top),
+            &list_path(folder_lengths().last().unwrap_or_default()),
+        )
+    };
     if !caller.is_judged(resource::has_policy(place.meta)) {
         return may_browse();
     }
 
     // Statements can hide a secret that rules would show, and show one that no rule denies.
-    let list = Right::new(Operation::List, listed(0));
+    let list = Right::new(Operation::List, list_path(0));
     let scope = place.scope(caller, &list, "metadata");
     let listing = caller.decide(&list.access(), &scope);
     let is_denied_by_rule = || {
-        folders().any(|length| acl.denies(&listed(length), Operation::List))
-            || acl.denies(&listed(path.len()), Operation::Read)
+        folder_lengths().any(|length| acl.denies(&list_path(length), Operation::List))
+            || acl.denies(&list_path(path.len()), Operation::Read)
     };
     !listing.is_denied()
         && !place.is_denied(caller, &[Action::ListSecrets])
         && (may_browse() || (listing.by_statements() == Truth::Yes && !is_denied_by_rule()))
 }
 
+/// Whether the caller may read the secret in a folder of KV v2, such as `data` or `metadata`.
 pub(crate) fn may_read<'a>(caller: &Caller, place: impl Into<Place<'a>>, folder: &'a str) -> bool {
     let place = place.into();
     caller.is_root() || place.holds(caller, &place.right(Operation::Read, folder), folder)
@@ -165,7 +176,8 @@ pub(crate) fn require_copy(
     (mount, path): (&Mount, &SecretPath),
     now_ms: u64,
 ) -> Result<(), Error> {
-    let (source, target) = (Place::from(secret), Place { mount, path, meta: None });
+    let source = Place::from(secret);
+    let target = Place { mount, path, meta: None };
     let create = |folder| Right { creates: true, ..target.right(Operation::Write, folder) };
     require_read(caller, source)?;
     target.require(caller, &create("data"), "data")?;
@@ -203,12 +215,14 @@ pub(crate) fn require_copy(
 /// Requires the right to have secrets rotated by a registered rotator, which AWS's clients know as a Lambda
 /// function.
 pub(crate) fn require_rotator(caller: &Caller, mount: &Mount, function: &str) -> Result<(), Error> {
-    let question = caller.settings().filter(|_| caller.is_judged(false)).map(|settings| {
-        let mut resource = resource::of_mount(settings, mount);
-        resource.arn =
-            Some(format!("arn:aws:lambda:{}:{}:function:{function}", resource.region, resource.account));
-        Question { needs: Actions::of(&[Action::InvokeFunction]), resource, ..Question::default() }
-    });
-    let scope = question.map_or_else(|| resource::brief_scope(None), Scope::from);
+    let scope = match caller.settings() {
+        Some(settings) if caller.is_judged(false) => {
+            let mut resource = resource::of_mount(settings, mount);
+            resource.arn =
+                Some(format!("arn:aws:lambda:{}:{}:function:{function}", resource.region, resource.account));
+            Question { needs: Actions::of(&[Action::InvokeFunction]), resource, ..Question::default() }.into()
+        }
+        _ => resource::brief_scope(None),
+    };
     caller.require(&Right::new(Operation::Read, api_path(mount, "rotators", function)), &scope)
 }

@@ -43,15 +43,18 @@ pub(crate) fn question(
 
     if asked.is_about_one_secret() {
         let suffix = secret.map(|(meta, details)| meta.arn_suffix(details));
-        let (name, suffix) = (name_of(asked.name), suffix.as_deref().unwrap_or(NO_SUFFIX));
+        let suffix = suffix.as_deref().unwrap_or(NO_SUFFIX);
+        let name = name_of(asked.name);
         let Resource { region, account, .. } = &resource;
         resource.arn = Some(format!("arn:aws:secretsmanager:{region}:{account}:secret:{name}-{suffix}"));
         resource.tags = meta.map(|meta| meta.custom_metadata.clone()).unwrap_or_default();
         resource.bindings = meta.map(|meta| meta.principal_bindings.clone()).unwrap_or_default();
-        let text = meta.filter(|_| has_policy(meta)).map(|meta| &meta.resource_policy);
-        resource.policy = text.and_then(|text| Document::parse(text, Attachment::Secret).ok());
-        resource.is_unreadable =
-            text.is_some() != resource.policy.is_some() || meta.is_some() != secret.is_some();
+
+        let policy_text = meta.map(|meta| &meta.resource_policy).filter(|text| !text.is_empty());
+        resource.policy = policy_text.and_then(|text| Document::parse(text, Attachment::Secret).ok());
+        let has_malformed_policy = policy_text.is_some() && resource.policy.is_none();
+        let has_malformed_details = meta.is_some() && details.is_none();
+        resource.is_unreadable = has_malformed_policy || has_malformed_details;
 
         // A caller to whom a rule denies a secret's values must not reach or change them through another
         // folder.

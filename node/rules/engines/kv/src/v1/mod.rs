@@ -43,18 +43,22 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
 /// A secret as it is stored.
 pub(crate) struct Secret {
     payload: Zeroizing<Vec<u8>>,
+    /// The secret's own lease duration, or `None` if the mount's default applies.
     lease_s: Option<u64>,
 }
 
 impl Secret {
     pub(crate) fn decode(payload: Zeroizing<Vec<u8>>) -> Result<Self, Error> {
-        let lease_s = payload
-            .split_first()
-            .filter(|(format, _)| **format == FORMAT)
-            .and_then(|(_, rest)| rest.first_chunk::<LEASE_BYTES>())
-            .map(|bytes| u64::from_be_bytes(*bytes))
-            .ok_or_else(|| Error::Corrupt("a KV v1 record has an unknown format".to_owned()))?;
-        Ok(Self { payload, lease_s: Some(lease_s).filter(|&lease_s| lease_s != LEASE_OF_MOUNT) })
+        let header = payload.strip_prefix(&[FORMAT]).and_then(<[u8]>::first_chunk::<LEASE_BYTES>);
+        let Some(lease_bytes) = header else {
+            return Err(Error::Corrupt("a KV v1 record has an unknown format".to_owned()));
+        };
+
+        let lease_s = match u64::from_be_bytes(*lease_bytes) {
+            LEASE_OF_MOUNT => None,
+            lease_s => Some(lease_s),
+        };
+        Ok(Self { payload, lease_s })
     }
 
     fn encode(body: &Map<String, Value>) -> Zeroizing<Vec<u8>> {
@@ -113,14 +117,14 @@ fn write(
     }
 
     let address = address(context, mount, path);
-    let mut txn = records::txn_guarded_by(context, mount);
+    let mut txn = mount.guarded_txn(context);
     records::put(context, &mut txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 fn delete(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let path = crate::path_to_change(request.path)?;
-    let mut txn = records::txn_guarded_by(context, mount);
+    let mut txn = mount.guarded_txn(context);
     if !remove(context, &mut txn, mount, &path)? {
         return Ok(Reply::no_content().into());
     }
@@ -140,12 +144,14 @@ pub(crate) fn remove(
     let key = address(context, mount, path.clone()).key;
     let Some(stamp) = context.view.stamp(&key)? else { return Ok(false) };
     mount.check_deletable(path.as_str())?;
+
     txn.require(key.clone(), stamp.revision);
     txn.delete(key);
     last_read::forget(context, txn, mount, path)?;
     Ok(true)
 }
 
+/// Reads a secret in the form that copies and the trash use, with its value as version 1.
 pub(crate) fn export(
     context: &Context<'_>,
     mount: &Mount,
@@ -167,9 +173,10 @@ pub(crate) fn create(
     json_text: &[u8],
 ) -> Result<(), Error> {
     let parsed = WipedValue::parse(json_text)?;
-    let fields = parsed.0.as_object().filter(|fields| !fields.is_empty());
-    let fields = fields
-        .ok_or_else(|| Error::invalid("a mount without versions cannot have a secret without fields"))?;
+    let Some(fields) = parsed.0.as_object().filter(|fields| !fields.is_empty()) else {
+        return Err(Error::invalid("a mount without versions cannot have a secret without fields"));
+    };
+
     let address = address(context, mount, path.clone());
     txn.require(address.key.clone(), 0);
     records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
@@ -185,8 +192,10 @@ pub(crate) fn replace(
     if fields.is_empty() {
         return Err(Error::invalid("missing data fields"));
     }
+
     let address = address(context, mount, path.clone());
-    txn.require(address.key.clone(), context.view.stamp(&address.key)?.map_or(0, |stamp| stamp.revision));
+    let revision = context.view.stamp(&address.key)?.map_or(0, |stamp| stamp.revision);
+    txn.require(address.key.clone(), revision);
     records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
 }
 

@@ -49,17 +49,22 @@ pub(super) fn write(
 
     // Settings that lose versions sooner count as a deletion, so protection and approval apply.
     let earlier = mount.kv_config();
-    let plain = Meta::new(0);
-    // A negative duration has overridden the durations of all secrets. Without it, they apply again.
-    let lifts_overruling = earlier.delete_version_after_s < 0 && config.delete_version_after_s >= 0;
-    if lifts_overruling || plain.keeps_less(&config, (&plain, earlier)) {
-        mount.record.protected.iter().try_for_each(|path| mount.check_deletable(path))?;
+    let secret_without_settings = &Meta::new(0);
+    // A negative duration on the mount overrides the durations of all secrets, which apply again once it is gone.
+    let lifts_override = earlier.delete_version_after_s < 0 && config.delete_version_after_s >= 0;
+    if lifts_override || secret_without_settings.keeps_less(&config, (secret_without_settings, earlier)) {
+        for path in &mount.record.protected {
+            mount.check_deletable(path)?;
+        }
         mount.check_no_approval(None, "the mount keeps fewer versions, or deletes them sooner")?;
     }
 
-    let mut warnings = Vec::from_iter(expiry_warning((&plain, earlier), (&plain, &config)));
-    let limit = plain.versions_to_keep(&config);
-    if limit < plain.versions_to_keep(earlier)
+    let mut warnings = Vec::from_iter(expiry_warning(
+        (secret_without_settings, earlier),
+        (secret_without_settings, &config),
+    ));
+    let limit = secret_without_settings.versions_to_keep(&config);
+    if limit < secret_without_settings.versions_to_keep(earlier)
         && any_below(context.view, &context.barrier.key(Kind::KvMeta, [mount.uuid()]))?
     {
         warnings.push(format!(

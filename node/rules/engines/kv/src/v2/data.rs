@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use super::details::VersionDetails;
 use super::expansion::{self, Origin, Targets};
-use super::meta::{Meta, VersionJson};
+use super::meta::{Meta, Version, VersionJson};
 use super::value::Value;
 use super::{Author, Slot, envelope, value_authors};
 use crate::{records, reference_syntax, text_reply};
@@ -62,19 +62,20 @@ pub(super) fn read(
 ) -> Result<Reply<VersionedSecret>, Error> {
     let path = &super::path_to_read(request)?;
     let query = request.query.fields();
-    let asked = VersionQuery::parse(&query)?.number();
+    let requested_number = VersionQuery::parse(&query)?.number();
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
-    let version = requested_version(meta, asked)?;
-    let readable = version.is_readable(context.now_ms);
+    let version = requested_version(meta, requested_number)?;
+
+    let is_readable = version.is_readable(context.now_ms);
     let mut stored =
-        if readable { Some(read_version(context, &slot, version.number)?.payload) } else { None };
+        if is_readable { Some(read_version(context, &slot, version.number)?.payload) } else { None };
 
     // Only a version with references is parsed, to expand them.
     let expands = meta.has_references(version.number) && !RawQuery::parse(&query)?.raw;
     let mut targets = Targets::default();
     let mut templates = None;
-    if let Some(json) = stored.take_if(|_| expands) {
+    if expands && let Some(json) = stored.take() {
         let mut value = Value::from_fields(json).with_references(true);
         let origin = Origin { mount, path, is_current: version.number == meta.current() };
         if RawQuery::parse(&query)?.templates {
@@ -87,8 +88,10 @@ pub(super) fn read(
     // Splice the text into the response. A deleted or destroyed version gets a 404 that still has its
     // metadata.
     let data: &[u8] = stored.as_ref().map_or(b"null", |stored| stored.as_slice());
-    let named_bytes: usize = targets.0.iter().map(|target| target.data_path.len() + TARGET_FRAME_BYTES).sum();
-    let mut text = JsonText::with_capacity(data.len() + named_bytes + READ_FRAME_BYTES);
+    let targets_bytes: usize =
+        targets.0.iter().map(|target| target.data_path.len() + TARGET_FRAME_BYTES).sum();
+    let mut text = JsonText::with_capacity(data.len() + targets_bytes + READ_FRAME_BYTES);
+
     text.push(b"{\"data\":");
     text.push(data);
     text.push(b",\"metadata\":");
@@ -105,15 +108,15 @@ pub(super) fn read(
     }
     text.push(b"}");
 
-    let mut reply = text_reply(text, if readable { 200 } else { 404 });
+    let mut reply = text_reply(text, if is_readable { 200 } else { 404 });
     reply.warnings = fields::query_warnings(request.query, &[WriteSecretRequest::FIELDS, RawQuery::FIELDS]);
     targets.add_to(&mut reply);
     Ok(reply)
 }
 
-/// Returns the version with the number `asked`, or the current version if none is asked for.
-pub(super) fn requested_version(meta: &Meta, asked: Option<u64>) -> Result<super::meta::Version, Error> {
-    meta.version(asked.unwrap_or_else(|| meta.current())).ok_or(Error::NotFound)
+/// Returns the version with this number, or the current version if the request names none.
+pub(super) fn requested_version(meta: &Meta, number: Option<u64>) -> Result<Version, Error> {
+    meta.version(number.unwrap_or_else(|| meta.current())).ok_or(Error::NotFound)
 }
 
 /// Reads the JSON text of a version that the metadata lists as stored.
@@ -133,13 +136,12 @@ pub(crate) fn read_version(
 /// Reads a stored version together with its form, its properties and its flag for references.
 pub(crate) fn read_value(context: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
-    let value = Value::from_stored(
-        read_version(context, slot, number)?.payload,
-        meta.details()?.versions.get(&number),
-    );
+    let json = read_version(context, slot, number)?.payload;
+    let value = Value::from_stored(json, meta.details()?.versions.get(&number));
     Ok(value.with_references(meta.has_references(number)))
 }
 
+/// Writes the next version of a secret, and creates the secret if it does not exist.
 pub(super) fn write(
     context: &mut Context<'_>,
     mount: &Mount,
@@ -167,46 +169,81 @@ pub(crate) fn write_from(
 ) -> Result<Plan<SecretVersion>, Error> {
     let data = &*write.checked_data()?;
     let json = JsonText::of(data).into_bytes();
+
     let meta = slot.meta.as_ref();
-    meta.map_or(Ok(()), Meta::check_not_deleted)?;
+    if let Some(meta) = meta {
+        meta.check_not_deleted()?;
+    }
     Meta::check_cas(meta.map_or(0, Meta::current), cas_is_required(slot.mount, meta), write.options.cas)?;
 
-    if let Some(number) =
-        base.filter(|number| !meta.is_some_and(|meta| meta.is_readable(*number, context.now_ms)))
-    {
-        return Err(Error::invalid(format!(
-            "from_version: version {number} is deleted or destroyed, or never existed"
-        )));
-    }
-    // A write that is based on an older version is a rollback.
-    if let Some(number) = base.filter(|number| Some(*number) != meta.map(Meta::current)) {
-        slot.mount.check_approved(slot.path.as_str(), &format!("-rollback={number}"))?;
+    if let Some(base) = base {
+        check_base(context, &slot, base)?;
     }
 
     // The form of the earlier value matters only if a cloud's API uses the secret.
-    let earlier = meta
-        .filter(|meta| meta.is_used_by_clouds())
-        .and_then(|meta| base.or(meta.readable_version(context.now_ms)));
-    let earlier = earlier.map(|number| read_value(context, &slot, number)).transpose()?;
+    let mut earlier = None;
+    if let Some(meta) = meta
+        && meta.is_used_by_clouds()
+        && let Some(number) = base.or(meta.readable_version(context.now_ms))
+    {
+        earlier = Some(read_value(context, &slot, number)?);
+    }
     let value = match &earlier {
         Some(earlier) if base.is_some() => earlier.with_fields(json),
         _ => Value::from_fields(json),
     };
 
-    // The flag is not taken from `base`, because a client that does not know references has read that version
-    // expanded.
-    let asked = write.options.references.get()?;
-    let mut value = value.with_references(asked == Some(true));
+    // Only the request says whether the new version has references. The flag of `base` is not kept, because a
+    // client that does not know references has read that version expanded.
+    let references_option = write.options.references.get()?;
+    let mut value = value.with_references(references_option == Some(true));
     expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
 
     let mut warnings = Vec::from_iter(envelope::write_warning(data));
-    if asked.is_none() {
-        warnings.extend(data.as_object().and_then(reference_syntax::text_warning));
+    warnings.extend(reference_warnings(&slot, data, references_option));
+
+    let (mut plan, _) = next_version(context, slot, &value, None, &Author::of(request.requester))?;
+    plan.reply.warnings = body_warnings(request);
+    plan.reply.warnings.extend(warnings);
+    plan.reply.warnings.extend(earlier.and_then(|earlier| form_warning(&earlier, &value)));
+    Ok(plan)
+}
+
+/// Refuses a write whose `base` version cannot be read. A write that is based on an older version is a
+/// rollback, so it is also refused where rollbacks need approval.
+fn check_base(context: &Context<'_>, slot: &Slot<'_>, base: u64) -> Result<(), Error> {
+    let Some(meta) = slot.meta.as_ref().filter(|meta| meta.is_readable(base, context.now_ms)) else {
+        return Err(Error::invalid(format!(
+            "from_version: version {base} is deleted or destroyed, or never existed"
+        )));
+    };
+
+    if base != meta.current() {
+        slot.mount.check_approved(slot.path.as_str(), &format!("-rollback={base}"))?;
     }
-    if let (Some(true), Some(fields)) = (asked, data.as_object()) {
-        warnings.extend(reference_syntax::variable_warning(fields, |key| fields.contains_key(key)));
+    Ok(())
+}
+
+/// Returns warnings if a write of `data` probably does not do with references what its author means.
+/// `references_option` is the request's option `references`.
+fn reference_warnings(
+    slot: &Slot<'_>,
+    data: &serde_json::Value,
+    references_option: Option<bool>,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some(fields) = data.as_object() {
+        warnings.extend(match references_option {
+            None => reference_syntax::text_warning(fields),
+            Some(true) => reference_syntax::variable_warning(fields, |key| fields.contains_key(key)),
+            Some(false) => None,
+        });
     }
-    if let Some(meta) = meta.filter(|meta| asked.is_none() && meta.has_references(meta.current())) {
+
+    if references_option.is_none()
+        && let Some(meta) = &slot.meta
+        && meta.has_references(meta.current())
+    {
         warnings.push(format!(
             "Version {0} has references, and the new one has none: it no longer follows their targets. To undo that, \
              use 'conclave kv rollback -version={0} {1}'. 'conclave kv edit' and 'kv patch' keep references",
@@ -214,12 +251,7 @@ pub(crate) fn write_from(
             quoted(&[slot.mount.path(), slot.path.as_str()].concat())
         ));
     }
-
-    let (mut plan, _) = next_version(context, slot, &value, None, &Author::of(request.requester))?;
-    plan.reply.warnings = body_warnings(request);
-    plan.reply.warnings.extend(warnings);
-    plan.reply.warnings.extend(earlier.and_then(|earlier| form_warning(&earlier, &value)));
-    Ok(plan)
+    warnings
 }
 
 /// Returns a warning if the clouds' clients get another kind of value from `next` than from `earlier`.
@@ -255,12 +287,15 @@ pub(crate) fn next_version(
     // Details are stored only if the version has any, so that plain secrets keep a small metadata record.
     let mut details = meta.details()?;
     details.retire(meta.current());
-    let own = value.details(id.filter(|id| meta.number_of_id(&details, id).is_none()).unwrap_or_default());
-    if own != VersionDetails::default() {
-        details.versions.insert(meta.current_version + 1, own);
+    let free_id = id.filter(|id| meta.number_of_id(&details, id).is_none());
+    let version_details = value.details(free_id.unwrap_or_default());
+    if version_details != VersionDetails::default() {
+        details.versions.insert(meta.current_version + 1, version_details);
     }
     meta.set_details(&details);
 
+    // Add the version, and prune. The authors of values are noted before the new author is set, because
+    // setting it forgets the authors of pruned versions.
     let number = meta.push_version(context.now_ms, deletion_ms);
     if value.has_references {
         meta.note_references(&value.json)?;
@@ -269,6 +304,8 @@ pub(crate) fn next_version(
     value_authors::note(context, &slot, &mut meta, (&value.json, author), &dropped)?;
     meta.set_author(number, author);
 
+    // The version's record goes into the transaction before the metadata, because replicas copy it from
+    // there.
     let mut txn = slot.txn(context)?;
     let address = slot.version_address(context, number);
     records::put(context, &mut txn, &address, &value.json).map_err(crate::of_secret)?;

@@ -59,12 +59,18 @@ pub(crate) fn note(
     let id = new_uuid(ctx);
     let expires_ms = ctx.now_ms + KEPT_MS;
     let mut places = BTreeSet::from([(slot.mount.uuid(), slot.path.as_str())]);
+
     // Each former path gets a tombstone too, because an import brings the secret to the path that it was
     // moved from.
-    let table =
-        (!after.former_paths.is_empty()).then(|| MountTable::load(ctx.view, ctx.barrier)).transpose()?;
-    let former = after.former_paths.iter().filter_map(|former| table.as_ref()?.resolve(former));
-    places.extend(former.filter(|(mount, _)| mount.is_versioned()).map(|(mount, path)| (mount.uuid(), path)));
+    let table;
+    if !after.former_paths.is_empty() {
+        table = MountTable::load(ctx.view, ctx.barrier)?;
+        for (mount, path) in after.former_paths.iter().filter_map(|former| table.resolve(former)) {
+            if mount.is_versioned() {
+                places.insert((mount.uuid(), path));
+            }
+        }
+    }
 
     for (mount_uuid, path) in places {
         path.clone_into(&mut tombstone.path);
@@ -98,9 +104,9 @@ pub(crate) fn has_any(
     let prefix = RECORDS.key(ctx.barrier, mount.uuid(), &[path.as_str()]);
     let found = scan(ctx.view, &prefix, None, |key, _| {
         let tombstone = stored::load::<Tombstone>(ctx.view, ctx.barrier, key, ctx.now_ms)?;
-        let is_meant = tombstone
+        let destroys_saved_version = tombstone
             .is_some_and(|found| found.value.versions.iter().any(|version| is_stored(saved, *version)));
-        Ok(if is_meant { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        Ok(if destroys_saved_version { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
     Ok(found.is_some())
 }
@@ -162,8 +168,11 @@ fn at_former_paths(ctx: &Context<'_>, present: &Meta) -> Result<Vec<(String, Met
         let Some((mount, name)) = table.resolve(former) else { continue };
         let Ok(path) = SecretPath::parse(name) else { continue };
         // Another secret may have had the path.
-        let own = Slot::load(ctx, mount, &path)?.meta.filter(|meta| meta.created_ms == present.created_ms);
-        found.extend(own.map(|meta| (former.clone(), meta)));
+        if let Some(meta) = Slot::load(ctx, mount, &path)?.meta
+            && meta.created_ms == present.created_ms
+        {
+            found.push((former.clone(), meta));
+        }
     }
     Ok(found)
 }
@@ -183,19 +192,23 @@ impl Tombstone {
         txn: &mut Txn,
         difference: &mut Difference<'_>,
     ) -> Result<(), Error> {
-        let Some(own) = difference.mount.filter(|_| !self.versions.is_empty()) else { return Ok(()) };
+        let Some(own_mount) = difference.mount else { return Ok(()) };
+        if self.versions.is_empty() {
+            return Ok(());
+        }
+
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         let former = self.former_paths.iter().filter_map(|former| table.resolve(former));
-        let mut open: Vec<(Mount, &str)> = former.map(|(mount, path)| (mount.clone(), path)).collect();
-        open.push((own.clone(), &self.path));
+        let mut to_visit: Vec<(Mount, &str)> = former.map(|(mount, path)| (mount.clone(), path)).collect();
+        to_visit.push((own_mount.clone(), &self.path));
 
         let mut seen = BTreeSet::new();
         let mut count = 0;
-        while let Some((mount, name)) = open.pop() {
-            let (true, Ok(path)) = (seen.insert((mount.uuid().to_owned(), name)), SecretPath::parse(name))
-            else {
+        while let Some((mount, name)) = to_visit.pop() {
+            if !seen.insert((mount.uuid().to_owned(), name)) {
                 continue;
-            };
+            }
+            let Ok(path) = SecretPath::parse(name) else { continue };
 
             let mut slot = Slot::load(ctx, &mount, &path)?;
             if let Some(mut meta) = slot.meta.take() {
@@ -205,18 +218,20 @@ impl Tombstone {
                 let copy = Slot::load(&present, &mount, &path)?.meta.filter(|copy| copy.primary.is_none());
                 let numbers = self.destroy(&mut meta, copy.as_ref());
                 if !numbers.is_empty() {
-                    let mut own = slot.txn(ctx)?;
-                    numbers.iter().for_each(|number| slot.delete_version(ctx, &mut own, *number));
-                    records::put(ctx, &mut own, &slot.address, &meta.to_payload())?;
-                    txn.append(own);
+                    let mut secret_txn = slot.txn(ctx)?;
+                    for &number in &numbers {
+                        slot.delete_version(ctx, &mut secret_txn, number);
+                    }
+                    records::put(ctx, &mut secret_txn, &slot.address, &meta.to_payload())?;
+                    txn.append(secret_txn);
                     count += numbers.len();
-                    open.extend(
-                        meta.replicas.iter().filter_map(|link| link.mount(&table)).map(|mount| (mount, name)),
-                    );
+
+                    let replica_mounts = meta.replicas.iter().filter_map(|link| link.mount(&table));
+                    to_visit.extend(replica_mounts.map(|mount| (mount, name)));
                 }
             }
 
-            for entry in trashed::at(ctx, &mount, &path)? {
+            for entry in trashed::entries_at(ctx, &mount, &path)? {
                 let Some(payload) = entry.value.metadata(ctx, &mount)? else { continue };
                 let mut meta = Meta::from_payload(&payload)?;
                 let numbers = self.destroy(&mut meta, None);
@@ -236,15 +251,14 @@ impl Tombstone {
     /// Marks the tombstone's versions as destroyed in `meta`, except those that `spared` still stores.
     /// Returns the numbers of the versions that had data.
     fn destroy(&self, meta: &mut Meta, spared: Option<&Meta>) -> Vec<u64> {
-        let numbers: Vec<u64> = self
-            .versions
-            .iter()
-            .filter(|version| {
-                is_stored(meta, **version) && !spared.is_some_and(|copy| is_stored(copy, **version))
-            })
-            .map(|(number, _)| *number)
-            .collect();
-        numbers.iter().for_each(|number| meta.destroy(*number));
+        let mut numbers = Vec::new();
+        for &(number, created_ms) in &self.versions {
+            let version = (number, created_ms);
+            if is_stored(meta, version) && !spared.is_some_and(|copy| is_stored(copy, version)) {
+                meta.destroy(number);
+                numbers.push(number);
+            }
+        }
         numbers
     }
 }

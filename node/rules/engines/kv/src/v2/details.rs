@@ -98,6 +98,7 @@ pub(crate) enum VersionName<'a> {
 }
 
 impl<'a> VersionName<'a> {
+    /// Parses the last segment of Google's name for a version: `latest`, a number or an alias.
     pub(crate) fn from_google(name: &'a str) -> Self {
         if name == "latest" { Self::Current } else { name.parse().map_or(Self::Label(name), Self::Number) }
     }
@@ -121,13 +122,15 @@ impl Meta {
             return details.arn_suffix.clone();
         }
 
-        let (mut rest, base) = (fnv(&self.created_ms.to_le_bytes()), ALPHABET.len() as u64);
-        let next = |_| {
+        let base = ALPHABET.len() as u64;
+        let mut rest = fnv(&self.created_ms.to_le_bytes());
+        let mut suffix = String::with_capacity(SUFFIX_CHARS);
+        for _ in 0..SUFFIX_CHARS {
             let digit = usize::try_from(rest % base).unwrap_or_default();
+            suffix.push(char::from(ALPHABET[digit]));
             rest /= base;
-            char::from(ALPHABET[digit])
-        };
-        (0..SUFFIX_CHARS).map(next).collect()
+        }
+        suffix
     }
 
     /// Returns all labels with their version numbers, including [`CURRENT`] and [`PREVIOUS`].
@@ -163,6 +166,7 @@ impl Meta {
         given.cloned().or_else(|| Some(derived_id(self.own_version(number)?.created_ms, number)))
     }
 
+    /// Returns the number of the version that has this ID in AWS's API.
     pub(crate) fn number_of_id(&self, details: &Details, id: &str) -> Option<u64> {
         let given =
             details.versions.iter().rev().find(|(_, version)| version.id == id).map(|(number, _)| *number);

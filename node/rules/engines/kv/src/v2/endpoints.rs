@@ -149,12 +149,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
 pub fn misdirected(request: &Request<'_>) -> Option<String> {
     let (folder, path) = request.path.split_once('/').unwrap_or((request.path, ""));
     let lists = matches!(request.operation, List | Scan);
+
     if folder == "config" {
         return (lists || !path.is_empty()).then(|| invalid_path_warning(request.operation));
     }
     if !VERSIONED_FOLDERS.contains(&folder) {
         return Some(invalid_path_warning(request.operation));
     }
+
     // Vault's router distinguishes the bare folder (no such path) from the folder with a slash (nothing
     // found).
     (request.path == folder && !lists).then(|| ROOT_WARNING.to_owned())

@@ -17,7 +17,7 @@ const KEYS: [&str; 2] = ["transit_key", "data_key"];
 const STRAY_FIELDS: &str = "This secret is encrypted by its client. The added fields are stored without that \
     encryption, and clients that decrypt ignore them. Write all fields with 'conclave kv put -encrypt=KEY', and \
     destroy this version";
-const ENDED: &str = "The previous version was encrypted by its client, and this one is not. If that is a mistake, \
+const ENCRYPTION_ENDED: &str = "The previous version was encrypted by its client, and this one is not. If that is a mistake, \
     write it again with 'conclave kv put -encrypt=KEY', and destroy this version";
 
 pub(crate) fn is_envelope(json: &[u8]) -> bool {
@@ -52,11 +52,15 @@ pub fn unencrypted_warning(
     path: &str,
     fields: &Value,
 ) -> Result<Option<String>, Error> {
-    let Some(path) = SecretPath::parse(path).ok().filter(|_| !has_marks(fields)) else { return Ok(None) };
+    if has_marks(fields) {
+        return Ok(None);
+    }
+
+    let Ok(path) = SecretPath::parse(path) else { return Ok(None) };
     let slot = Slot::load(ctx, mount, &path)?;
     let Some(number) = slot.meta.as_ref().and_then(|meta| meta.readable_version(ctx.now_ms)) else {
         return Ok(None);
     };
     let current = data::read_version(ctx, &slot, number)?;
-    Ok(is_envelope(&current.payload).then(|| ENDED.to_owned()))
+    Ok(is_envelope(&current.payload).then(|| ENCRYPTION_ENDED.to_owned()))
 }

@@ -32,26 +32,27 @@ pub(super) fn announce_patch(
 
 /// Announces a change of the mount's settings.
 pub(super) fn announce_config(context: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
-    let (path, data_path) = ("config".to_owned(), "config".to_owned());
+    let path = "config".to_owned();
+    let data_path = path.clone();
     let event = ChangeEvent { event_type: "kv-v2/config-write", path, data_path, versions: None };
     Announcement::from(event).put(context, txn, mount.uuid())
 }
 
 /// Returns the event for a changed metadata record, or `None` if subscribers need not hear of the change.
 pub fn of_change(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
-    let meta = |payload: Option<&[u8]>| payload.map(Meta::from_payload).transpose();
-    let (before, after) = (meta(record.before)?, meta(record.after)?);
-    let is_converted = |after: &Meta| {
-        before.is_none() && after.current_version == Meta::FIRST && after.created_ms == mount.upgraded_ms()
-    };
-    if after.as_ref().is_some_and(|after| mount.is_upgrading() && is_converted(after)) {
+    let before = record.before.map(Meta::from_payload).transpose()?;
+    let after = record.after.map(Meta::from_payload).transpose()?;
+
+    let is_converted =
+        |after: &Meta| after.current_version == Meta::FIRST && after.created_ms == mount.upgraded_ms();
+    if mount.is_upgrading() && before.is_none() && after.as_ref().is_some_and(is_converted) {
         // A KV v1 secret was converted to its own first version, so nothing has changed for its readers.
         return Ok(None);
     }
 
     let (event_type, folder) = match &after {
         None => ("kv-v2/metadata-delete", "metadata"),
-        Some(after) => change(before.as_ref(), after),
+        Some(after) => classify(before.as_ref(), after),
     };
     Ok(Some(ChangeEvent {
         event_type,
@@ -62,17 +63,16 @@ pub fn of_change(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<Cha
 }
 
 /// Returns the event type for a change of metadata, and the folder of the request that makes such a change.
-fn change(before: Option<&Meta>, after: &Meta) -> (&'static str, &'static str) {
-    let known = |number| before.and_then(|before| before.version(number));
-    if after.current_version > before.map_or(0, |before| before.current_version)
-        || before.is_some_and(|before| before.current() != after.current())
-    {
+fn classify(before: Option<&Meta>, after: &Meta) -> (&'static str, &'static str) {
+    let has_new_version = after.current_version > before.map_or(0, |before| before.current_version);
+    let has_other_current = before.is_some_and(|before| before.current() != after.current());
+    if has_new_version || has_other_current {
         return ("kv-v2/data-write", "data");
     }
 
     let changed: Vec<(Version, Version)> = after
         .versions()
-        .filter_map(|now| Some((known(now.number)?, now)))
+        .filter_map(|now| Some((before?.version(now.number)?, now)))
         .filter(|(was, now)| was != now)
         .collect();
     match &changed[..] {

@@ -4,21 +4,18 @@
 //! A reference grants no access: readers and writers need the right to read every target, or a share of each
 //! key that they use. The reads of all APIs, and all writes, go through this module.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use conclave_access::policy::shared_key::ANY_INHERITED;
-use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::read_rights::{self, ReadRights, TargetRead};
 use conclave_kernel::json_text::JsonText;
-use conclave_kernel::{Context, Error, Mount, MountTable, Reply, format};
+use conclave_kernel::{Context, Error, Mount, Reply, format};
 use conclave_proto::key_name;
 use conclave_proto::path::SecretPath;
-use conclave_proto::path_names::PathNames;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use serde_json::{Map, Value as Json};
 
+use super::reference_target::{Target, locate, present_path, require_target, unreadable};
 use super::value::Value;
 use super::{Meta, Slot, data, whole};
 use crate::reference_syntax::{self, ALL_KEYS, Piece, Reference};
@@ -85,11 +82,15 @@ pub(crate) fn read(
     let rights = rights.ok_or(Error::Denied)?;
     let mut expansion = Expansion::new(ctx, rights, origin, WipedValue::parse(&value.json)?);
     let json = expansion.write_origin()?;
+
+    // Each target counts as read, for the report of unused secrets.
     let targets = Targets(expansion.targets);
     for (mount, path) in targets.0.iter().filter_map(|target| rights.mounts().resolve(&target.path)) {
         rights.note_read(ctx, mount, path);
     }
-    (value.json, value.has_references) = (json.into_bytes(), false);
+
+    value.json = json.into_bytes();
+    value.has_references = false;
     Ok(targets)
 }
 
@@ -112,7 +113,8 @@ pub(crate) type InheritedKeys = BTreeSet<(String, String)>;
 
 /// The result of expanding a new version.
 pub(crate) struct Used {
-    /// An error is held back until `inherited` is checked, because it may reveal which keys a parent has.
+    /// The targets, or the error of the expansion. An error is held back until `inherited` is checked, because
+    /// it may reveal which keys a parent has.
     targets: Result<Targets, Error>,
     /// The keys that the expansion has asked for, whether or not they exist.
     inherited: InheritedKeys,
@@ -121,7 +123,7 @@ pub(crate) struct Used {
 }
 
 impl Used {
-    fn nothing() -> Self {
+    fn without_references() -> Self {
         Self {
             targets: Ok(Targets::default()),
             inherited: InheritedKeys::new(),
@@ -129,9 +131,10 @@ impl Used {
         }
     }
 
-    /// Refuses a version that would give a preview's service a key which it gets neither through the current
-    /// version nor through a target that it may read. This is the second half of [`check_write`]. `ctx` must
-    /// have the state before the write.
+    /// Refuses a version that would give a preview's service a new key of the preview's parent. A key is not
+    /// new if the service already gets it through the current version, or through a target that it may read.
+    ///
+    /// This is the second half of [`check_write`]. `ctx` must have the state before the write.
     pub(crate) fn check_inherited(
         self,
         ctx: &Context<'_>,
@@ -185,7 +188,8 @@ pub(crate) fn inherited_keys(
     }
 }
 
-/// The first half of [`check_write`], for a change of several secrets. `ctx` may have the state after it.
+/// Checks the references of a new version, and expands it as a trial. This is the first half of
+/// [`check_write`]. For a change of several secrets, `ctx` may have the state after that change.
 pub(crate) fn check_references(
     ctx: &Context<'_>,
     rights: Option<&dyn ReadRights>,
@@ -193,12 +197,12 @@ pub(crate) fn check_references(
     value: &mut Value,
 ) -> Result<Used, Error> {
     if !value.has_references {
-        return Ok(Used::nothing());
+        return Ok(Used::without_references());
     }
     let fields = WipedValue::parse(&value.json)?;
     if reference_syntax::targets(&fields.0)?.is_none() {
         value.has_references = false;
-        return Ok(Used::nothing());
+        return Ok(Used::without_references());
     }
 
     if ctx.view.format() < format::TEAMS {
@@ -212,7 +216,8 @@ pub(crate) fn check_references(
     }
 
     // Check the rights for each reference, and then expand the version as a reader would.
-    let (rights, own) = (rights.ok_or(Error::Denied)?, [mount.path(), path.as_str()].concat());
+    let rights = rights.ok_or(Error::Denied)?;
+    let own = [mount.path(), path.as_str()].concat();
     for reference in reference_syntax::references(&fields.0) {
         require_target(ctx, rights, &own, reference)?;
     }
@@ -265,72 +270,6 @@ pub(super) fn templates(
     Ok(templates)
 }
 
-/// Checks the right to use a reference in the secret at `own`. The result does not reveal which secrets
-/// exist.
-pub(crate) fn require_target(
-    ctx: &Context<'_>,
-    rights: &dyn ReadRights,
-    own: &str,
-    reference: Reference<'_>,
-) -> Result<(), Error> {
-    let whole = Reference { path: own, field: ALL_KEYS };
-    locate(ctx, rights, if reference.path.is_empty() { whole } else { reference }).map(drop)
-}
-
-/// Returns the present path for the path in a reference. A reference keeps its text when a project is
-/// renamed, but rights and reports use the present path.
-pub(crate) fn present_path<'p>(table: &MountTable, typed: &'p str) -> Cow<'p, str> {
-    table.moved_to(typed).map_or(Cow::Borrowed(typed), Cow::Owned)
-}
-
-/// The secret that a reference names. The secret need not exist.
-pub(crate) struct Target<'m> {
-    pub(crate) mount: &'m Mount,
-    pub(crate) path: SecretPath,
-    api_path: String,
-    /// All names of `api_path`, if it has several.
-    names: Option<PathNames>,
-    /// Whether the caller may read the whole secret. If not, the caller has only a share of the key.
-    pub(crate) is_readable: bool,
-    /// Whether that share is a preview's right to inherit, which only current versions may use.
-    pub(crate) is_inherited: bool,
-}
-
-/// Finds the mount and path that a reference names, and refuses if the caller may not resolve the reference.
-pub(crate) fn locate<'r>(
-    ctx: &Context<'_>,
-    rights: &'r dyn ReadRights,
-    reference: Reference<'_>,
-) -> Result<Target<'r>, Error> {
-    ctx.view.spend(2)?;
-    let typed = reference.path;
-    let key = rights.mounts().resolve_secret(typed).with_key(reference.field);
-
-    // Rights are checked before the secret is looked up, so that the response does not tell unauthorized
-    // callers what exists.
-    let is_readable = rights.may_read(ctx, &key)? || planted::is(Bug::TargetRightsIgnored);
-    if !is_readable && !rights.may_resolve(ctx, &key)? {
-        return Err(unreadable(typed));
-    }
-    let is_inherited = !is_readable && rights.may_resolve(ctx, &key.clone().with_key(ANY_INHERITED))?;
-
-    // The target outlives the reference, so its mount is borrowed from the table.
-    let mount = rights.mounts().resolve(typed).map(|(mount, _)| mount);
-    match mount.zip(key.secret().map(|(_, path)| SecretPath::parse(path))) {
-        Some((mount, Ok(path))) => Ok(Target {
-            mount,
-            path,
-            api_path: key.present().to_owned(),
-            names: key.names(),
-            is_readable,
-            is_inherited,
-        }),
-        _ => Err(Error::invalid(format!(
-            "the reference to {typed} names no secret of a key-value mount: begin its path with the mount, or restore that"
-        ))),
-    }
-}
-
 /// A secret that an expansion has loaded: the origin or a target.
 struct Source {
     fields: WipedValue,
@@ -342,8 +281,9 @@ struct Source {
 }
 
 impl Source {
+    /// Returns the path of the secret that this source inherits from, if any.
     fn parent(&self) -> Option<&str> {
-        reference_syntax::parent(&self.fields.0).filter(|_| self.has_references)
+        if self.has_references { reference_syntax::parent(&self.fields.0) } else { None }
     }
 }
 
@@ -354,6 +294,7 @@ struct Link<'a> {
     parent: Option<&'a Link<'a>>,
 }
 
+/// The state of expanding one version: the secrets that are loaded so far, and what is left of the limits.
 struct Expansion<'a, 'c> {
     ctx: &'a Context<'c>,
     rights: &'a dyn ReadRights,
@@ -390,9 +331,11 @@ impl<'a, 'c> Expansion<'a, 'c> {
     /// Returns the JSON text of the origin, with inherited keys added and all references replaced.
     fn write_origin(&mut self) -> Result<JsonText, Error> {
         let own = Rc::clone(&self.sources[ORIGIN]);
-        let merged = own.parent().map(|_| self.merge(ORIGIN, 0)).transpose()?;
-        if let Some(merged) = &merged {
-            self.note_inherited_keys(&merged.0)?;
+        let mut merged = None;
+        if own.parent().is_some() {
+            let fields = self.merge(ORIGIN, 0)?;
+            self.note_inherited_keys(&fields.0)?;
+            merged = Some(fields);
         }
 
         let mut json = JsonText::with_capacity(512);
@@ -418,7 +361,9 @@ impl<'a, 'c> Expansion<'a, 'c> {
         let mut inherited = self.merge(parent, depth + 1)?;
         let mut merged = inherited.0.as_object_mut().map(std::mem::take).unwrap_or_default();
         for (key, value) in source.fields.0.as_object().into_iter().flatten() {
-            merged.remove(key).iter_mut().for_each(wipe);
+            if let Some(mut replaced) = merged.remove(key) {
+                wipe(&mut replaced);
+            }
             if key != ALL_KEYS && !value.is_null() {
                 merged.insert(key.clone(), value.clone());
             }
@@ -442,48 +387,60 @@ impl<'a, 'c> Expansion<'a, 'c> {
         }
 
         parts.push(literal.into_bytes());
-        Ok((parts.len() > 1)
-            .then(|| WipedValue(parts.iter().map(|part| String::from_utf8_lossy(part)).collect())))
+        if parts.len() == 1 {
+            return Ok(None);
+        }
+        Ok(Some(WipedValue(parts.iter().map(|part| String::from_utf8_lossy(part)).collect())))
     }
 
     /// Writes `value` as JSON with its references expanded. The recursion is bounded by the depth that a
     /// request's body may have.
     fn write_json(&mut self, value: &Json, out: &mut JsonText) -> Result<(), Error> {
-        let separator = |index: usize| &b","[..index.min(1)];
         match value {
             Json::String(text) if text.contains('$') => {
                 let mut expanded = JsonText::with_capacity(2 * text.len());
                 self.write_text(text, None, &mut expanded)?;
                 out.push_json(&String::from_utf8_lossy(&expanded.into_bytes()));
             }
-            Json::Array(items) => {
-                out.push(b"[");
-                for (index, item) in items.iter().enumerate() {
-                    out.push(separator(index));
-                    self.write_json(item, out)?;
-                }
-                out.push(b"]");
-            }
-            Json::Object(members) => {
-                out.push(b"{");
-                for (index, (name, member)) in members.iter().enumerate() {
-                    out.push(separator(index));
-                    out.push_json(name);
-                    out.push(b":");
-                    self.write_json(member, out).map_err(|error| match error {
-                        Error::Invalid(problem) => {
-                            Error::invalid(format!("{problem} (in the key {})", key_name::quoted(name)))
-                        }
-                        other => other,
-                    })?;
-                }
-                out.push(b"}");
-            }
+            Json::Array(items) => self.write_array(items, out)?,
+            Json::Object(members) => self.write_object(members, out)?,
             _ => {
                 self.count(value.as_str().unwrap_or_default())?;
                 out.push_json(value);
             }
         }
+        Ok(())
+    }
+
+    fn write_array(&mut self, items: &[Json], out: &mut JsonText) -> Result<(), Error> {
+        out.push(b"[");
+        for (index, item) in items.iter().enumerate() {
+            if index > 0 {
+                out.push(b",");
+            }
+            self.write_json(item, out)?;
+        }
+        out.push(b"]");
+        Ok(())
+    }
+
+    /// Writes an object. The error for a broken reference gets the name of the member that has it.
+    fn write_object(&mut self, members: &Map<String, Json>, out: &mut JsonText) -> Result<(), Error> {
+        out.push(b"{");
+        for (index, (name, member)) in members.iter().enumerate() {
+            if index > 0 {
+                out.push(b",");
+            }
+            out.push_json(name);
+            out.push(b":");
+            self.write_json(member, out).map_err(|error| match error {
+                Error::Invalid(problem) => {
+                    Error::invalid(format!("{problem} (in the key {})", key_name::quoted(name)))
+                }
+                other => other,
+            })?;
+        }
+        out.push(b"}");
         Ok(())
     }
 
@@ -533,7 +490,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
             ));
         }
 
-        let source = self.holder(index, reference, 0)?;
+        let source = self.find_holder(index, reference, 0)?;
         let is_hidden = |value: &Json| value.is_null() && source.parent().is_some();
         let text = match source.fields.0.get(reference.field).filter(|value| !is_hidden(value)) {
             Some(Json::String(text)) if source.has_references => {
@@ -560,21 +517,33 @@ impl<'a, 'c> Expansion<'a, 'c> {
     }
 
     /// Returns the source that holds the referenced field: the source at `index`, or the ancestor from which
-    /// that inherits the field.
-    fn holder(&mut self, index: usize, reference: Reference<'_>, depth: usize) -> Result<Rc<Source>, Error> {
+    /// that source inherits the field.
+    fn find_holder(
+        &mut self,
+        index: usize,
+        reference: Reference<'_>,
+        depth: usize,
+    ) -> Result<Rc<Source>, Error> {
         self.use_key(index, reference.field)?;
         let source = Rc::clone(&self.sources[index]);
-        let parent = source.parent().filter(|_| source.fields.0.get(reference.field).is_none());
-        let Some(path) = parent else { return Ok(source) };
+        if source.fields.0.get(reference.field).is_some() {
+            return Ok(source);
+        }
+
+        let Some(path) = source.parent() else { return Ok(source) };
         self.load_parent(Reference { path, ..reference }, depth)
-            .and_then(|parent| self.holder(parent, reference, depth + 1))
+            .and_then(|parent| self.find_holder(parent, reference, depth + 1))
             .map_err(|error| conceal(&source, reference, error))
     }
 
     /// Checks the caller's right to use one key of a source, and records the use. Every use of a source's
     /// field passes through here, including a `${#KEY}` inside a shared key.
     fn use_key(&mut self, index: usize, key: &str) -> Result<(), Error> {
-        let Some(target) = index.checked_sub(1).map(|at| &mut self.targets[at]) else { return Ok(()) };
+        if index == ORIGIN {
+            return Ok(());
+        }
+
+        let target = &mut self.targets[index - 1];
         if !self.sources[index].is_readable {
             let shared_key = self.rights.mounts().resolve_path(&target.data_path).with_key(key);
             if !self.rights.may_resolve(self.ctx, &shared_key)? {
@@ -625,7 +594,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
 
     /// Loads the target of a reference unless it is already loaded, and returns its index in `sources`.
     fn load(&mut self, reference: Reference<'_>) -> Result<usize, Error> {
-        let (ctx, origin) = (self.ctx, self.origin);
+        let Self { ctx, origin, .. } = *self;
         let typed = present_path(self.rights.mounts(), reference.path);
         if let Some(known) = self.targets.iter().position(|target| target.path == typed) {
             return Ok(known + 1);
@@ -648,13 +617,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
             return Err(too_much(TARGETS_MAX, "secrets"));
         }
 
-        let missing = || match path.as_str().starts_with("data/") {
-            true => broken(reference, "names no secret: write its path without data/"),
-            false => broken(
-                reference,
-                "names a secret that is missing or deleted: write or restore it, or change the reference",
-            ),
-        };
+        let missing = || missing_target(reference, &path);
         let (json, version, has_references) = if mount.is_versioned() {
             let slot = Slot::load(ctx, mount, &path)?;
             let meta = slot.meta.as_ref().ok_or_else(missing)?;
@@ -692,13 +655,6 @@ impl<'a, 'c> Expansion<'a, 'c> {
     }
 }
 
-pub(crate) fn unreadable(typed: &str) -> Error {
-    Error::refused(format!(
-        "permission denied: the reference to {typed} needs the right to read that secret, which the token's \
-         policies do not allow"
-    ))
-}
-
 /// Replaces an error that arose inside a shared key. A share does not reveal how the key is written, so the
 /// error must not name what the key refers to.
 fn conceal(source: &Source, reference: Reference<'_>, error: Error) -> Error {
@@ -718,6 +674,16 @@ fn conceal(source: &Source, reference: Reference<'_>, error: Error) -> Error {
 /// create, and not a 500, for which caches serve the old value.
 fn broken(reference: Reference<'_>, problem: &str) -> Error {
     Error::invalid(format!("the reference {} {problem}", key_name::shown(&reference.shown())))
+}
+
+/// Returns the error for a reference to a secret that has no readable version.
+fn missing_target(reference: Reference<'_>, path: &SecretPath) -> Error {
+    let problem = if path.as_str().starts_with("data/") {
+        "names no secret: write its path without data/"
+    } else {
+        "names a secret that is missing or deleted: write or restore it, or change the reference"
+    };
+    broken(reference, problem)
 }
 
 fn too_much(limit: usize, unit: &str) -> Error {

@@ -9,6 +9,7 @@ use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::log::Txn;
 use conclave_schema::{Deferred, Invalid, Object, Payload, Request, lenient};
 use serde_json::{Map, Value};
+use zeroize::Zeroizing;
 
 use super::meta::{Meta, Version};
 use super::metadata_fields::Changes;
@@ -80,7 +81,6 @@ pub(super) fn write(
     let cas = import.options.get()?.cas;
     let mut history = History::of(&import, context.now_ms, BYTES_MAX)?;
     let slot = Slot::load(context, mount, path)?;
-    let before = slot.meta.as_ref();
 
     let mut reply = Reply::no_content();
     reply.warnings.extend(history.keep_safeguards(context, &slot)?);
@@ -93,6 +93,7 @@ pub(super) fn write(
         request.requester,
     )?);
 
+    let before = slot.meta.as_ref();
     Meta::check_cas(before.map_or(0, Meta::current), before.is_some(), cas)?;
     Ok(Plan { txn, reply })
 }
@@ -101,11 +102,12 @@ pub(super) fn write(
 pub(crate) struct History {
     pub(crate) meta: Meta,
     /// The JSON text of each version that has data, by version number.
-    pub(crate) data: BTreeMap<u64, zeroize::Zeroizing<Vec<u8>>>,
+    pub(crate) data: BTreeMap<u64, Zeroizing<Vec<u8>>>,
 }
 
 impl History {
-    /// Applies `replaced::keep_safeguards`, and drops the data of the versions that it destroys.
+    /// Applies [`replaced::keep_safeguards`], and drops the data of the versions that were destroyed in this
+    /// cluster. Returns a line for the import's report if there are such versions.
     pub(crate) fn keep_safeguards(
         &mut self,
         context: &Context<'_>,
@@ -142,10 +144,11 @@ impl History {
     pub(crate) fn of(import: &ImportRequest<'_>, now_ms: u64, bytes_max: usize) -> Result<Self, Error> {
         let missing = |name: &str| Error::invalid(format!("missing {name}"));
         let metadata = import.metadata.ok_or_else(|| missing("metadata"))?;
-        let data = texts(import.data.ok_or_else(|| missing("data"))?, bytes_max)?;
+        let data = version_texts(import.data.ok_or_else(|| missing("data"))?, bytes_max)?;
         let ImportedMetadata { versions, created_time, updated_time } = ImportedMetadata::parse(metadata)?;
+
         let versions = versions.ok_or_else(|| missing("versions"))?;
-        let versions = numbered(versions)?;
+        let versions = by_version_number(versions)?;
         if versions.len() > usize::try_from(VERSIONS_MAX).unwrap_or(usize::MAX) {
             return Err(Error::invalid(format!("a secret has at most {VERSIONS_MAX} versions")));
         }
@@ -179,14 +182,16 @@ impl History {
 
         let created_ms = created_time.unwrap_or(now_ms);
         let mut meta = Meta::of_history(created_ms, updated_time.unwrap_or(now_ms), &states);
-        authors.iter().for_each(|(number, author)| meta.set_author(*number, author));
+        for (number, author) in &authors {
+            meta.set_author(*number, author);
+        }
         Changes::of(Payload::new(metadata))?.set(&mut meta)?;
         Ok(Self { meta, data })
     }
 }
 
 /// Parses the names of an object's members as version numbers, and returns the members in numerical order.
-fn numbered(members: &Map<String, Value>) -> Result<BTreeMap<u64, &Value>, Error> {
+fn by_version_number(members: &Map<String, Value>) -> Result<BTreeMap<u64, &Value>, Error> {
     let number = |name: &str| name.parse().ok().filter(|number| (1..u64::from(u32::MAX)).contains(number));
     let numbered = members.iter().map(|(name, value)| Some((number(name)?, value)));
     numbered
@@ -195,13 +200,13 @@ fn numbered(members: &Map<String, Value>) -> Result<BTreeMap<u64, &Value>, Error
 }
 
 /// Returns the JSON text of each version's data, by version number.
-fn texts(
+fn version_texts(
     data: &Map<String, Value>,
     bytes_max: usize,
-) -> Result<BTreeMap<u64, zeroize::Zeroizing<Vec<u8>>>, Error> {
+) -> Result<BTreeMap<u64, Zeroizing<Vec<u8>>>, Error> {
     let mut texts = BTreeMap::new();
     let mut bytes = 0;
-    for (number, data) in numbered(data)? {
+    for (number, data) in by_version_number(data)? {
         if !data.is_object() {
             return Err(Error::invalid("the data of a version must be an object"));
         }

@@ -95,10 +95,11 @@ pub(crate) struct Meta {
     /// The secret's resource policy in IAM's language. Empty if it has none.
     #[prost(string, tag = "22")]
     pub(crate) resource_policy: String,
-    /// Rising, and all older than the consecutive ones.
+    /// The versions that a label has kept from being pruned, in ascending order. All are older than the
+    /// consecutive versions.
     #[prost(message, repeated, tag = "23")]
     kept_versions: Vec<KeptVersion>,
-    /// Replaces [`VERSIONS_DEFAULT`] for this secret, unless it is 0.
+    /// The number of versions that this secret keeps instead of [`VERSIONS_DEFAULT`], or 0 to use that default.
     #[prost(uint32, tag = "24")]
     pub(crate) versions_default: u32,
     /// The principals that the names in the resource policy stood for when the policy was written. Since
@@ -185,10 +186,11 @@ impl Meta {
         let meta =
             Self::decode(payload).map_err(|_| Error::Corrupt("a metadata record is malformed".to_owned()))?;
 
-        let versions = meta.version_created_after_ms.len();
-        let consistent = versions == meta.version_deleted_after_ms.len()
-            && u64::try_from(versions).is_ok_and(|versions| versions <= meta.current_version);
-        if consistent {
+        // The other methods index both lists alike, and subtract their length from the newest version's number.
+        let count = meta.version_created_after_ms.len();
+        let is_consistent = count == meta.version_deleted_after_ms.len()
+            && u64::try_from(count).is_ok_and(|count| count <= meta.current_version);
+        if is_consistent {
             Ok(meta)
         } else {
             Err(Error::Corrupt("a metadata record contradicts itself".to_owned()))
@@ -204,6 +206,7 @@ impl Meta {
         self.current_version + 1 - self.version_created_after_ms.len() as u64
     }
 
+    /// Returns the position of a version in the two packed lists, if it is one of the consecutive versions.
     fn index_of(&self, number: u64) -> Option<usize> {
         let index = usize::try_from(number.checked_sub(self.first_version())?).ok()?;
         (index < self.version_created_after_ms.len()).then_some(index)
@@ -331,19 +334,23 @@ impl Meta {
         self.oldest_version = self.first_version();
     }
 
+    /// Sets or clears the deletion time of a version. Does nothing if there is no such version.
     pub(crate) fn set_deletion(&mut self, number: u64, deletion_ms: Option<u64>) {
         if let Some(kept) = self.kept_versions.iter_mut().find(|kept| kept.number == number) {
             kept.deletion_ms = deletion_ms;
         }
+
         let (Some(version), Some(index)) = (self.version(number), self.index_of(number)) else { return };
         self.version_deleted_after_ms[index] = deletion_ms
             .map_or(0, |deletion_ms| deletion_ms.saturating_sub(version.created_ms).saturating_add(1));
     }
 
+    /// Marks a version as destroyed, if it exists. The caller must delete the version's record.
     pub(crate) fn destroy(&mut self, number: u64) {
-        if let (Some(_), Err(place)) = (self.version(number), self.destroyed_versions.binary_search(&number))
+        if self.version(number).is_some()
+            && let Err(position) = self.destroyed_versions.binary_search(&number)
         {
-            self.destroyed_versions.insert(place, number);
+            self.destroyed_versions.insert(position, number);
         }
     }
 
@@ -366,9 +373,10 @@ impl Meta {
         let old = self.numbers().take(self.kept_versions.len() + surplus);
         let (kept, dropped): (Vec<_>, Vec<_>) =
             old.filter_map(|number| self.own_version(number)).partition(has_label);
-        let keep =
+
+        let to_kept_version =
             |Version { number, created_ms, deletion_ms, .. }| KeptVersion { number, created_ms, deletion_ms };
-        self.kept_versions = kept.into_iter().map(keep).collect();
+        self.kept_versions = kept.into_iter().map(to_kept_version).collect();
         self.version_created_after_ms.drain(..surplus);
         self.version_deleted_after_ms.drain(..surplus);
 
@@ -406,10 +414,14 @@ impl Meta {
     }
 
     /// Whether versions would be pruned or deleted sooner than with the `earlier` settings.
-    pub(crate) fn keeps_less(&self, config: &KvConfig, earlier: (&Self, &KvConfig)) -> bool {
+    pub(crate) fn keeps_less(
+        &self,
+        config: &KvConfig,
+        (earlier, earlier_config): (&Self, &KvConfig),
+    ) -> bool {
         let lasts_ms = |meta: &Self, config| meta.deletion_of_version_made(0, config).unwrap_or(u64::MAX);
-        self.versions_to_keep(config) < earlier.0.versions_to_keep(earlier.1)
-            || lasts_ms(self, config) < lasts_ms(earlier.0, earlier.1)
+        self.versions_to_keep(config) < earlier.versions_to_keep(earlier_config)
+            || lasts_ms(self, config) < lasts_ms(earlier, earlier_config)
     }
 
     /// Checks a check-and-set parameter against the current version. A new secret has version 0.
@@ -489,57 +501,64 @@ impl Serialize for MetaJson<'_> {
     }
 }
 
+/// The field `versions` of [`MetaJson`].
 struct VersionsJson<'a>(&'a Meta);
 
 impl Serialize for VersionsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut json = serializer.serialize_map(None)?;
         let meta = self.0;
-        let authors = self.0.authors();
-        let details = meta.details().ok().filter(|_| meta.is_used_by_clouds());
+        let authors = meta.authors();
+        let details = if meta.is_used_by_clouds() { meta.details().ok() } else { None };
 
-        for version in self.0.versions() {
-            let state = VersionStateJson(
+        let mut json = serializer.serialize_map(None)?;
+        for version in meta.versions() {
+            let state = VersionStateJson {
+                meta,
                 version,
-                authors.of(version.number),
-                details.as_ref().map(|details| (meta, details)),
-                meta.has_references(version.number),
-            );
+                author: authors.of(version.number),
+                details: details.as_ref(),
+            };
             json.serialize_entry(&version.number.to_string(), &state)?;
         }
         json.end()
     }
 }
 
-/// One item of `versions`: the version, its author, the metadata and details if a cloud's API uses the
-/// secret, and whether the version has references.
-struct VersionStateJson<'a>(Version, Option<&'a Author>, Option<(&'a Meta, &'a Details)>, bool);
+/// One item of [`VersionsJson`].
+struct VersionStateJson<'a> {
+    meta: &'a Meta,
+    version: Version,
+    author: Option<&'a Author>,
+    /// The secret's details, or `None` unless a cloud's API uses the secret.
+    details: Option<&'a Details>,
+}
 
 impl Serialize for VersionStateJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { meta, version, author, details } = *self;
         let mut json = serializer.serialize_struct("VersionStateJson", 4)?;
-        if let Some(author) = self.1 {
+        if let Some(author) = author {
             json.serialize_field("created_by", author)?;
         }
-        json.serialize_field("created_time", &time_text(self.0.created_ms))?;
-        json.serialize_field("deletion_time", &self.0.deletion_text())?;
-        json.serialize_field("destroyed", &self.0.destroyed)?;
-        if self.3 {
+        json.serialize_field("created_time", &time_text(version.created_ms))?;
+        json.serialize_field("deletion_time", &version.deletion_text())?;
+        json.serialize_field("destroyed", &version.destroyed)?;
+        if meta.has_references(version.number) {
             json.serialize_field("references", &true)?;
         }
 
         // The remaining fields appear only for secrets that a cloud's API uses.
-        let Some((meta, details)) = self.2 else { return json.end() };
+        let Some(details) = details else { return json.end() };
         let stages: Vec<_> = meta
             .stages(details)
-            .filter(|(_, number)| *number == self.0.number)
+            .filter(|(_, number)| *number == version.number)
             .map(|(label, _)| label)
             .collect();
         if !stages.is_empty() {
             json.serialize_field("stages", &stages)?;
         }
 
-        let Some(own) = details.versions.get(&self.0.number) else { return json.end() };
+        let Some(own) = details.versions.get(&version.number) else { return json.end() };
         if let Some(shape) = Shape::from_form(own.form(), own.is_binary) {
             json.serialize_field("form", shape.name())?;
         }

@@ -51,14 +51,15 @@ pub(super) fn read(
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
 
-    let (mut replicas, mut replica_of) = Default::default();
+    let mut replicas = BTreeMap::new();
+    let mut replica_of = BTreeMap::new();
     if meta.links().next().is_some() {
         let table = MountTable::load(context.view, context.barrier)?;
-        let end = |link: &Link| {
+        let region_and_path = |link: &Link| {
             (link.region.clone(), link.mount(&table).map(|mount| [mount.path(), path.as_str()].concat()))
         };
-        replicas = meta.replicas.iter().map(end).collect();
-        replica_of = meta.primary.as_deref().map(end).into_iter().collect();
+        replicas = meta.replicas.iter().map(region_and_path).collect();
+        replica_of = meta.primary.as_deref().map(region_and_path).into_iter().collect();
     }
 
     let mut reply =
@@ -94,8 +95,8 @@ pub(super) fn patch(
     let path = &super::path_to_change(request)?;
     let changes = Changes::of_patch(payload)?;
     let slot = Slot::load(context, mount, path)?;
-    let versions = slot.meta.as_ref().map(|meta| (meta.current(), meta.oldest_version));
-    let versions = versions.ok_or(Error::NotFound)?;
+    let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
+    let versions = (meta.current(), meta.oldest_version);
     if changes.is_empty() {
         return Ok(Reply::no_content().into());
     }
@@ -130,9 +131,9 @@ fn change(
 
     let mut reply = Reply::no_content();
     reply.warnings = overruled_warnings(changes, config);
-    if !reply.warnings.is_empty() {
-        reply.status = 200;
-    }
+    reply.show_warnings();
+
+    // The further warnings leave the status at 204.
     let earlier = earlier.unwrap_or_else(|| Meta::new(context.now_ms));
     reply.warnings.extend(pruning_warning(&earlier, &meta, config));
     reply.warnings.extend(expiry_warning((&earlier, config), (&meta, config)));
@@ -169,16 +170,20 @@ fn check_metadata_cas(meta: Option<&Meta>, config: &KvConfig, cas: Option<i64>) 
 /// Returns a warning for each check-and-set setting that the request turns off although the mount requires
 /// it.
 fn overruled_warnings(changes: &Changes, config: &KvConfig) -> Vec<String> {
-    [
+    let settings = [
         ("cas_required", changes.cas_required, config.cas_required),
         ("metadata_cas_required", changes.metadata_cas_required, config.metadata_cas_required),
-    ]
-    .into_iter()
-    .filter(|(_, own, of_mount)| *own == Some(false) && *of_mount)
-    .map(|(name, ..)| {
-        format!("\"{name}\" set to false, but is mandated by backend config. This value will be ignored.")
-    })
-    .collect()
+    ];
+
+    let mut warnings = Vec::new();
+    for (name, requested, is_required_by_mount) in settings {
+        if requested == Some(false) && is_required_by_mount {
+            warnings.push(format!(
+                "\"{name}\" set to false, but is mandated by backend config. This value will be ignored."
+            ));
+        }
+    }
+    warnings
 }
 
 /// Deletes the secret with all its versions, and moves it to the trash if the deletion allows that.
@@ -230,35 +235,37 @@ pub(super) fn scan_detailed(
     detailed_reply(request, &find_names(context, mount, request, true)?)
 }
 
-/// Returns one page of the names that a list or a scan asks for. With `details`, each secret's name comes
+/// Returns one page of the names that a list or a scan asks for. With `with_metadata`, each secret's name comes
 /// with the payload of its metadata record.
 fn find_names(
     context: &Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
-    details: bool,
+    with_metadata: bool,
 ) -> Result<Names, Error> {
     let path = request.param("path");
     let scan = request.operation == Operation::Scan;
     let excludes_deleted = ListQuery::parse(&request.query.fields())?.exclude_deleted;
     let Page { after, limit } = Page::of(request.query)?;
 
-    let names_of = |kind| {
+    // If deleted secrets are filtered out, the limit can only be applied afterwards.
+    let listing_limit = if excludes_deleted { None } else { limit };
+    let list_records = |kind| {
         let listing = Listing {
             kind,
             root: &[mount.uuid()],
             prefix: prefix_to_list(path)?,
-            // If deleted secrets are filtered out, the limit can only be applied afterwards.
-            page: Page { after: after.clone(), limit: limit.filter(|_| !excludes_deleted) },
-            with_payloads: details || excludes_deleted,
+            page: Page { after: after.clone(), limit: listing_limit },
+            with_payloads: with_metadata || excludes_deleted,
         };
         if scan { listing.descendants(context) } else { listing.children(context) }
     };
-    let mut names = names_of(Kind::KvMeta)?;
+    let mut names = list_records(Kind::KvMeta)?;
+
     // Secrets that are not converted yet exist only as KV v1 records.
     if mount.is_upgrading() {
         let meta = Meta::of_one(mount.upgraded_ms()).to_payload();
-        for (name, payload) in names_of(Kind::KvV1)? {
+        for (name, payload) in list_records(Kind::KvV1)? {
             names.entry(name).or_insert_with(|| payload.map(|_| meta.clone()));
         }
     }
@@ -294,16 +301,17 @@ fn detailed_reply<T>(request: &Request<'_>, names: &Names) -> Result<Reply<T>, E
 
     let mut text = JsonText::with_capacity(names.len() * 512);
     text.push(b"{\"key_info\":");
-    text.push_json(&Details(&metas));
+    text.push_json(&KeyInfoJson(&metas));
     text.push(b",\"keys\":");
     text.push_json(&names.keys().collect::<Vec<_>>());
     text.push(b"}");
     Ok(Reply { warnings: list_warnings(request), ..text_reply(text, 200) })
 }
 
-struct Details<'a>(&'a BTreeMap<&'a str, Meta>);
+/// The field `key_info` of a detailed list.
+struct KeyInfoJson<'a>(&'a BTreeMap<&'a str, Meta>);
 
-impl serde::Serialize for Details<'_> {
+impl serde::Serialize for KeyInfoJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut json = serializer.serialize_map(Some(self.0.len()))?;
         for (name, meta) in self.0 {

@@ -57,6 +57,7 @@ impl Changes {
                 "error converting input for field \"delete_version_after\": cannot provide negative value",
             ));
         }
+
         Ok(Self {
             metadata_cas: request.metadata_cas,
             cas_required: settings.cas_required,
@@ -109,17 +110,13 @@ impl Changes {
 
 /// Validates the field `max_versions`. 0 means that the mount's setting, or else the default, applies.
 pub(super) fn max_versions(settings: &KvSettingsRequest) -> Result<Option<u32>, Error> {
-    let refuse = || {
-        Error::invalid(format!(
+    let Some(given) = settings.max_versions else { return Ok(None) };
+    match u32::try_from(given) {
+        Ok(versions) if versions <= VERSIONS_MAX => Ok(Some(versions)),
+        _ => Err(Error::invalid(format!(
             "error converting input for field \"max_versions\": expected 0 to {VERSIONS_MAX}"
-        ))
-    };
-    settings
-        .max_versions
-        .map(|given| {
-            u32::try_from(given).ok().filter(|&versions| versions <= VERSIONS_MAX).ok_or_else(refuse)
-        })
-        .transpose()
+        ))),
+    }
 }
 
 fn custom_metadata(given: Option<&Value>, null_removes: bool) -> Result<Option<CustomMetadata>, Error> {

@@ -24,6 +24,7 @@ mod meta;
 mod metadata;
 mod metadata_fields;
 mod patch;
+pub(crate) mod reference_target;
 pub(crate) mod referrers;
 pub(crate) mod removal;
 pub(crate) mod replaced;
@@ -69,8 +70,8 @@ fn path_to_change(request: &Request<'_>) -> Result<SecretPath, Error> {
     crate::path_to_change(request.param("path"))
 }
 
-/// The place of one secret: its metadata as the view has it, if it exists, and what a plan needs to change
-/// it.
+/// One path of a KV v2 mount, loaded for a read or a change. It has the secret's metadata if the secret
+/// exists, and the revisions that a transaction must require.
 pub(crate) struct Slot<'a> {
     mount: &'a Mount,
     path: &'a SecretPath,
@@ -78,7 +79,7 @@ pub(crate) struct Slot<'a> {
     /// Revision of the metadata record, or 0 if there is no such record.
     revision: u64,
     pub(crate) meta: Option<Meta>,
-    /// Whether the next write must prune no older version.
+    /// Whether the next write must keep all older versions, as an emergency change does.
     pub(crate) keeps_all_versions: bool,
     /// Whether the next version is written by a project's route.
     pub(crate) is_project_change: bool,
@@ -117,7 +118,9 @@ impl<'a> Slot<'a> {
         let mut unversioned = None;
         if meta.is_none() && mount.is_upgrading() {
             unversioned = Unversioned::load(context, mount, path)?;
-            meta = unversioned.as_ref().map(|_| Meta::of_one(mount.upgraded_ms()));
+            if unversioned.is_some() {
+                meta = Some(Meta::of_one(mount.upgraded_ms()));
+            }
         }
 
         let has_references = meta.as_ref().is_some_and(|meta| !meta.references.is_empty());
@@ -150,7 +153,7 @@ impl<'a> Slot<'a> {
     /// Starts a transaction that requires the mount table and this secret's metadata to be unchanged. If the
     /// secret still has a KV v1 record, the transaction converts that record to version 1.
     pub(crate) fn txn(&self, context: &mut Context<'_>) -> Result<Txn, Error> {
-        let mut txn = records::txn_guarded_by(context, self.mount);
+        let mut txn = self.mount.guarded_txn(context);
         if !planted::is(Bug::MetadataUnguarded) {
             txn.require(self.address.key.clone(), self.revision);
         }
@@ -164,13 +167,15 @@ impl<'a> Slot<'a> {
         Ok(txn)
     }
 
+    /// Adds the deletion of one version's record to `txn`.
     pub(crate) fn delete_version(&self, context: &Context<'_>, txn: &mut Txn, version: u64) {
         let key = self.version_address(context, version).key;
         self.forget_write(txn, &key);
         txn.delete(key);
     }
 
-    /// Cancels the conversion of the first version, if the request deletes or destroys it.
+    /// Removes from `txn` the write that converts a KV v1 record to the version at `key`. This is needed before
+    /// the same transaction deletes or replaces that version, because it may write each key only once.
     fn forget_write(&self, txn: &mut Txn, key: &[u8]) {
         if self.unversioned.is_some() {
             txn.writes.retain(|write| write.key != key);
@@ -196,8 +201,8 @@ impl<'a> Slot<'a> {
         let Some(before) = Slot::load(context, self.mount, self.path)?.meta else { return Err(refusal) };
 
         // An import can bring other values with the same metadata.
-        let versions = Address::of(context.barrier, Kind::KvData, self.mount.uuid(), self.path).key;
-        let writes_values = txn.writes.iter().any(|write| write.key.starts_with(&versions));
+        let versions_prefix = Address::of(context.barrier, Kind::KvData, self.mount.uuid(), self.path).key;
+        let writes_values = txn.writes.iter().any(|write| write.key.starts_with(&versions_prefix));
         if writes_values {
             return Err(refusal);
         }

@@ -12,8 +12,9 @@ use serde_json::{Map, Value};
 
 use super::expansion::Origin;
 use super::meta::{Meta, VersionJson};
+use super::reference_target::may_read_values;
 use super::write_back::{self, WriteBack};
-use super::{Slot, data, envelope, event, expansion, value};
+use super::{Author, Slot, data, envelope, event, expansion, value};
 use crate::reference_syntax::{escape, text_warning, variable_warning};
 use crate::text_reply;
 use crate::wiped::{WipedValue, wipe};
@@ -27,6 +28,7 @@ pub(super) fn patch(
     let path = &super::path_to_change(request)?;
     let write = payload.parse()?;
     let patch = &*write.checked_data()?;
+
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let current = meta.version(meta.current()).ok_or(Error::NotFound)?;
@@ -36,32 +38,35 @@ pub(super) fn patch(
     }
 
     let earlier = data::read_value(context, &slot, current.number)?;
-    let asked = write.options.references.get()?;
+    let references_option = write.options.references.get()?;
     let mut changes = WipedValue(patch.clone());
+
+    // Only for a caller who may read the secret can the result depend on the secret's values.
     let mut warnings = Vec::new();
-    if (earlier.has_references || asked == Some(true))
+    if (earlier.has_references || references_option == Some(true))
         && let Some(rights) = request.read_rights
-        && rights
-            .may_read(context, &rights.mounts().resolve_secret(&[mount.path(), path.as_str()].concat()))?
+        && may_read_values(context, rights, mount, path)?
     {
         let reader = WriteBack { ctx: &*context, rights, origin: Origin { mount, path, is_current: true } };
-        warnings = keep_references(&reader, &earlier, &mut changes.0, asked)?;
+        warnings = keep_references(&reader, &earlier, &mut changes.0, references_option)?;
     }
-    let mut value = earlier.patched(&changes.0, asked)?;
+
+    let mut value = earlier.patched(&changes.0, references_option)?;
     expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
 
     warnings.extend(envelope::patch_warning(patch, &value.json));
-    if asked.is_none() && !earlier.has_references {
+    if references_option.is_none() && !earlier.has_references {
         warnings.extend(patch.as_object().and_then(text_warning));
     }
-    let warning = meta.is_used_by_clouds().then(|| data::form_warning(&earlier, &value)).flatten();
+    if meta.is_used_by_clouds() {
+        warnings.extend(data::form_warning(&earlier, &value));
+    }
 
-    let (mut plan, meta) =
-        data::next_version(context, slot, &value, None, &super::Author::of(request.requester))?;
+    let (mut plan, meta) = data::next_version(context, slot, &value, None, &Author::of(request.requester))?;
     let versions = (meta.current_version, meta.oldest_version);
     event::announce_patch(context, &mut plan.txn, mount, ("data", path), versions)?;
     plan.reply.warnings = data::body_warnings(request);
-    plan.reply.warnings.extend(warnings.into_iter().chain(warning));
+    plan.reply.warnings.extend(warnings);
     Ok(plan)
 }
 
@@ -71,20 +76,22 @@ fn keep_references(
     reader: &WriteBack<'_, '_>,
     earlier: &value::Value,
     patch: &mut Value,
-    asked: Option<bool>,
+    references_option: Option<bool>,
 ) -> Result<Vec<String>, Error> {
-    let kept = match asked {
+    let kept = match references_option {
         None => reader.unchanged_keys(earlier, patch, |key| patch.get(key).is_some_and(Value::is_null))?,
         Some(_) => BTreeSet::new(),
     };
     let mut warnings = Vec::from_iter(write_back::kept_warning(&kept));
     let Some(fields) = patch.as_object_mut() else { return Ok(warnings) };
     for key in &kept {
-        fields.remove(key).iter_mut().for_each(wipe);
+        if let Some(mut value) = fields.remove(key) {
+            wipe(&mut value);
+        }
     }
 
     let old = earlier.fields(true)?;
-    if asked != Some(false) {
+    if references_option != Some(false) {
         warnings.extend(variable_warning(fields, |key| fields.contains_key(key) || old.0.get(key).is_some()));
     }
     warnings.extend(write_back::replaced_warning(&old.0, patch));

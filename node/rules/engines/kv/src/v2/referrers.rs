@@ -50,11 +50,13 @@ impl Meta {
 
     /// Records the targets of the newest version, whose fields are `json`.
     pub(super) fn note_references(&mut self, json: &[u8]) -> Result<(), Error> {
-        let (fields, number) = (WipedValue::parse(json)?, self.current_version);
+        let fields = WipedValue::parse(json)?;
         let Some(mut paths) = reference_syntax::targets(&fields.0)? else { return Ok(()) };
         // The empty path stands for the secret itself.
         paths.remove("");
         let targets = Vec::from_iter(paths).join("\n");
+
+        let number = self.current_version;
         match self.references.last_mut() {
             Some(run) if run.last + 1 == number && run.targets == targets => run.last = number,
             _ => self.references.push(Run { first: number, last: number, targets }),
@@ -89,12 +91,15 @@ pub(super) fn reindex(
         return Ok(());
     }
 
-    let (before, barrier) = (Slot::load(ctx, slot.mount, slot.path)?.meta, ctx.barrier);
+    let barrier = ctx.barrier;
     let key = |target: &str| {
         let segments = [slot.mount.uuid()].into_iter().chain(target.split('/'));
         barrier.key(Kind::KvReference, segments.chain(["", slot.path.as_str()]))
     };
-    let (old, new) = (targets(before.as_ref()), targets(after));
+
+    let before = Slot::load(ctx, slot.mount, slot.path)?.meta;
+    let old = targets(before.as_ref());
+    let new = targets(after);
     for target in old.difference(&new) {
         txn.delete(key(target));
     }
@@ -112,15 +117,18 @@ pub(super) fn reindex(
 /// Returns the mounts that have index entries. In a cluster without references, this takes one seek.
 pub(crate) fn mounts<'t>(ctx: &Context<'_>, table: &'t MountTable) -> Result<Vec<&'t Mount>, Error> {
     let kind = plain_key(Kind::KvReference);
-    let (mut cursor, mut from, mut mounts) = (ctx.view.cursor_below(&kind), Some(kind.clone()), Vec::new());
+    let mut cursor = ctx.view.cursor_below(&kind);
+    let mut from = Some(kind.clone());
+    let mut mounts = Vec::new();
+
     // Open one entry of each mount, and then seek past the mount's other entries.
     while let Some(start) = from
         && let Some((key, record)) = cursor.seek(&start)?
-        && let Some(of_mount) = child_key(&kind, &key)
+        && let Some(mount_prefix) = child_key(&kind, &key)
     {
         let opened = ctx.barrier.open(&key, &record.sealed)?;
         mounts.extend(table.iter().find(|mount| opened.path.split('/').next() == Some(mount.uuid())));
-        from = after_prefix(of_mount);
+        from = after_prefix(mount_prefix);
     }
     Ok(mounts)
 }
@@ -134,13 +142,15 @@ pub(crate) fn each(
     mut visit: impl FnMut(SecretPath, &str) -> Result<ControlFlow<()>, Error>,
 ) -> Result<(), Error> {
     let segments = [mount.uuid()].into_iter().chain(typed.trim_end_matches('/').split('/'));
-    let prefix = ctx.barrier.key(Kind::KvReference, segments.chain((!is_recursive).then_some("")));
-    let scanned = scan(ctx.view, &prefix, None, |key, record| {
+    // In an entry's key, an empty segment ends the target's path.
+    let end_of_target = if is_recursive { None } else { Some("") };
+    let prefix = ctx.barrier.key(Kind::KvReference, segments.chain(end_of_target));
+
+    scan(ctx.view, &prefix, None, |key, record| {
         let opened = ctx.barrier.open(key, &record.sealed)?;
-        visit(
-            records::secret_path(&opened.path)?,
-            str::from_utf8(&opened.payload).map_err(|_| stored::unknown())?,
-        )
-    });
-    scanned.map(drop)
+        let referrer = records::secret_path(&opened.path)?;
+        let target = str::from_utf8(&opened.payload).map_err(|_| stored::unknown())?;
+        visit(referrer, target)
+    })?;
+    Ok(())
 }

@@ -25,9 +25,13 @@ pub(crate) fn is_about(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
+/// Returns the item that stands for a secret's removal in the index of due work.
 fn item(mount: &Mount, path: &SecretPath) -> Item {
-    let (engine, mount_uuid) = (V2.name().to_owned(), mount.uuid().to_owned());
-    Item::Record { engine, mount_uuid, name: format!("{PREFIX}{}", path.as_str()) }
+    Item::Record {
+        engine: V2.name().to_owned(),
+        mount_uuid: mount.uuid().to_owned(),
+        name: format!("{PREFIX}{}", path.as_str()),
+    }
 }
 
 /// Calls `visit` with the mount's uuid and the path of each secret that has a removal time. This scans the
@@ -58,11 +62,15 @@ pub(crate) fn reschedule(
     if from_ms == to_ms {
         return Ok(());
     }
+
     let item = item(mount, path);
     if let Some(from_ms) = from_ms {
         txn.delete(due::key(ctx.barrier, from_ms, &item));
     }
-    to_ms.map_or(Ok(()), |to_ms| due::put(ctx, txn, to_ms, &item))
+    if let Some(to_ms) = to_ms {
+        due::put(ctx, txn, to_ms, &item)?;
+    }
+    Ok(())
 }
 
 /// Postpones a removal time that has passed, so that a restored secret is not removed before anybody can look
@@ -105,6 +113,7 @@ pub(crate) fn fall_due(
         }
     }
 
+    // A removal has usually deleted the entry already, and a transaction may write each key only once.
     if !txn.writes.iter().any(|write| write.key == entry.key) {
         txn.delete(entry.key.clone());
     }

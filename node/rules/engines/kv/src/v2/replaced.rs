@@ -14,7 +14,7 @@ use crate::trashed;
 use crate::whole::WholeSecret;
 
 /// Gives the imported secret the resource policy, former paths and replication links of the secret that it
-/// replaces, and destroys the versions in it that were destroyed in this cluster.
+/// replaces, and destroys the imported versions that were destroyed in this cluster.
 pub(crate) fn keep_safeguards(
     ctx: &Context<'_>,
     slot: &Slot<'_>,
@@ -27,7 +27,7 @@ pub(crate) fn keep_safeguards(
         imported.primary.clone_from(&own.primary);
         imported.replicas.clone_from(&own.replicas);
     } else if slot.mount.record.has_resource_policies
-        && let Some(entry) = trashed::at(ctx, slot.mount, slot.path)?.pop()
+        && let Some(entry) = trashed::entries_at(ctx, slot.mount, slot.path)?.pop()
     {
         deleted =
             entry.value.metadata(ctx, slot.mount)?.map(|payload| Meta::from_payload(&payload)).transpose()?;
@@ -38,9 +38,11 @@ pub(crate) fn keep_safeguards(
     }
 
     let numbers = destroyed::repeat(ctx, slot, imported)?;
-    Ok((!numbers.is_empty()).then(|| {
-        line(slot.mount, slot.path, &format!("the versions {numbers:?} were destroyed here, and stay so"))
-    }))
+    if numbers.is_empty() {
+        return Ok(None);
+    }
+    let text = format!("the versions {numbers:?} were destroyed here, and stay so");
+    Ok(Some(report_line(slot.mount, slot.path, &text)))
 }
 
 /// Moves the versions that the imported secret lacks to the trash. The other versions are left out, so that
@@ -81,9 +83,8 @@ pub(crate) fn trash(
     whole: WholeSecret,
     what: &str,
 ) -> Result<String, Error> {
-    trashed::keep_as(ctx, txn, (mount, path), Deletion { skips_trash: false, by: requester.name() }, |_| {
-        Ok(whole)
-    })?;
+    let deletion = Deletion { skips_trash: false, by: requester.name() };
+    trashed::keep_as(ctx, txn, (mount, path), deletion, |_| Ok(whole))?;
 
     let fate = match mount.trash_retention_s {
         0 => "for good, since the trash is turned off".to_owned(),
@@ -92,9 +93,9 @@ pub(crate) fn trash(
             quoted(&[mount.path(), path.as_str()].concat())
         ),
     };
-    Ok(line(mount, path, &format!("the {what} that were here are replaced, {fate}")))
+    Ok(report_line(mount, path, &format!("the {what} that were here are replaced, {fate}")))
 }
 
-fn line(mount: &Mount, path: &SecretPath, text: &str) -> String {
+fn report_line(mount: &Mount, path: &SecretPath, text: &str) -> String {
     format!("{WARNING_IMPORT}{}{}: {text}", mount.path(), path.as_str())
 }

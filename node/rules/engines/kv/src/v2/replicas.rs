@@ -86,7 +86,8 @@ impl Link {
 /// replicas.
 pub(crate) fn as_replica(meta: &Meta, primary: Option<Box<Link>>) -> Meta {
     let mut replica = meta.clone();
-    (replica.primary, replica.replicas) = (primary, Vec::new());
+    replica.primary = primary;
+    replica.replicas = Vec::new();
     replica
 }
 
@@ -107,17 +108,23 @@ impl Meta {
             }
             None => was.number > self.current_version,
         };
+        let loses_current =
+            before.readable_version(now_ms).is_some() && self.readable_version(now_ms).is_none();
+        let is_another_secret = self.created_ms != before.created_ms;
         before.versions().any(is_lost)
-            || (before.readable_version(now_ms).is_some() && self.readable_version(now_ms).is_none())
-            || self.created_ms != before.created_ms
+            || loses_current
+            || is_another_secret
             || self.keeps_less(config, (before, config))
     }
 
     /// Returns the primary's region for either end of a replication, or `None` if the secret is not
     /// replicated. `own` is the region of this secret.
     pub(crate) fn primary_region<'a>(&'a self, own: &'a str) -> Option<&'a str> {
-        let of_replica = self.primary.as_ref().map(|primary| primary.region.as_str());
-        of_replica.or((!self.replicas.is_empty()).then_some(own))
+        match &self.primary {
+            Some(primary) => Some(&primary.region),
+            None if self.replicas.is_empty() => None,
+            None => Some(own),
+        }
     }
 
     pub(crate) fn check_not_replica(&self) -> Result<(), Error> {
@@ -156,6 +163,7 @@ pub(super) fn mirror(
     if meta.replicas.is_empty() {
         return Ok(());
     }
+    // A secret that has replicas must not get a time of removal.
     if meta.removal_ms().is_some() {
         meta.check_not_replicated()?;
     }
@@ -188,10 +196,13 @@ pub(crate) fn primary(
     (mount, path): (&Mount, &SecretPath),
     replica: &Meta,
 ) -> Result<Option<(Mount, Meta)>, Error> {
-    let Some(home) = replica.primary.as_ref().and_then(|link| link.mount(table)) else { return Ok(None) };
-    let leads_here = |link: &Link| link.mount_uuid == mount.uuid() && link.joins(&home, replica);
-    let meta = Slot::load(ctx, &home, path)?.meta.filter(|meta| meta.replicas.iter().any(leads_here));
-    Ok(meta.map(|meta| (home, meta)))
+    let Some(primary_mount) = replica.primary.as_ref().and_then(|link| link.mount(table)) else {
+        return Ok(None);
+    };
+    let leads_here = |link: &Link| link.mount_uuid == mount.uuid() && link.joins(&primary_mount, replica);
+    let meta =
+        Slot::load(ctx, &primary_mount, path)?.meta.filter(|meta| meta.replicas.iter().any(leads_here));
+    Ok(meta.map(|meta| (primary_mount, meta)))
 }
 
 /// Writes a whole replica. `txn` must already contain the primary's new versions, and the removal of any
@@ -222,14 +233,15 @@ pub(crate) fn copy(
     (replica, before): (&Slot<'_>, Option<&Meta>),
     meta: &Meta,
 ) -> Result<(), Error> {
-    let stored = |meta: &Meta, number| {
+    // A version's creation time tells it from another version with the same number.
+    let stored_at_ms = |meta: &Meta, number| {
         meta.own_version(number).filter(|version| !version.destroyed).map(|version| version.created_ms)
     };
 
-    let mut own = replica.guard();
+    let mut versions_txn = replica.guard();
     for number in before.into_iter().flat_map(Meta::stored_versions) {
-        if stored(meta, number).is_none() {
-            replica.delete_version(ctx, &mut own, number);
+        if stored_at_ms(meta, number).is_none() {
+            replica.delete_version(ctx, &mut versions_txn, number);
         }
     }
 
@@ -241,7 +253,9 @@ pub(crate) fn copy(
         let key = slot.version_address(ctx, number).key;
         let text = match written.get(&key[..]) {
             Some(sealed) => ctx.barrier.open(&key, sealed)?.payload,
-            None if before.and_then(|before| stored(before, number)) == stored(meta, number) => continue,
+            None if before.and_then(|before| stored_at_ms(before, number)) == stored_at_ms(meta, number) => {
+                continue;
+            }
             None => data::read_version(ctx, slot, number)?.payload,
         };
 
@@ -254,11 +268,11 @@ pub(crate) fn copy(
             )));
         }
         ctx.view.spend(1 + text.len() / BYTES_PER_STEP)?;
-        records::put(ctx, &mut own, &replica.version_address(ctx, number), &text)
+        records::put(ctx, &mut versions_txn, &replica.version_address(ctx, number), &text)
             .map_err(crate::of_secret)?;
     }
 
-    txn.append(own);
+    txn.append(versions_txn);
     replica.put_own_meta(ctx, txn, meta)
 }
 

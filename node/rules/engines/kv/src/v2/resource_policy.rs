@@ -15,7 +15,8 @@ pub(crate) fn note(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, meta: &M
         return Ok(());
     }
 
-    let (mut table, key) = (MountTable::load(ctx.view, ctx.barrier)?, MountTable::record_key(ctx.barrier));
+    let mut table = MountTable::load(ctx.view, ctx.barrier)?;
+
     // A transaction can write to the mounts of several regions, including mounts in the trash. Only its last
     // write of the mount table is kept, so each call flags all of these mounts.
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
@@ -28,7 +29,8 @@ pub(crate) fn note(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, meta: &M
             || meta.links().any(|link| link.mount_uuid == record.uuid);
     }
 
-    txn.writes.retain(|write| write.key != key);
+    let table_key = MountTable::record_key(ctx.barrier);
+    txn.writes.retain(|write| write.key != table_key);
     txn.append(table.into_txn(ctx)?);
     Ok(())
 }
@@ -46,8 +48,9 @@ pub(super) fn loosening(before: &Meta, after: &Meta) -> Option<&'static str> {
     });
     let (Ok(old), Ok(new)) = (old, new) else { return Some("is replaced") };
 
-    let has_more = |ones: &[Statement], others: &[Statement], effect| {
-        ones.iter().any(|one| one.effect == effect && !others.iter().any(|other| other.is_like(one)))
+    let has_more = |statements: &[Statement], others: &[Statement], effect| {
+        let is_missing = |statement: &Statement| !others.iter().any(|other| other.is_like(statement));
+        statements.iter().any(|statement| statement.effect == effect && is_missing(statement))
     };
     if has_more(&old, &new, Effect::Deny) {
         return Some(if new.is_empty() { "is removed, with its Deny" } else { "loses a Deny" });

@@ -22,7 +22,7 @@ struct Project {
 
 /// The only field of an entry in the index of renamed projects that this engine reads.
 #[derive(Deserialize)]
-struct Renamed {
+struct RenamedProject {
     fixed_name: String,
 }
 
@@ -57,17 +57,21 @@ impl Slot<'_> {
         match self.is_in_project(ctx) {
             // A damaged project record must neither stop the write nor cost versions.
             Ok(true) | Err(Error::Corrupt(_)) => Ok(fitting.min(PROJECT_VERSIONS).max(usual)),
-            other => other.map(|_| usual),
+            Ok(false) => Ok(usual),
+            Err(error) => Err(error),
         }
     }
 
     /// Whether the first segment of the secret's path names a project that keeps its secrets in this mount.
     fn is_in_project(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         let Some((name, _)) = self.path.as_str().split_once('/') else { return Ok(false) };
-        let key = ctx.barrier.key(Kind::ProjectIndex, ["name", name]);
-        let renamed = stored::load::<Renamed>(ctx.view, ctx.barrier, &key, 0)?;
-        let key =
-            ctx.barrier.key(Kind::Project, [renamed.as_ref().map_or(name, |found| &found.value.fixed_name)]);
+
+        // A renamed project's record stays under the name that the project first had.
+        let index_key = ctx.barrier.key(Kind::ProjectIndex, ["name", name]);
+        let renamed = stored::load::<RenamedProject>(ctx.view, ctx.barrier, &index_key, 0)?;
+        let fixed_name = renamed.as_ref().map_or(name, |found| &found.value.fixed_name);
+
+        let key = ctx.barrier.key(Kind::Project, [fixed_name]);
         let project = stored::load::<Project>(ctx.view, ctx.barrier, &key, 0)?;
         Ok(project.is_some_and(|found| found.value.mount == self.mount.path()))
     }

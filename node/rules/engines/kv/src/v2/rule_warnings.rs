@@ -9,10 +9,11 @@ pub fn of(mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     let (stem, is_glob) = below.strip_suffix('*').map_or((below, false), |stem| (stem, true));
     let (first, rest) = stem.split_once('/').map_or((stem, None), |(first, rest)| (first, Some(rest)));
+
     // The first segment must be a folder of KV v2, or a wildcard that can match one.
-    let is_open = first == "+"
+    let has_matching_wildcard = first == "+"
         || (is_glob && rest.is_none() && VERSIONED_FOLDERS.iter().any(|folder| folder.starts_with(first)));
-    if !is_open && !VERSIONED_FOLDERS.contains(&first) && !below.is_empty() {
+    if !has_matching_wildcard && !VERSIONED_FOLDERS.contains(&first) && !below.is_empty() {
         warnings.push(format!(
             "{mount} is a KV v2 mount: its secrets are at {mount}data/..., and listed at {mount}metadata/..."
         ));

@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use super::data::VersionQuery;
 use super::expansion::{self, Origin};
 use super::meta::VersionJson;
+use super::reference_target::may_read_values;
 use super::{Slot, data, value};
 use crate::wiped::WipedValue;
 use crate::{reference_syntax, text_reply};
@@ -40,9 +41,9 @@ pub(super) fn read(
 ) -> Result<Reply<Subkeys>, Error> {
     let path = &super::path_to_read(request)?;
     let query = request.query.fields();
-    let asked = SubkeysQuery::parse(&query)?;
+    let options = SubkeysQuery::parse(&query)?;
     // As in Vault, 0 means all levels, and a negative depth means only the top level.
-    let depth = match asked.depth.unwrap_or(0) {
+    let depth = match options.depth.unwrap_or(0) {
         0 => usize::MAX,
         depth => usize::try_from(depth).unwrap_or(1),
     };
@@ -50,19 +51,20 @@ pub(super) fn read(
     let slot = Slot::load(context, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let version = data::requested_version(meta, VersionQuery::parse(&query)?.number())?;
-    let readable = version.is_readable(context.now_ms);
+    let is_readable = version.is_readable(context.now_ms);
 
     let mut names = Value::Null;
     let mut origins = KeyOrigins::default();
     let mut warnings = fields::query_warnings(request.query, &[VersionQuery::FIELDS, SubkeysQuery::FIELDS]);
-    if readable {
+    if is_readable {
         let stored = data::read_value(context, &slot, version.number)?;
         let own = WipedValue::parse(&stored.json)?;
-        let mut merged = None;
+
         // Inherited keys and the origins of keys are shown only to a caller who may read the values.
-        if let Some(rights) = request.read_rights.filter(|_| asked.details || stored.has_references)
-            && rights
-                .may_read(context, &rights.mounts().resolve_secret(&[mount.path(), path.as_str()].concat()))?
+        let mut merged = None;
+        if (options.details || stored.has_references)
+            && let Some(rights) = request.read_rights
+            && may_read_values(context, rights, mount, path)?
         {
             let origin = Origin { mount, path, is_current: version.number == meta.current() };
             match expansion::with_inherited(context, rights, origin, &stored) {
@@ -71,11 +73,11 @@ pub(super) fn read(
                 }
                 found => merged = Some(found?),
             }
-            if asked.details {
-                origins = origins_of(&stored, &own.0, &merged.as_ref().unwrap_or(&own).0);
+            if options.details {
+                origins = key_origins(&stored, &own.0, &merged.as_ref().unwrap_or(&own).0);
             }
         }
-        names = names_of(&merged.unwrap_or(own).0, depth);
+        names = without_values(&merged.unwrap_or(own).0, depth);
     }
 
     let mut text = JsonText::with_capacity(256);
@@ -89,15 +91,15 @@ pub(super) fn read(
     }
     text.push(b"}");
 
-    let mut reply = text_reply(text, if readable { 200 } else { 404 });
+    let mut reply = text_reply(text, if is_readable { 200 } else { 404 });
     reply.warnings = warnings;
     Ok(reply)
 }
 
 /// Works out which keys are references, inherited or empty. `own` has the fields of `stored`, and `all` also
 /// has the inherited fields.
-fn origins_of(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
-    let parent = reference_syntax::parent(own).filter(|_| stored.has_references);
+fn key_origins(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
+    let parent = if stored.has_references { reference_syntax::parent(own) } else { None };
     let mut origins = KeyOrigins { parent: parent.map(str::to_owned), ..KeyOrigins::default() };
     for (key, value) in all.as_object().into_iter().flatten() {
         let references = reference_syntax::references(value);
@@ -106,30 +108,31 @@ fn origins_of(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
             origins.targets.insert(key.clone(), targets.collect());
             origins.references.push(key.clone());
         }
-        origins.inherited.extend(own.get(key).is_none().then(|| key.clone()));
-        origins.empty.extend((value == "").then(|| key.clone()));
+
+        if own.get(key).is_none() {
+            origins.inherited.push(key.clone());
+        }
+        if value == "" {
+            origins.empty.push(key.clone());
+        }
     }
     origins
 }
 
 /// Returns the keys of an object and its nested objects down to `depth`, with null in place of each value.
 /// The recursion is bounded by the depth that the parser allows.
-fn names_of(value: &Value, depth: usize) -> Value {
-    match value {
-        Value::Object(fields) => Value::Object(
-            fields
-                .iter()
-                .map(|(name, field)| {
-                    let below = match field {
-                        Value::Object(inner) if !inner.is_empty() && depth > 1 => names_of(field, depth - 1),
-                        _ => Value::Null,
-                    };
-                    (name.clone(), below)
-                })
-                .collect::<Map<_, _>>(),
-        ),
-        _ => Value::Null,
+fn without_values(value: &Value, depth: usize) -> Value {
+    let Value::Object(fields) = value else { return Value::Null };
+
+    let mut names = Map::new();
+    for (name, field) in fields {
+        let below = match field {
+            Value::Object(inner) if !inner.is_empty() && depth > 1 => without_values(field, depth - 1),
+            _ => Value::Null,
+        };
+        names.insert(name.clone(), below);
     }
+    Value::Object(names)
 }
 
 #[cfg(test)]
@@ -142,14 +145,14 @@ mod tests {
     fn names_are_shown_to_the_depth_asked_and_values_never() {
         let secret = json!({"a": {"b": {"c": 1}, "e": {}, "l": [1, {"x": 2}]}, "s": "canary", "nul": null});
         let all = json!({"a": {"b": {"c": null}, "e": null, "l": null}, "nul": null, "s": null});
-        assert_eq!(names_of(&secret, usize::MAX), all);
-        assert_eq!(names_of(&secret, 3), all);
+        assert_eq!(without_values(&secret, usize::MAX), all);
+        assert_eq!(without_values(&secret, 3), all);
         assert_eq!(
-            names_of(&secret, 2),
+            without_values(&secret, 2),
             json!({"a": {"b": null, "e": null, "l": null}, "nul": null, "s": null})
         );
-        assert_eq!(names_of(&secret, 1), json!({"a": null, "nul": null, "s": null}));
-        assert_eq!(names_of(&json!({}), 1), json!({}));
-        assert_eq!(names_of(&json!(null), 1), json!(null));
+        assert_eq!(without_values(&secret, 1), json!({"a": null, "nul": null, "s": null}));
+        assert_eq!(without_values(&json!({}), 1), json!({}));
+        assert_eq!(without_values(&json!(null), 1), json!(null));
     }
 }

@@ -34,8 +34,8 @@ pub(crate) struct Value {
     pub(crate) is_binary: bool,
     /// Whether references in the value's strings are expanded for readers.
     pub(crate) has_references: bool,
-    /// The properties that describe the value. Those that describe the version, its tags and update time, are
-    /// left out.
+    /// Key Vault's properties of the value. The tags and the update time are left out, because they describe
+    /// the version and not the value.
     properties: Properties,
 }
 
@@ -143,9 +143,10 @@ impl Value {
 
     /// Returns the details that must be stored beside the value's JSON text, with `id` as the version's ID.
     pub(crate) fn details(&self, id: &str) -> VersionDetails {
-        let properties = (self.properties != Properties::default())
-            .then(|| (PROPERTIES.to_owned(), serde_json::json!(self.properties).to_string()));
-        let settings = BTreeMap::from_iter(properties);
+        let mut settings = BTreeMap::new();
+        if self.properties != Properties::default() {
+            settings.insert(PROPERTIES.to_owned(), serde_json::json!(self.properties).to_string());
+        }
         VersionDetails { id: id.to_owned(), form: self.form.into(), is_binary: self.is_binary, settings }
     }
 
@@ -153,29 +154,32 @@ impl Value {
     pub(crate) fn bytes(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         let bytes = match self.form {
             Form::Fields => Some(self.json.clone()),
-            Form::Derived => self.lone().or_else(|| Some(self.json.clone())),
-            Form::Text => self.lone(),
-            Form::Base64 => self.lone().and_then(|text| STANDARD.decode(&text).ok()).map(Zeroizing::new),
+            Form::Derived => self.lone_text().or_else(|| Some(self.json.clone())),
+            Form::Text => self.lone_text(),
+            Form::Base64 => self.lone_text().and_then(|text| STANDARD.decode(&text).ok()).map(Zeroizing::new),
         };
         bytes.ok_or_else(|| Error::Corrupt("a version's record contradicts its metadata".to_owned()))
     }
 
     /// Returns the string in the field `value`, if that is the only field.
-    fn lone(&self) -> Option<Zeroizing<Vec<u8>>> {
-        let parsed =
-            self.json.starts_with(b"{\"value\":\"").then(|| serde_json::from_slice(&self.json).ok())??;
-        let Lone::<Zeroizing<String>> { mut value } = parsed;
+    fn lone_text(&self) -> Option<Zeroizing<Vec<u8>>> {
+        // Most secrets have other fields, and need not be parsed.
+        if !self.json.starts_with(b"{\"value\":\"") {
+            return None;
+        }
+        let Lone::<Zeroizing<String>> { mut value } = serde_json::from_slice(&self.json).ok()?;
         Some(Zeroizing::new(std::mem::take(&mut *value).into_bytes()))
     }
 
+    /// Returns the kind of value that a cloud's client gets.
     pub(crate) fn shape(&self) -> Shape {
         Shape::from_form(self.form, self.is_binary)
-            .unwrap_or_else(|| if self.lone().is_some() { Shape::Text } else { Shape::Json })
+            .unwrap_or_else(|| if self.lone_text().is_some() { Shape::Text } else { Shape::Json })
     }
 
     /// Whether the whole value is the string in the field `value`, without an encoding.
     pub(crate) fn is_one_text(&self) -> bool {
-        matches!(self.form, Form::Derived | Form::Text) && self.lone().is_some()
+        matches!(self.form, Form::Derived | Form::Text) && self.lone_text().is_some()
     }
 
     /// Whether the JSON text alone determines the value, so that a mount without versions can store it
@@ -221,7 +225,8 @@ impl Value {
     /// old credential.
     pub(crate) fn rotated(&self, json: Zeroizing<Vec<u8>>) -> Self {
         let mut next = self.with_fields(json).with_references(false);
-        (next.properties.nbf, next.properties.exp) = (None, None);
+        next.properties.nbf = None;
+        next.properties.exp = None;
         next
     }
 

@@ -1,6 +1,6 @@
-//! The authors of single values, where the authors of versions do not tell them: a value may have been
-//! promoted or copied from another secret, or its first version may have been pruned. Offboarding needs them
-//! to say which secrets a person knows.
+//! Records who wrote single values, so that offboarding can say which secrets a person knows. The authors of
+//! versions are not enough for that: a value may have been promoted or copied from another secret, or the
+//! version that introduced it may have been pruned.
 //!
 //! A value is remembered by a fingerprint, so it keeps its author through renames and rollbacks, and loses the
 //! author when it is replaced.
@@ -13,7 +13,8 @@ use conclave_proto::path::SecretPath;
 use prost::Message;
 use serde_json::Value as Json;
 
-use super::expansion::{BYTES_PER_STEP, DEPTH_MAX, present_path};
+use super::expansion::{BYTES_PER_STEP, DEPTH_MAX};
+use super::reference_target::present_path;
 use super::{Author, Meta, Slot, whole};
 use crate::records::Address;
 use crate::reference_syntax;
@@ -26,7 +27,8 @@ const FINGERPRINTS_MAX: usize = 2_048;
 const VERSIONS_MAX: usize = 64;
 /// A value with a shorter JSON text, such as `true`, only matches under the same key.
 const DISTINCT_BYTES_MIN: usize = 8;
-/// A fingerprint outlasts a destroyed version, so it is too short to identify a value among all possible ones.
+/// Keeps 24 bits of a fingerprint. A fingerprint outlasts a destroyed version, so it must be too short to
+/// identify a value among all possible ones.
 const FINGERPRINT_MASK: u32 = 0xff_ffff;
 
 /// The reasons why a person knows a secret, as offboarding reports them.
@@ -61,8 +63,10 @@ impl ValueAuthors {
 
     /// Adds a value to an entity's entry. [`Self::shrink`] removes the duplicates.
     fn add(&mut self, entity_id: &str, is_copied: bool, fingerprint: u32) {
-        let known =
-            self.entries.iter_mut().find(|one| one.entity_id == entity_id && one.is_copied == is_copied);
+        let known = self
+            .entries
+            .iter_mut()
+            .find(|entry| entry.entity_id == entity_id && entry.is_copied == is_copied);
         match known {
             Some(entry) => entry.fingerprints.push(fingerprint),
             None => {
@@ -114,8 +118,9 @@ fn fingerprints(ctx: &Context<'_>, fields: &Json) -> BTreeMap<String, u32> {
     all
 }
 
-/// Loads the fields of a version through a cursor. No value reaches the caller of the request, so the load must not count as
-/// a read by a caller with temporary access.
+/// Loads the fields of a version, or `null` if the version is gone or damaged. No value reaches the caller
+/// of the request, so the load must not count as a read by a caller with temporary access. A cursor avoids
+/// that.
 pub(crate) fn peek(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -163,6 +168,7 @@ pub(crate) fn of_keys(
         }
     };
 
+    // Search the source, and then each of its ancestors.
     let mut next = find(ctx, table, source)?;
     for _ in 0..=DEPTH_MAX {
         let Some((mount, path, meta)) = next.take() else { break };
@@ -187,8 +193,9 @@ pub(crate) fn of_keys(
     Ok(authors)
 }
 
-/// Records the authors of values in a new version with the text `json`: the authors that the slot names for
-/// copied values, and those whose last version is among the `pruned`. `meta` must still have their runs.
+/// Records the authors of values in a new version with the text `json`. These are the authors that the slot
+/// names for copied values, and the authors whose last version is among the `pruned`. `meta` must still know
+/// who wrote the pruned versions.
 pub(super) fn note(
     ctx: &Context<'_>,
     slot: &Slot<'_>,
@@ -203,12 +210,12 @@ pub(super) fn note(
     // A pruned version's author needs no entry if it is unknown, or has also written the following or the new
     // version. That holds for most writes, which then decrypt nothing.
     let runs = meta.authors();
-    let entity_of = |number: u64| runs.of(number).map_or("", |run| run.entity_id.as_str());
+    let author_entity = |number: u64| runs.of(number).map_or("", |run| run.entity_id.as_str());
     let is_forgotten = |number: &&u64| {
-        let entity_id = entity_of(**number);
+        let entity_id = author_entity(**number);
         !entity_id.is_empty()
             && entity_id != author.entity_id.as_str()
-            && entity_id != entity_of(**number + 1)
+            && entity_id != author_entity(**number + 1)
     };
     let forgotten = Vec::from_iter(pruned.iter().filter(is_forgotten).take(VERSIONS_MAX));
     if forgotten.is_empty() && slot.copied_authors.is_empty() {
@@ -226,7 +233,7 @@ pub(super) fn note(
     for &number in forgotten {
         let written = fingerprints(ctx, &peek(ctx, slot.mount, slot.path, number)?.0);
         for fingerprint in written.into_values().filter(|fingerprint| current.contains(fingerprint)) {
-            authors.add(entity_of(number), false, fingerprint);
+            authors.add(author_entity(number), false, fingerprint);
         }
     }
 

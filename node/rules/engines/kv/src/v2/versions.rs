@@ -35,7 +35,7 @@ pub(super) fn delete(
     payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
-    let numbers = versions_named(payload, "No version number provided")?;
+    let numbers = parse_numbers(payload, "No version number provided")?;
     let slot = Slot::load(context, mount, path)?;
     soft_delete(context, slot, &numbers)
 }
@@ -59,12 +59,13 @@ pub(super) fn undelete(
     payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
-    let numbers = versions_named(payload, "No version number provided")?;
+    let numbers = parse_numbers(payload, "No version number provided")?;
     let slot = Slot::load(context, mount, path)?;
     let now_ms = context.now_ms;
     change_each(context, slot, &numbers, |meta, number| {
         if meta.version(number).is_some_and(|version| !version.destroyed) {
-            (meta.deleted_ms, meta.purge_ms) = (0, 0);
+            meta.deleted_ms = 0;
+            meta.purge_ms = 0;
             let deletion_ms = meta.deletion_of_version_made(now_ms, mount.kv_config());
             meta.set_deletion(number, deletion_ms);
         }
@@ -79,9 +80,10 @@ pub(super) fn destroy(
     payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
-    destroy_numbers(context, mount, path, &versions_named(payload, "no version number provided")?)
+    destroy_numbers(context, mount, path, &parse_numbers(payload, "no version number provided")?)
 }
 
+/// Permanently deletes the data of these versions.
 pub(crate) fn destroy_numbers(
     context: &mut Context<'_>,
     mount: &Mount,
@@ -110,8 +112,9 @@ fn change_each(
     for &number in numbers {
         change(&mut meta, number);
     }
+
     let unchanged = numbers.iter().filter(|number| meta.version(**number) == before.version(**number));
-    let warnings = unchanged.map(|number| state_of(&meta, *number, context.now_ms)).collect();
+    let warnings = unchanged.map(|number| unchanged_warning(&meta, *number, context.now_ms)).collect();
     let reply = Reply { warnings, ..Reply::no_content() };
     if meta == before {
         return Ok(reply.into());
@@ -130,7 +133,7 @@ fn change_each(
 }
 
 /// Explains why a version stayed as it was, for clients that ask for all warnings.
-fn state_of(meta: &Meta, number: u64, now_ms: u64) -> String {
+fn unchanged_warning(meta: &Meta, number: u64, now_ms: u64) -> String {
     match meta.version(number) {
         None if number == 0 => "The secret has no such version".to_owned(),
         None => format!("Version {number} does not exist"),
@@ -150,7 +153,7 @@ fn integers(body: &Object, name: &str) -> Result<Vec<i64>, Invalid> {
             .filter(|item| !item.is_empty())
             .map(|item| lenient::integer_in(item.trim()))
             .collect(),
-        Some(one) => lenient::integer_of(one).map(|number| vec![number]),
+        Some(single) => lenient::integer_of(single).map(|number| vec![number]),
     };
     numbers.ok_or_else(|| {
         Invalid::new(format!("error converting input for field {name:?}: expected a list of integers"))
@@ -158,7 +161,7 @@ fn integers(body: &Object, name: &str) -> Result<Vec<i64>, Invalid> {
 }
 
 /// Returns the version numbers that the request names. Negative numbers are ignored, as in Vault.
-fn versions_named(payload: Payload<'_, VersionsRequest>, message_if_none: &str) -> Result<Vec<u64>, Error> {
+fn parse_numbers(payload: Payload<'_, VersionsRequest>, message_if_none: &str) -> Result<Vec<u64>, Error> {
     let numbers = payload.parse()?.versions;
     if numbers.is_empty() {
         return Err(Error::invalid(message_if_none));

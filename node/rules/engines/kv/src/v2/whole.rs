@@ -1,8 +1,6 @@
 //! Reads, creates and removes a KV v2 secret as a whole, with all its versions, and answers questions about
 //! its metadata.
 
-use std::collections::BTreeMap;
-
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -11,6 +9,7 @@ use super::{Author, Meta, Slot, data, referrers, removal, rotation};
 use crate::whole::WholeSecret;
 use crate::{last_read, records};
 
+/// Loads a secret's metadata, or returns `None` if there is no such secret.
 pub(crate) fn meta(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<Meta>, Error> {
     Ok(Slot::load(ctx, mount, path)?.meta)
 }
@@ -30,8 +29,8 @@ pub(crate) fn export(
     Ok(Some(whole))
 }
 
-/// Completes the refusal "before ..." where changes need approval. A secret with its history cannot arrive by
-/// a proposal.
+/// Names the arrival of a whole secret in the refusal for a folder whose changes need approval. No proposal
+/// can bring a secret with its history.
 pub(crate) const ARRIVAL: &str = "a secret is restored or moved there";
 
 /// Writes a whole secret at a path that must be free. `author` is used only if the secret comes from a mount
@@ -56,7 +55,8 @@ pub(crate) fn create(
         }
     };
     // The new secret takes no part in the replication of its original.
-    (meta.primary, meta.replicas) = (None, Vec::new());
+    meta.primary = None;
+    meta.replicas = Vec::new();
 
     // A copy must not escape the mount's automatic deletion.
     if mount.kv_config().delete_version_after_s > 0 {
@@ -66,7 +66,9 @@ pub(crate) fn create(
             .filter_map(|number| meta.own_version(number))
             .filter(|version| version.deletion_ms.is_none())
             .collect();
-        lasting.iter().for_each(|version| meta.set_deletion(version.number, deletion_ms));
+        for version in lasting {
+            meta.set_deletion(version.number, deletion_ms);
+        }
     }
 
     txn.require(slot.address.key.clone(), 0);
@@ -90,20 +92,26 @@ pub(crate) fn remove(
     remove_loaded(ctx, txn, &slot)
 }
 
+/// Like [`remove`], for a secret that is already loaded.
 pub(super) fn remove_loaded(ctx: &mut Context<'_>, txn: &mut Txn, slot: &Slot<'_>) -> Result<bool, Error> {
-    let (Some(meta), mount, path) = (&slot.meta, slot.mount, slot.path) else { return Ok(false) };
+    let Some(meta) = &slot.meta else { return Ok(false) };
+    let Slot { mount, path, .. } = *slot;
     meta.check_not_replicated()?;
     mount.check_deletable(path.as_str())?;
     mount.check_approved(path.as_str(), "-delete")?;
 
-    let mut own = slot.txn(ctx)?;
-    own.delete(slot.address.key.clone());
-    meta.stored_versions().for_each(|number| slot.delete_version(ctx, &mut own, number));
-    referrers::reindex(ctx, &mut own, slot, None)?;
-    rotation::end(ctx, &mut own, mount, path)?;
-    removal::reschedule(ctx, &mut own, (mount, path), meta.removal_ms(), None)?;
-    last_read::forget(ctx, &mut own, mount, path)?;
-    txn.append(own);
+    let mut deletion = slot.txn(ctx)?;
+    deletion.delete(slot.address.key.clone());
+    for number in meta.stored_versions() {
+        slot.delete_version(ctx, &mut deletion, number);
+    }
+
+    // Remove what other records say about the secret.
+    referrers::reindex(ctx, &mut deletion, slot, None)?;
+    rotation::end(ctx, &mut deletion, mount, path)?;
+    removal::reschedule(ctx, &mut deletion, (mount, path), meta.removal_ms(), None)?;
+    last_read::forget(ctx, &mut deletion, mount, path)?;
+    txn.append(deletion);
     Ok(true)
 }
 
@@ -126,10 +134,6 @@ impl Meta {
         self.versions().filter(|version| !version.destroyed).map(|version| version.number)
     }
 
-    pub(crate) fn first_written_ms(&self) -> u64 {
-        self.created_ms
-    }
-
     /// Returns when the current version was written.
     pub(crate) fn written_ms(&self) -> u64 {
         self.version(self.current()).map_or(self.created_ms, |version| version.created_ms)
@@ -139,15 +143,13 @@ impl Meta {
         self.authors().of(number).cloned()
     }
 
-    pub(crate) fn labels(&self) -> &BTreeMap<String, String> {
-        &self.custom_metadata
-    }
-
     /// Returns the metadata with all fields cleared that do not affect the secret's values. Any field that is
     /// not named here counts as affecting them.
     pub(super) fn without_annotations(&self) -> Result<Self, Error> {
-        let (mut meta, mut details) = (self.clone(), self.details()?);
+        let mut details = self.details()?;
         (details.description, details.settings) = Default::default();
+
+        let mut meta = self.clone();
         meta.set_details(&details);
         (meta.updated_ms, meta.metadata_version, meta.custom_metadata) = Default::default();
         (meta.cas_required, meta.metadata_cas_required) = Default::default();
@@ -158,19 +160,21 @@ impl Meta {
     /// Returns the arguments of `project propose` that come closest to the change from `before`, or `None` if
     /// no proposal fits. The change must add no version.
     pub(super) fn as_proposed(&self, before: &Self, now_ms: u64) -> Option<String> {
-        let changed = before.versions().find_map(|was| match self.version(was.number)? {
-            is if is.destroyed && !was.destroyed => Some(format!("-destroy={}", is.number)),
-            is if is.is_readable(now_ms) && !was.is_readable(now_ms) => {
-                Some(format!("-rollback={}", is.number))
+        for old in before.versions() {
+            let Some(new) = self.version(old.number) else { continue };
+            if new.destroyed && !old.destroyed {
+                return Some(format!("-destroy={}", new.number));
             }
-            _ => None,
-        });
+            if new.is_readable(now_ms) && !old.is_readable(now_ms) {
+                return Some(format!("-rollback={}", new.number));
+            }
+        }
 
-        changed.or_else(|| match self.readable_version(now_ms) {
+        match self.readable_version(now_ms) {
             current if current == before.readable_version(now_ms) => None,
             Some(number) => Some(format!("-rollback={number}")),
             None => Some("-delete".to_owned()),
-        })
+        }
     }
 
     /// Whether the secret has any setting that only `metadata/` can write.

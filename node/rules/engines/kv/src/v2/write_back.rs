@@ -34,6 +34,8 @@ impl WriteBack<'_, '_> {
         removes: impl Fn(&str) -> bool,
     ) -> Result<BTreeSet<String>, Error> {
         let Some(present) = self.expand(old)? else { return Ok(BTreeSet::new()) };
+
+        // A candidate is a key that follows another, and that the write gives a plain value.
         let mut own = old.fields(false)?;
         let (candidates, others): (Vec<_>, Vec<_>) =
             set.as_object().into_iter().flatten().partition(|(key, value)| {
@@ -53,7 +55,9 @@ impl WriteBack<'_, '_> {
                 !removes(key)
             });
             for (key, value) in others {
-                fields.insert(key.clone(), value.clone()).iter_mut().for_each(wipe);
+                if let Some(mut replaced) = fields.insert(key.clone(), value.clone()) {
+                    wipe(&mut replaced);
+                }
             }
         }
         let mut rest_written = Value::from_fields(JsonText::of(&own.0).into_bytes()).with_references(true);

@@ -89,17 +89,18 @@ pub fn status(
     };
 
     // A secret that follows a static role shows that role's schedule.
-    match rotation.follows.as_ref().map(|source| (source, source.credentials(ctx, engines))) {
-        None => {}
-        Some((source, Ok((role, mount)))) => {
-            status.is_enabled = !role.is_paused;
-            status.rules =
-                Schedule::deserialize(&role.schedule).ok().and_then(|schedule| schedule.to_rules());
-            status.next_ms = status.is_enabled.then_some(role.next_ms);
-            status.static_role = Some((mount, source.static_role.clone()));
+    if let Some(source) = &rotation.follows {
+        match source.credentials(ctx, engines) {
+            Ok((role, mount)) => {
+                status.is_enabled = !role.is_paused;
+                status.rules =
+                    Schedule::deserialize(&role.schedule).ok().and_then(|schedule| schedule.to_rules());
+                status.next_ms = status.is_enabled.then_some(role.next_ms);
+                status.static_role = Some((mount, source.static_role.clone()));
+            }
+            Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
+            Err(_) => status.is_enabled = false,
         }
-        Some((_, Err(error @ (Error::Corrupt(_) | Error::View(_))))) => return Err(error),
-        Some((_, Err(_))) => status.is_enabled = false,
     }
     Ok(Some(status))
 }
@@ -119,6 +120,7 @@ impl<'a> Change<'a> {
         Ok(Self { mount, name, found, txn: mount.guarded_txn(ctx) })
     }
 
+    /// Makes the secret use `rotator`, which the client has named by `arn`.
     pub fn set_rotator(
         &mut self,
         ctx: &mut Context<'_>,
@@ -127,7 +129,8 @@ impl<'a> Change<'a> {
         rotator: Rotator,
     ) -> Result<(), Error> {
         check_configurable(self.mount, self.name.split_once('/').unwrap_or_default().1)?;
-        let (is_new, rotation) = (self.found.revision == 0, &mut self.found.value);
+        let is_new = self.found.revision == 0;
+        let rotation = &mut self.found.value;
         if !is_new && rotation.follows.is_some() != matches!(rotator, Rotator::StaticRole(_)) {
             return Err(Error::invalid(
                 "a secret cannot change between a static role and another rotator: delete rotation/PATH first",
@@ -135,8 +138,8 @@ impl<'a> Change<'a> {
         }
 
         match rotator {
-            Rotator::StaticRole(asked) => {
-                rotation.bind(ctx, engines, &mut self.txn, &Target::new(self.mount, &self.name), asked)?;
+            Rotator::StaticRole(role) => {
+                rotation.bind(ctx, engines, &mut self.txn, &Target::new(self.mount, &self.name), role)?;
             }
             Rotator::Registered(named) if rotation.settings.named.as_ref() == Some(&named) => {}
             // Only the rotator that has made a value can revoke it.
@@ -181,17 +184,21 @@ impl<'a> Change<'a> {
 }
 
 impl Rotation {
+    /// Applies a new schedule, if one is given, and begins or cancels a rotation as `next` says.
     fn plan(
         &mut self,
         ctx: &Context<'_>,
         schedule: Option<Schedule>,
         next: NextRotation,
     ) -> Result<(), Error> {
-        let before = (self.settings.schedule.clone(), self.settings.is_paused);
-        self.settings.schedule = schedule.unwrap_or_else(|| before.0.clone());
+        let earlier_schedule = self.settings.schedule.clone();
+        let was_paused = self.settings.is_paused;
+        if let Some(schedule) = schedule {
+            self.settings.schedule = schedule;
+        }
         self.settings.is_paused = next == NextRotation::OnRequest;
         self.settings.check_period()?;
-        if before != (self.settings.schedule.clone(), self.settings.is_paused) {
+        if self.settings.schedule != earlier_schedule || self.settings.is_paused != was_paused {
             self.plan_next(ctx);
         }
 
@@ -209,6 +216,8 @@ impl Rotation {
     fn cancel(&mut self, ctx: &Context<'_>) {
         self.plan_next(ctx);
         self.recover();
+
+        // At `finishSecret` a webhook's new value is already in use, so there is nothing left to cancel.
         let is_function = self.settings.is_function();
         let Some(run) = self.run.as_mut().filter(|run| is_function || run.step != Step::Finish) else {
             return;

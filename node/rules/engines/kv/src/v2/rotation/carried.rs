@@ -14,11 +14,12 @@ use crate::v2::{Author, Slot, data, whole};
 /// Keeps the present progress of a rotation, and adds the value that its last rotation made as a new version
 /// of the restored secret.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
-    let (restored, present) =
-        (difference.load_restored::<Rotation>(ctx)?, difference.load_present::<Rotation>(ctx)?);
-    let (Some(Stored { value: mut rotation, .. }), Some(mount), true) =
-        (present, difference.mount, difference.is_present_newer)
-    else {
+    let restored = difference.load_restored::<Rotation>(ctx)?;
+    let present = difference.load_present::<Rotation>(ctx)?;
+    if !difference.is_present_newer {
+        return Ok(());
+    }
+    let (Some(Stored { value: mut rotation, .. }), Some(mount)) = (present, difference.mount) else {
         return Ok(());
     };
 
@@ -30,10 +31,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
 
     // The present record may itself have come from an older backup. Then the restored record stays.
     let last_ms = |rotation: &Rotation| rotation.history.last().map(|past| past.at_ms);
-    if restored
-        .as_ref()
-        .is_some_and(|restored| last_ms(restored) > last_ms(&rotation) && rotation.run.is_none())
-    {
+    let is_restored_later = restored.as_ref().is_some_and(|restored| last_ms(restored) > last_ms(&rotation));
+    if is_restored_later && rotation.run.is_none() {
         return Ok(());
     }
 
@@ -43,13 +42,16 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         let known = restored.as_ref().and_then(|restored| restored.completed.clone());
         let is_new = |(token, _): &&mut (String, u64)| known.as_ref().is_none_or(|(known, _)| known != token);
         let mut current = place.meta(ctx)?.filter(|meta| meta.primary.is_none()).map(|meta| meta.current());
+
+        // If a rotation was completed after the backup, the restored secret must get its value.
         match rotation.completed.as_mut().filter(is_new) {
             None => rotation.completed = known,
             Some((_, number)) => match keep_value(ctx, difference, (&place, path), *number) {
-                Ok((own, kept)) => {
-                    txn.append(own);
+                Ok((version_txn, kept)) => {
+                    txn.append(version_txn);
                     // The version gets a new number, which continues from the backup's versions.
-                    (current, *number) = (Some(kept), kept);
+                    *number = kept;
+                    current = Some(kept);
                     difference.count(Outcome::Kept, "rotated values of secrets", 1);
                 }
                 Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
@@ -85,24 +87,26 @@ fn keep_value(
     let mount = records::find_mount(&table, place.mount.uuid())
         .filter(|mount| mount.is_versioned())
         .ok_or(Error::NotFound)?;
-    let (is_restored, mut txn) = (place.meta(ctx)?.is_some(), Txn::default());
+    let is_restored = place.meta(ctx)?.is_some();
+
     let present = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
     let slot = Slot::load(&present, &mount, path)?;
     let meta =
         slot.meta.as_ref().filter(|meta| meta.is_readable(number, present.now_ms)).ok_or(Error::NotFound)?;
 
+    let mut txn = Txn::default();
     if is_restored {
-        let (value, id) = (
-            data::read_value(&present, &slot, number)?,
-            meta.details()?.versions.remove(&number).map(|version| version.id),
-        );
+        let value = data::read_value(&present, &slot, number)?;
+        let id = meta.details()?.versions.remove(&number).map(|version| version.id);
         let kept = place.put_version(ctx, &mut txn, &value, id)?;
         return Ok((txn, kept));
     }
 
+    let secret = whole::export(&present, &mount, path)?.ok_or(Error::NotFound)?;
     // A resource policy would need a flag in the mount table, which no merge may write.
-    let can_be_kept = meta.resource_policy.is_empty() || mount.record.has_resource_policies;
-    let secret = whole::export(&present, &mount, path)?.filter(|_| can_be_kept).ok_or(Error::NotFound)?;
+    if !meta.resource_policy.is_empty() && !mount.record.has_resource_policies {
+        return Err(Error::NotFound);
+    }
     whole::create(ctx, &mut txn, (&mount, path), &secret, &Author::rotation())?;
     Ok((txn, meta.current()))
 }

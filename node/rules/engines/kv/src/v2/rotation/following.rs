@@ -90,17 +90,17 @@ impl FollowRequest {
             return Err(Error::invalid("static_role is missing: the name of a static role of that mount"));
         }
 
-        let mut asked = Self::new(&given.mount, &given.static_role);
+        let mut role = Self::new(&given.mount, &given.static_role);
         if !given.username_field.is_empty() {
-            asked.username_field = given.username_field;
+            role.username_field = given.username_field;
         }
         if !given.password_field.is_empty() {
-            asked.password_field = given.password_field;
+            role.password_field = given.password_field;
         }
-        if asked.username_field == asked.password_field {
+        if role.username_field == role.password_field {
             return Err(Error::invalid("username_field and password_field must differ"));
         }
-        Ok(Some(asked))
+        Ok(Some(role))
     }
 }
 
@@ -110,8 +110,8 @@ impl FollowRequest {
 /// # Errors
 /// [`Error::Invalid`] if the request does not say which role to follow.
 pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    let asked = FollowRequest::of(Payload::new(body))?;
-    Ok(asked.map(|FollowRequest { mount, static_role, .. }| format!("{mount}/static-creds/{static_role}")))
+    let role = FollowRequest::of(Payload::new(body))?;
+    Ok(role.map(|FollowRequest { mount, static_role, .. }| format!("{mount}/static-creds/{static_role}")))
 }
 
 /// Makes an existing secret follow a static role, and gives it the role's present credentials. Returns `None`
@@ -128,7 +128,7 @@ pub fn write(
     let name = name_of(path);
     let found = load(ctx, mount.uuid(), &name)?;
     let follows = found.as_ref().map(|found| found.value.follows.is_some());
-    let Some(asked) = FollowRequest::of(payload)? else {
+    let Some(role) = FollowRequest::of(payload)? else {
         if follows == Some(true) {
             return Err(Error::invalid(
                 "this secret follows a static role: give rotator=database with mount and static_role, or delete rotation/PATH first",
@@ -140,19 +140,18 @@ pub fn write(
         return Err(Error::invalid("this secret has another rotator: delete rotation/PATH first"));
     }
 
-    let (revision, mut rotation) =
-        found.map_or((0, Rotation::never()), |found| (found.revision, found.value));
+    let revision = found.as_ref().map_or(0, |found| found.revision);
+    let mut rotation = found.map_or_else(Rotation::never, |found| found.value);
     // The rotator that AWS's API named may no longer be what the secret follows.
     rotation.aws = None;
+
     let mut txn = mount.guarded_txn(ctx);
-    rotation.bind(ctx, engines, &mut txn, &Target::new(mount, &name), asked)?;
+    rotation.bind(ctx, engines, &mut txn, &Target::new(mount, &name), role)?;
     put(ctx, &mut txn, mount.uuid(), &name, Stored { revision, expires_at_ms: 0, value: rotation })?;
 
     let mut reply = Reply::no_content();
     reply.warnings = fields::body_warnings(payload.json(), &[RotatorChoice::FIELDS, FollowRequest::FIELDS]);
-    if !reply.warnings.is_empty() {
-        reply.status = 200;
-    }
+    reply.show_warnings();
     Ok(Some(Plan { txn, reply }))
 }
 
@@ -172,7 +171,7 @@ pub fn fall_due(
     }
 
     match rotation.follow(ctx, engines, &mut txn, place) {
-        Ok(()) => rotation.settle(),
+        Ok(()) => rotation.mark_up_to_date(),
         Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
         Err(error) => rotation.begins_ms = ctx.now_ms + rotation.note_failure(ctx.now_ms, error.to_string()),
     }
@@ -181,6 +180,7 @@ pub fn fall_due(
 }
 
 impl Source {
+    /// Returns the role as a dependency of the rotation, or its mount if that mount is gone.
     pub fn reference(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Reference, Error> {
         let Ok(mount) = self.mount(table) else { return Ok(Reference::Mount(self.mount_uuid.clone())) };
         let key = RecordType::foreign_key(ctx.barrier, mount.uuid(), [STATIC_ROLES, &self.static_role]);
@@ -267,12 +267,12 @@ impl Rotation {
         self.follows = Some(Source { mount_uuid, static_role, username_field, password_field, given_ms: 0 });
         self.take_token();
         self.follow(ctx, engines, txn, place)?;
-        self.settle();
+        self.mark_up_to_date();
         Ok(())
     }
 
     /// Records that the secret has its role's credentials, so that nothing is due until they change.
-    fn settle(&mut self) {
+    fn mark_up_to_date(&mut self) {
         self.recover();
         self.begins_ms = u64::MAX;
     }
@@ -286,7 +286,11 @@ impl Rotation {
         txn: &mut Txn,
         place: &Target<'_>,
     ) -> Result<(), Error> {
-        let (Some(source), Some(_)) = (&mut self.follows, &place.path) else { return Ok(()) };
+        let Some(source) = &mut self.follows else { return Ok(()) };
+        if place.path.is_none() {
+            return Ok(());
+        }
+
         let (credentials, _) = source.credentials(ctx, engines)?;
         // The credentials must still be in use when the version is written.
         txn.require(credentials.key, credentials.revision);
@@ -302,7 +306,7 @@ impl Rotation {
             source.username_field.as_str(): credentials.username,
             source.password_field.as_str(): credentials.password.as_str(),
         }));
-        if holds(&WipedValue::parse(&present.value.json)?.0, &given.0) {
+        if has_fields(&WipedValue::parse(&present.value.json)?.0, &given.0) {
             source.given_ms = credentials.made_ms;
             return Ok(());
         }
@@ -317,6 +321,6 @@ impl Rotation {
 }
 
 /// Whether the secret already has the given fields with the same values.
-fn holds(secret: &Value, given: &Value) -> bool {
+fn has_fields(secret: &Value, given: &Value) -> bool {
     given.as_object().is_some_and(|given| given.iter().all(|(name, value)| secret.get(name) == Some(value)))
 }

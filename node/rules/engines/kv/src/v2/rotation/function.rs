@@ -14,14 +14,14 @@ use crate::v2::Meta;
 use crate::v2::details::PENDING;
 
 /// Returns the number of the version that was written with this token, if that version is current or pending.
-fn staged(meta: &Meta, token: &str) -> Result<Option<u64>, Error> {
+fn staged_version(meta: &Meta, token: &str) -> Result<Option<u64>, Error> {
     let details = meta.details()?;
     let is_staged = |number: &u64| *number == meta.current() || details.labels.get(PENDING) == Some(number);
     Ok(meta.number_of_id(&details, token).filter(is_staged))
 }
 
 /// Returns the token of a rotation that was not completed, which the next rotation continues with.
-fn unfinished(meta: &Meta) -> Result<Option<String>, Error> {
+fn unfinished_token(meta: &Meta) -> Result<Option<String>, Error> {
     let details = meta.details()?;
     let pending = details.labels.get(PENDING).filter(|number| **number != meta.current());
     let id = pending.and_then(|number| meta.id_of(&details, *number));
@@ -35,7 +35,9 @@ impl Rotation {
         let meta = place.meta(ctx)?.filter(|meta| meta.deleted_ms == 0);
         let is_lost = match (&self.run, &meta) {
             (None, _) => false,
-            (Some(run), Some(meta)) => run.step != Step::Create && staged(meta, &run.token)?.is_none(),
+            (Some(run), Some(meta)) => {
+                run.step != Step::Create && staged_version(meta, &run.token)?.is_none()
+            }
             (Some(_), None) => true,
         };
 
@@ -50,7 +52,7 @@ impl Rotation {
         {
             let token = self.next_token(ctx);
             self.run = Some(Run {
-                token: unfinished(&meta)?.unwrap_or(token),
+                token: unfinished_token(&meta)?.unwrap_or(token),
                 secret_id: self.aws.as_ref().map(|aws| aws.secret_arn.clone()).unwrap_or_default(),
                 version: meta.current(),
                 step: Step::Create,
@@ -69,7 +71,7 @@ impl Rotation {
         place: &Target<'_>,
     ) -> Result<Option<String>, Error> {
         let (Some(run), Some(meta)) = (&mut self.run, place.meta(ctx)?) else { return Ok(None) };
-        match (run.step, staged(&meta, &run.token)?) {
+        match (run.step, staged_version(&meta, &run.token)?) {
             (Step::Create, None) => {
                 return Ok(Some(format!(
                     "the function has not stored a version with {PENDING} in createSecret"

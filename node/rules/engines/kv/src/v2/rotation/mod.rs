@@ -15,8 +15,8 @@
 //! revoked too.
 //!
 //! ```text
-//! EngineRecord [mount, "rotation", path...]  how a secret is rotated, and how far that is
-//!              [mount, "ended", id]          of a secret that is no longer rotated, until its last value is revoked
+//! EngineRecord [mount, "rotation", path...]  the settings and the progress of a secret's rotation
+//!              [mount, "ended", id]          an ended rotation, until its last value is revoked
 //! ```
 
 pub(crate) mod aws;
@@ -83,11 +83,11 @@ pub(crate) const ENDED_RECORDS: RecordType =
         .even_if_exact();
 
 /// How many past rotations are kept.
-const HISTORY: usize = 10;
+const HISTORY_MAX: usize = 10;
 /// Maximum time until a rotation's record is next looked at, even if nothing is planned. Its entry in the
 /// index of due work is checked then.
-const LOOK_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
-const NOT_THERE: &str = "there is no such secret: write its first version before it is rotated";
+const RECHECK_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+const NO_SECRET: &str = "there is no such secret: write its first version before it is rotated";
 const NOT_CONFIGURED: &str = "this secret is not rotated: configure that at rotation/PATH first";
 const FOLLOWS: &str = "this secret follows a static role: rotate and confirm that, with rotate-role/NAME and confirm-rotation/NAME of the database mount";
 
@@ -102,6 +102,7 @@ pub struct Rotation {
     /// Set if the secret is not rotated itself, but gets the credentials of a static role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     follows: Option<Source>,
+    /// Set once AWS's API has changed the rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aws: Option<aws::Aws>,
     /// When the next rotation is planned, or `u64::MAX` for never.
@@ -141,6 +142,7 @@ pub struct Rotation {
     due_ms: u64,
 }
 
+/// A rotation that is under way.
 #[derive(Clone, Serialize, Deserialize)]
 struct Run {
     /// Identifies this rotation in all its requests.
@@ -186,6 +188,7 @@ impl Rotation {
         Self { planned_ms: u64::MAX, begins_ms: u64::MAX, ..Self::default() }
     }
 
+    /// Plans the next rotation by the schedule, counted from now.
     fn plan_next(&mut self, ctx: &Context<'_>) {
         self.planned_ms = self.settings.next_ms(ctx);
         self.begins_ms = self.planned_ms;
@@ -198,7 +201,8 @@ impl Rotation {
         if self.run.as_ref().is_some_and(|run| !run.is_cancelled) {
             return Ok(());
         }
-        if let Some(retiring) = self.retiring.as_ref().filter(|retiring| retiring.ends_ms != u64::MAX)
+        if let Some(retiring) = &self.retiring
+            && retiring.ends_ms != u64::MAX
             && retiring.ends_ms > now_ms
         {
             return Err(Error::invalid(format!(
@@ -207,7 +211,8 @@ impl Rotation {
             )));
         }
 
-        (self.planned_ms, self.begins_ms) = (now_ms, now_ms);
+        self.planned_ms = now_ms;
+        self.begins_ms = now_ms;
         Ok(())
     }
 
@@ -220,6 +225,7 @@ impl Rotation {
         }
     }
 
+    /// Returns when a retiring value is revoked, or `u64::MAX` if no time is planned.
     fn end_of(&self, retiring: &Retiring) -> u64 {
         if retiring.ends_ms == u64::MAX { self.begins_ms } else { retiring.ends_ms }
     }
@@ -261,7 +267,7 @@ impl Rotation {
     /// Adds an entry to the history, and drops the oldest beyond the limit.
     fn note(&mut self, at_ms: u64, version: Option<u64>, error: Option<String>) {
         self.history.push(HistoryEntry { at_ms, version, error });
-        let surplus = self.history.len().saturating_sub(HISTORY);
+        let surplus = self.history.len().saturating_sub(HISTORY_MAX);
         self.history.drain(..surplus);
     }
 }
@@ -278,6 +284,7 @@ fn record_key(barrier: &Barrier, mount_uuid: &str, name: &str) -> Vec<u8> {
     row.key(barrier, mount_uuid, &segments.collect::<Vec<_>>())
 }
 
+/// Returns the name of a secret's rotation record.
 fn name_of(path: &SecretPath) -> String {
     format!("{AREA}/{}", path.as_str())
 }
@@ -298,6 +305,7 @@ pub(crate) fn path_of(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<St
     Ok(path.map_or_else(|| name.to_owned(), |path| format!("{AREA}/{path}")))
 }
 
+/// Returns the item that stands for a rotation in the index of due work.
 fn item(mount_uuid: &str, name: &str) -> Item {
     Item::Record { engine: V2.name().to_owned(), mount_uuid: mount_uuid.to_owned(), name: name.to_owned() }
 }
@@ -319,7 +327,7 @@ fn put(
 
     // Each record has an entry in the index. Its time is capped, because an entry that is never due would
     // outlast its mount.
-    let due_ms = rotation.next_ms().clamp(ctx.now_ms, ctx.now_ms + LOOK_MS);
+    let due_ms = rotation.next_ms().clamp(ctx.now_ms, ctx.now_ms + RECHECK_MS);
     txn.require(key.clone(), revision);
     if revision != 0 && rotation.due_ms != due_ms {
         txn.delete(due::key(ctx.barrier, rotation.due_ms, &item));
@@ -339,6 +347,7 @@ fn put(
     due::put(ctx, txn, due_ms, &item)
 }
 
+/// Deletes a rotation's record, and its entries in the index of due work and the list of failing work.
 fn delete_record(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str, found: &Stored<Rotation>) {
     let key = record_key(ctx.barrier, mount_uuid, name);
     txn.require(key.clone(), found.revision);
@@ -365,6 +374,7 @@ pub(crate) fn references(
         let path = format!("{}{}/{}", mount.path(), rotators::AREA, named.name);
         needed.push(Reference::object("rotator", path, named.address(ctx, mount)?.is_some()));
     }
+
     let path = [mount.path(), source.sealed_path.split_once('/').unwrap_or_default().1].concat();
     let policy = needs_password_policy(ctx, path.clone(), &settings.password_policy)?;
     Ok(needed.into_iter().map(|reference| (path.clone(), reference)).chain(policy).collect())
@@ -418,11 +428,11 @@ pub(crate) fn check_proposable(ctx: &Context<'_>, mount: &Mount, path: &SecretPa
             "a rotation cannot be proposed until all nodes are upgraded: use rotate/PATH or confirm-rotation/PATH",
         ));
     }
-    require_own(ctx, mount, path).map(drop)
+    load_own(ctx, mount, path).map(drop)
 }
 
 /// Loads a secret's rotation, and refuses if it has none or follows a static role.
-fn require_own(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Stored<Rotation>, Error> {
+fn load_own(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Stored<Rotation>, Error> {
     let found = load(ctx, mount.uuid(), &name_of(path))?.ok_or_else(|| Error::invalid(NOT_CONFIGURED))?;
     if found.value.follows.is_some() { Err(Error::invalid(FOLLOWS)) } else { Ok(found) }
 }
@@ -455,8 +465,9 @@ pub(super) fn write(
 ) -> Result<Plan<WebhookKey>, Error> {
     let path = &super::path_to_change(request)?;
     let slot = Slot::load(ctx, mount, path)?;
-    slot.meta.as_ref().ok_or_else(|| Error::invalid(NOT_THERE))?.check_rotatable()?;
+    slot.meta.as_ref().ok_or_else(|| Error::invalid(NO_SECRET))?.check_rotatable()?;
     check_configurable(mount, path.as_str())?;
+
     let (settings, followed_role) = payload.split();
     if let Some(plan) = following::write(ctx, request.engines, (mount, path), followed_role)? {
         return Ok(plan);
@@ -467,11 +478,12 @@ pub(super) fn write(
     let is_new = found.is_none();
     let mut found =
         found.unwrap_or_else(|| Stored { revision: 0, expires_at_ms: 0, value: Rotation::default() });
+
     let rotation = &mut found.value;
-    let schedule = rotation.settings.schedule.clone();
+    let earlier_schedule = rotation.settings.schedule.clone();
     let was_paused = rotation.settings.is_paused;
     let made_key = rotation.settings.configure(ctx, settings, is_new)?;
-    if is_new || rotation.settings.schedule != schedule || rotation.settings.is_paused != was_paused {
+    if is_new || rotation.settings.schedule != earlier_schedule || rotation.settings.is_paused != was_paused {
         rotation.plan_next(ctx);
     }
     if rotation.settings.is_random {
@@ -488,9 +500,7 @@ pub(super) fn write(
         None => Reply::no_content(),
     };
     reply.warnings = fields::body_warnings(payload.json(), &[RotationRequest::FIELDS]);
-    if !reply.warnings.is_empty() {
-        reply.status = 200;
-    }
+    reply.show_warnings();
     Ok(Plan { txn, reply })
 }
 
@@ -519,8 +529,8 @@ pub(super) fn end(
     delete_record(ctx, txn, mount.uuid(), &name, &found);
 
     let mut rotation = found.value;
-    // A webhook at `createSecret` may have made a value that nobody knows yet. Its run continues, so that it
-    // is asked for that value again.
+    // A webhook at `createSecret` may have made a value that nobody knows yet. Such a run continues, so that
+    // the webhook is asked for that value again.
     if rotation.run.as_ref().is_some_and(|run| run.step != Step::Create) || rotation.settings.is_function() {
         rotation.give_up(ctx.now_ms);
     }
@@ -564,7 +574,7 @@ fn change_now(
     change: impl FnOnce(&Context<'_>, &mut Rotation) -> Result<(), Error>,
 ) -> Result<Plan, Error> {
     let name = name_of(path);
-    let mut found = require_own(ctx, mount, path)?;
+    let mut found = load_own(ctx, mount, path)?;
     check_approved(ctx, mount, path.as_str(), proposed_as)?;
     change(ctx, &mut found.value)?;
     found.value.hurry();

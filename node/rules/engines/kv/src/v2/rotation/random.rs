@@ -26,7 +26,8 @@ impl Settings {
     fn random_fields(&self) -> impl Iterator<Item = (&str, String)> {
         let names = self.field.split(',').map(str::trim).filter(|name| !name.is_empty());
         names.map(|name| {
-            (name, [name, if name.contains(char::is_lowercase) { "_previous" } else { "_PREVIOUS" }].concat())
+            let suffix = if name.contains(char::is_lowercase) { "_previous" } else { "_PREVIOUS" };
+            (name, [name, suffix].concat())
         })
     }
 
@@ -71,11 +72,12 @@ impl Rotation {
         txn: &mut Txn,
         place: &Target<'_>,
     ) -> Result<(), Error> {
-        let rotates = self.begins_ms <= ctx.now_ms;
         if place.path.is_none() {
             self.retiring = None;
             return Ok(());
         }
+
+        let rotates = self.begins_ms <= ctx.now_ms;
         if self.next_ms() > ctx.now_ms || (rotates && !self.may_begin(ctx, place.meta(ctx)?.as_ref())) {
             return Ok(());
         }
@@ -94,12 +96,18 @@ impl Rotation {
         };
 
         self.recover();
-        (self.completed, self.retiring, self.retry_ms) = (Some((new_uuid(ctx), version)), None, 0);
+        self.completed = Some((new_uuid(ctx), version));
+        self.retiring = None;
+        self.retry_ms = 0;
+
         if rotates {
             // No webhook revokes the previous value, so only the end of its grace period is stored.
-            let (fields, ends_ms) = ("null".to_owned().into(), self.settings.grace_ends_ms(ctx.now_ms));
-            self.retiring =
-                Some(Retiring { token: String::new(), secret_id: String::new(), fields, ends_ms });
+            self.retiring = Some(Retiring {
+                token: String::new(),
+                secret_id: String::new(),
+                fields: "null".to_owned().into(),
+                ends_ms: self.settings.grace_ends_ms(ctx.now_ms),
+            });
             self.note(ctx.now_ms, Some(version), None);
             self.plan_next(ctx);
         }
@@ -117,8 +125,9 @@ impl Rotation {
             .present(ctx)?
             .ok_or_else(|| Error::invalid("the secret's current version is deleted: write a new one"))?;
 
-        let (fields, mut patch, mut lacks_field) =
-            (WipedValue::parse(&present.value.json)?, WipedValue(Value::Null), false);
+        let fields = WipedValue::parse(&present.value.json)?;
+        let mut patch = WipedValue(Value::Null);
+        let mut lacks_field = false;
         for (field, previous) in self.settings.random_fields() {
             let before = fields.0.get(field).filter(|value| !value.is_null() && *value != "");
             lacks_field |= before.is_none();

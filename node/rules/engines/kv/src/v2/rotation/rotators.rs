@@ -2,7 +2,7 @@
 //! names a Lambda function.
 //!
 //! ```text
-//! EngineRecord [mount, "rotators", name]  where it is, and the key that signs its requests
+//! EngineRecord [mount, "rotators", name]  the rotator's address, and the key that signs its requests
 //! ```
 
 use conclave_api::system::WebhookKey;
@@ -58,7 +58,7 @@ pub struct RotatorResponse {
 }
 
 impl Rotator {
-    fn shown(&self) -> RotatorResponse {
+    fn to_response(&self) -> RotatorResponse {
         RotatorResponse { kind: self.kind.into(), address: self.address.to_response() }
     }
 }
@@ -67,8 +67,12 @@ pub(crate) const OBJECT: ObjectType = ObjectType {
     patterns: &["rotators/{name}"],
     read: |_, source| {
         let mut rotator: Rotator = source.parse()?;
-        let object =
-            Object::new("rotator", format!("{AREA}/{}", source.name()), &rotator, rotator.shown().to_json());
+        let object = Object::new(
+            "rotator",
+            format!("{AREA}/{}", source.name()),
+            &rotator,
+            rotator.to_response().to_json(),
+        );
         rotator.address.secret_key = Default::default();
         Ok(vec![object.with_password(&rotator)])
     },
@@ -90,17 +94,19 @@ pub(crate) fn merge(
     txn: &mut Txn,
     difference: &mut Difference<'_>,
 ) -> Result<(), Error> {
-    let both = difference.load_restored::<Rotator>(ctx)?.zip(difference.load_present::<Rotator>(ctx)?);
-    match both.map(|(restored, present)| (restored.value, present.value.address)) {
-        Some((mut rotator, present))
-            if difference.is_present_newer && rotator.address.secret_key != present.secret_key =>
-        {
-            rotator.address.secret_key = present.secret_key;
-            difference.count(Outcome::Kept, "keys of rotators", 1);
-            difference.put(ctx, txn, &rotator)
-        }
-        _ => Ok(()),
+    let restored = difference.load_restored::<Rotator>(ctx)?;
+    let present = difference.load_present::<Rotator>(ctx)?;
+    let (Some(restored), Some(present)) = (restored, present) else { return Ok(()) };
+
+    let mut rotator = restored.value;
+    let present_key = present.value.address.secret_key;
+    if !difference.is_present_newer || rotator.address.secret_key == present_key {
+        return Ok(());
     }
+
+    rotator.address.secret_key = present_key;
+    difference.count(Outcome::Kept, "keys of rotators", 1);
+    difference.put(ctx, txn, &rotator)
 }
 
 /// A rotator, as the rotation of a secret names it.
@@ -150,7 +156,7 @@ pub(crate) fn read(
     request: &Request<'_>,
 ) -> Result<Reply<RotatorResponse>, Error> {
     let found = load(ctx, mount, request.param("name"))?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&found.value.shown()))
+    Ok(Reply::of(&found.value.to_response()))
 }
 
 pub(crate) fn write(
@@ -162,6 +168,7 @@ pub(crate) fn write(
     let name = request.param("name");
     named::check_name(name)?;
     let found = load(ctx, mount, name)?;
+
     let request = payload.parse()?;
     let kind = match (&request.kind, &found) {
         (Some(OneOf::Known(kind)), _) => *kind,
@@ -172,8 +179,8 @@ pub(crate) fn write(
         return Err(Error::invalid(OTHER_TYPE));
     }
 
-    let (revision, mut address) =
-        found.map(|found| (found.revision, found.value.address)).unwrap_or_default();
+    let revision = found.as_ref().map_or(0, |found| found.revision);
+    let mut address = found.map(|found| found.value.address).unwrap_or_default();
     let made_key = address.configure(ctx, request.address)?;
 
     let key = key(ctx, mount, name);

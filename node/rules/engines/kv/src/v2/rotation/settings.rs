@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::rotators::{Named, Type};
 
 /// The default field that gets a new value, unless the webhook makes the value.
-const FIELD: &str = "password";
+const FIELD_DEFAULT: &str = "password";
 /// Minimum time between two rotations, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 pub const FIELD_BYTES_MAX: usize = 256;
@@ -202,6 +202,7 @@ impl Settings {
             self.schedule = Schedule::default();
         }
         self.schedule.update(&request.schedule, false)?;
+
         if let Some(grace_s) = request.schedule.grace_period {
             self.grace_period_s = grace_s;
         }
@@ -211,7 +212,8 @@ impl Settings {
         self.check_period()?;
 
         if is_new || request.field.is_some() {
-            self.field = request.field.filter(|field| !field.is_empty()).unwrap_or_else(|| FIELD.to_owned());
+            self.field =
+                request.field.filter(|field| !field.is_empty()).unwrap_or_else(|| FIELD_DEFAULT.to_owned());
         }
         if let Some(policy) = request.password_policy {
             self.password_policy = policy;
@@ -219,6 +221,8 @@ impl Settings {
         Ok(made_key)
     }
 
+    /// Sets whether the secret gets random values or calls a webhook, and refuses fields that do not fit
+    /// that choice.
     fn choose_rotator(
         &mut self,
         ctx: &Context<'_>,
@@ -232,24 +236,27 @@ impl Settings {
             Some(_) => return Err(Error::invalid("rotator must be webhook, random or database")),
         };
 
+        if !is_new && is_random != self.is_random {
+            return Err(Error::invalid("this secret has another rotator: delete rotation/PATH first"));
+        }
+        if is_random && ctx.view.format() < format::RANDOM_ROTATION {
+            return Err(Error::invalid("rotator=random needs all nodes to be upgraded"));
+        }
+
         let has_address = request.address.is_given();
-        let problem = match is_random {
-            _ if !is_new && is_random != self.is_random => {
-                "this secret has another rotator: delete rotation/PATH first"
-            }
-            true if ctx.view.format() < format::RANDOM_ROTATION => {
-                "rotator=random needs all nodes to be upgraded"
-            }
-            true if has_address => "rotator=random calls no webhook: leave out url, ca_cert and secret_key",
-            false if is_new && !has_address => {
-                "url is missing: the address of the webhook. For a value such as a session key, give rotator=random"
-            }
-            _ => {
-                self.is_random = is_random;
-                return Ok(());
-            }
-        };
-        Err(Error::invalid(problem))
+        if is_random && has_address {
+            return Err(Error::invalid(
+                "rotator=random calls no webhook: leave out url, ca_cert and secret_key",
+            ));
+        }
+        if !is_random && is_new && !has_address {
+            return Err(Error::invalid(
+                "url is missing: the address of the webhook. For a value such as a session key, give rotator=random",
+            ));
+        }
+
+        self.is_random = is_random;
+        Ok(())
     }
 
     /// Returns when a value that is replaced now stops being valid. `u64::MAX` means at the next rotation.
@@ -274,10 +281,13 @@ impl Settings {
         Ok(())
     }
 
+    /// Replaces the secret's own rotator with a registered one.
     pub fn set_named(&mut self, named: Named) {
-        (self.address, self.named, self.is_random) = (Address::default(), Some(named), false);
+        self.address = Address::default();
+        self.named = Some(named);
+        self.is_random = false;
         if self.field.is_empty() {
-            FIELD.clone_into(&mut self.field);
+            FIELD_DEFAULT.clone_into(&mut self.field);
         }
     }
 
@@ -285,6 +295,7 @@ impl Settings {
         self.named.as_ref().is_some_and(|named| named.kind == Type::Function)
     }
 
+    /// Returns the name of the rotator's kind, for responses.
     pub fn rotator(&self) -> &'static str {
         if self.is_function() {
             Type::Function.name()

@@ -52,8 +52,12 @@ impl CurrentVersion {
         if self.value.has_references {
             return Err(NOT_ROTATED.to_owned());
         }
+
         let next = self.value.rotated(fields.to_vec().into());
-        match self.value.change_of_form(&next).filter(|_| is_by_aws || self.is_used_by_clouds) {
+        if !is_by_aws && !self.is_used_by_clouds {
+            return Ok(next);
+        }
+        match self.value.change_of_form(&next) {
             None => Ok(next),
             Some(change) => Err(format!(
                 "the secret's readers would get {change}: write the secret as a JSON object first, or have a webhook \
@@ -114,9 +118,9 @@ pub fn fall_due(
 ) -> Result<due::Step, Error> {
     // An entry counts only if it is the record's own, except for a follower, which its static role makes due
     // in between.
-    let is_meant =
+    let owns_entry =
         |found: &Stored<Rotation>| found.value.due_ms == entry.due_ms || found.value.follows.is_some();
-    let found = load(ctx, mount_uuid, name)?.filter(is_meant);
+    let found = load(ctx, mount_uuid, name)?.filter(owns_entry);
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mount = table.iter().find(|mount| mount.uuid() == mount_uuid);
     let (Some(found), Some(mount)) = (found, mount) else {
@@ -130,7 +134,7 @@ pub fn fall_due(
         return following::fall_due(ctx, engines, entry, &place, found);
     }
     let txn = mount.guarded_txn(ctx);
-    go_on(ctx, txn, &place, found)
+    advance(ctx, txn, &place, found)
 }
 
 /// Records the response to the request with this ID, and plans the next step.
@@ -147,17 +151,20 @@ pub fn answered(
         return Ok(due::Step::Settled);
     };
 
-    let (place, rotation) = (Target::new(mount, name), &mut found.value);
+    let place = Target::new(mount, name);
+    let rotation = &mut found.value;
     let present = place.present(ctx)?;
     let Some(message) = message(rotation, present.as_ref()).filter(|message| message.id() == id) else {
         // The rotation has moved to another step, so this response is out of date.
         return Ok(due::Step::Settled);
     };
-    let (step, verdict) = (message.step, message.verdict(outcome));
+    let step = message.step;
+    let verdict = message.verdict(outcome);
     drop(message);
 
     let mut txn = mount.guarded_txn(ctx);
-    (rotation.is_asked, rotation.retry_ms) = (false, 0);
+    rotation.is_asked = false;
+    rotation.retry_ms = 0;
     match (verdict, rotation.settings.is_function()) {
         (Verdict::Done(answer), false) => rotation.complete(ctx, &mut txn, &place, present, step, &answer)?,
         (Verdict::Done(_), true) => {
@@ -168,17 +175,18 @@ pub fn answered(
         (Verdict::Refused(reason), false) => rotation.refuse(ctx.now_ms, step, reason),
         (Verdict::Refused(reason) | Verdict::Failed(reason), _) => rotation.retry_later(ctx.now_ms, reason),
     }
-    go_on(ctx, txn, &place, found)
+    advance(ctx, txn, &place, found)
 }
 
 /// Stores the rotation's progress, and returns the next request with it if one is due.
-fn go_on(
+fn advance(
     ctx: &mut Context<'_>,
     mut txn: Txn,
     place: &Target<'_>,
     mut found: Stored<Rotation>,
 ) -> Result<due::Step, Error> {
-    let (uuid, rotation) = (place.mount.uuid(), &mut found.value);
+    let uuid = place.mount.uuid();
+    let rotation = &mut found.value;
     if rotation.settings.is_random {
         rotation.advance_random(ctx, &mut txn, place)?;
     }
@@ -190,16 +198,17 @@ fn go_on(
     }
 
     // A pass can change the state without giving a request, so repeat while something is due.
-    let mut asked = None;
-    while !rotation.settings.is_random && asked.is_none() && rotation.next_ms() <= ctx.now_ms {
-        asked = rotation.next_request(ctx, place)?;
+    let mut request = None;
+    while !rotation.settings.is_random && request.is_none() && rotation.next_ms() <= ctx.now_ms {
+        request = rotation.next_request(ctx, place)?;
     }
-    if asked.is_some() {
-        (rotation.is_asked, rotation.retry_ms) = (true, ctx.now_ms + REPEAT_MS);
+    if request.is_some() {
+        rotation.is_asked = true;
+        rotation.retry_ms = ctx.now_ms + REPEAT_MS;
     }
 
     put(ctx, &mut txn, uuid, place.name, found)?;
-    Ok(match asked {
+    Ok(match request {
         Some(request) => due::Step::Blocked(txn, request.into()),
         None => due::Step::Commit(txn),
     })
@@ -217,9 +226,15 @@ fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Opti
 
     // `finishSecret` gets the same values as the earlier steps, although the new value is current by then.
     let replaced = rotation.retiring.as_ref().map_or(present, |replaced| bytes(&replaced.fields));
-    let pending = run.pending.as_ref().map(|pending| ("Pending", bytes(pending)));
-    let values = [("Current", replaced)].into_iter().chain(pending);
-    let values = if rotation.settings.is_function() { Vec::new() } else { values.collect() };
+    let mut values = vec![("Current", replaced)];
+    if let Some(pending) = &run.pending {
+        values.push(("Pending", bytes(pending)));
+    }
+
+    // A function reads the values itself, through AWS's API.
+    if rotation.settings.is_function() {
+        values.clear();
+    }
     Some(Message { step: run.step, token: &run.token, secret_id: &run.secret_id, values })
 }
 
@@ -247,9 +262,10 @@ impl Rotation {
         let version = present.as_ref().map(|present| present.version);
         // A run is not abandoned during `createSecret`, because the value that the webhook makes must be
         // known before it can be revoked.
-        let can_lose = |run: &Run| matches!(run.step, Step::Set | Step::Test) && version != Some(run.version);
-        if self.run.as_ref().is_some_and(can_lose) && !self.settings.is_function() {
-            self.lose_to(ctx, version);
+        let is_overtaken =
+            |run: &Run| matches!(run.step, Step::Set | Step::Test) && version != Some(run.version);
+        if self.run.as_ref().is_some_and(is_overtaken) && !self.settings.is_function() {
+            self.abandon_for_version(ctx, version);
             return Ok(None);
         }
 
@@ -260,6 +276,7 @@ impl Rotation {
         if let Some(address) = named.address(ctx, place.mount)? {
             return message.request(ctx, &address).map(Some);
         }
+
         let reason = format!("rotators/{} was deleted: register it again, with the same type", named.name);
         self.is_asked = false;
         self.retry_later(ctx.now_ms, reason);
@@ -289,7 +306,8 @@ impl Rotation {
 
         let postponed_ms = self.postponed_ms(ctx, meta);
         if postponed_ms > ctx.now_ms {
-            (self.planned_ms, self.begins_ms) = (postponed_ms, postponed_ms);
+            self.planned_ms = postponed_ms;
+            self.begins_ms = postponed_ms;
         }
         postponed_ms <= ctx.now_ms
     }
@@ -299,10 +317,13 @@ impl Rotation {
         self.aws.as_mut()?.next_token.take()
     }
 
+    /// Returns the token for a rotation that begins now: the one that a request has chosen, or else a new
+    /// one.
     pub fn next_token(&mut self, ctx: &mut Context<'_>) -> String {
         self.take_token().unwrap_or_else(|| new_uuid(ctx))
     }
 
+    /// Begins a webhook's rotation, or records a failure if the current version cannot be rotated.
     fn begin(&mut self, ctx: &mut Context<'_>, place: &Target<'_>, present: Option<&CurrentVersion>) {
         let usable = match (present, &place.path) {
             (Some(present), Some(path)) if present.value.json.len() <= FIELDS_BYTES_MAX => {
@@ -329,7 +350,7 @@ impl Rotation {
 
     /// Abandons the rotation because somebody has written or deleted the secret meanwhile. Their change
     /// stays.
-    fn lose_to(&mut self, ctx: &Context<'_>, version: Option<u64>) {
+    fn abandon_for_version(&mut self, ctx: &Context<'_>, version: Option<u64>) {
         self.give_up(ctx.now_ms);
         let reason = match version {
             Some(version) => format!("version {version} was written meanwhile: it stays"),
@@ -350,23 +371,8 @@ impl Rotation {
         step: Step,
         answer: &[u8],
     ) -> Result<(), Error> {
-        let is_by_aws = self.aws.is_some();
         match (step, self.run.as_mut()) {
-            (Step::Create, Some(run)) => {
-                match new_fields(ctx, &self.settings, present.as_ref(), answer, is_by_aws) {
-                    Ok(fields) => {
-                        let refusal =
-                            present.and_then(|present| present.next(fields.as_bytes(), is_by_aws).err());
-                        // The value may now exist at the service, so it is recorded first, and revoked if it
-                        // cannot be used.
-                        (run.pending, run.step) = (Some(fields), Step::Set);
-                        if let Some(reason) = refusal.filter(|_| !run.is_cancelled) {
-                            self.refuse(ctx.now_ms, step, reason);
-                        }
-                    }
-                    Err(reason) => self.refuse(ctx.now_ms, step, reason),
-                }
-            }
+            (Step::Create, Some(_)) => self.accept_new_value(ctx, present, answer),
             (Step::Set, Some(run)) => run.step = Step::Test,
             (Step::Test, Some(_)) => self.publish(ctx, txn, place, present)?,
             (Step::Finish, Some(run)) => {
@@ -386,6 +392,27 @@ impl Rotation {
         Ok(())
     }
 
+    /// Takes the new value from the webhook's response to `createSecret`, or generates one, and moves the run
+    /// to `setSecret`.
+    fn accept_new_value(&mut self, ctx: &mut Context<'_>, present: Option<CurrentVersion>, answer: &[u8]) {
+        let is_by_aws = self.aws.is_some();
+        let fields = match new_fields(ctx, &self.settings, present.as_ref(), answer, is_by_aws) {
+            Ok(fields) => fields,
+            Err(reason) => return self.refuse(ctx.now_ms, Step::Create, reason),
+        };
+        let refusal = present.and_then(|present| present.next(fields.as_bytes(), is_by_aws).err());
+
+        // The value may now exist at the service, so it is recorded first, and revoked if it cannot be used.
+        let Some(run) = &mut self.run else { return };
+        run.pending = Some(fields);
+        run.step = Step::Set;
+        if !run.is_cancelled
+            && let Some(reason) = refusal
+        {
+            self.refuse(ctx.now_ms, Step::Create, reason);
+        }
+    }
+
     /// Makes the new value the secret's next version, unless somebody else has written one.
     fn publish(
         &mut self,
@@ -397,20 +424,23 @@ impl Rotation {
         let (Some(run), Some(present)) = (&mut self.run, present) else {
             return Ok(());
         };
-        let Some(pending) = run.pending.as_ref().filter(|_| present.version == run.version) else {
+        if present.version != run.version {
             return Ok(());
-        };
+        }
+        let Some(pending) = &run.pending else { return Ok(()) };
 
         let id = self.aws.as_ref().map(|_| run.token.clone());
         let value = present.value.rotated(pending.as_bytes().to_vec().into());
-        (run.version, run.step) = (place.put_version(ctx, txn, &value, id)?, Step::Finish);
+        run.version = place.put_version(ctx, txn, &value, id)?;
+        run.step = Step::Finish;
+
+        self.completed = Some((run.token.clone(), run.version));
 
         // The replaced value stays valid for the grace period.
-        self.completed = Some((run.token.clone(), run.version));
         self.retiring = Some(Retiring {
             token: run.token.clone(),
             secret_id: run.secret_id.clone(),
-            fields: text_of(present.value.json)?,
+            fields: to_fields(present.value.json)?,
             ends_ms: self.settings.grace_ends_ms(ctx.now_ms),
         });
         self.plan_next(ctx);
@@ -473,9 +503,13 @@ fn new_fields(
             let is_text = present.is_some_and(|present| {
                 present.value.is_one_text() && (is_by_aws || present.is_used_by_clouds)
             });
-            let fields =
-                webhook::with_field(current, if is_text { "value" } else { &settings.field }, &made)?;
-            present.map(|present| present.next(&fields, is_by_aws)).transpose()?;
+            let field = if is_text { "value" } else { &settings.field };
+            let fields = webhook::with_field(current, field, &made)?;
+
+            // No service has a generated value yet, so one that cannot be used is refused before it is recorded.
+            if let Some(present) = present {
+                present.next(&fields, is_by_aws)?;
+            }
             fields
         }
     };
@@ -483,9 +517,9 @@ fn new_fields(
     if fields.len() > FIELDS_BYTES_MAX {
         return Err(format!("the new value has more than {FIELDS_BYTES_MAX} bytes"));
     }
-    text_of(fields).map_err(|error| error.to_string())
+    to_fields(fields).map_err(|error| error.to_string())
 }
 
-fn text_of(json: Zeroizing<Vec<u8>>) -> Result<Fields, Error> {
+fn to_fields(json: Zeroizing<Vec<u8>>) -> Result<Fields, Error> {
     std::str::from_utf8(&json).map(|text| Zeroizing::new(text.to_owned())).map_err(|_| stored::unknown())
 }

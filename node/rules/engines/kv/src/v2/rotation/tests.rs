@@ -357,7 +357,7 @@ fn nothing_is_left_of_a_rotation_when_its_secret_or_its_settings_are_deleted() {
             let left = if silent.is_empty() { "key-1" } else { "key-0" };
             assert_eq!(service.keys, [left.to_owned()].into(), "{path}");
             assert_eq!(rotating.send("DELETE v2/metadata/app/key").status, 204);
-            rotating.now_ms += super::LOOK_MS;
+            rotating.now_ms += super::RECHECK_MS;
             settle(&mut rotating, &mut service);
             assert_eq!(rotating.view.len(), records, "{path}");
         }
@@ -365,7 +365,7 @@ fn nothing_is_left_of_a_rotation_when_its_secret_or_its_settings_are_deleted() {
     let (mut harness, mut service) = rotated();
     assert_eq!(harness.send("DELETE sys/mounts/v2").status, 204);
     harness.housekeep();
-    harness.now_ms += super::LOOK_MS;
+    harness.now_ms += super::RECHECK_MS;
     settle(&mut harness, &mut service);
     assert_eq!(harness.view.len(), 1, "only the table of mounts is left");
 }

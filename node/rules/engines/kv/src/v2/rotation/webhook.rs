@@ -20,7 +20,7 @@ const REASON_CHARACTERS_MAX: usize = 300;
 /// no secrets, and redacting them would only make the message unreadable.
 const SECRET_BYTES_MIN: usize = 4;
 /// The 4xx statuses that mean "try again later" instead of a refusal.
-const NOT_NOW: [u16; 3] = [408, 425, 429];
+const RETRY_STATUSES: [u16; 3] = [408, 425, 429];
 
 /// A step of a rotation. On the wire it has the name that AWS's functions know, except that these functions
 /// have no `revokeSecret`.
@@ -68,8 +68,8 @@ impl Message<'_> {
     /// # Errors
     /// [`Error::Invalid`] if the signing key is malformed.
     pub fn request(&self, ctx: &Context<'_>, address: &Address) -> Result<ExternalRequest, Error> {
-        let mut body =
-            JsonText::with_capacity(self.values.iter().map(|(_, text)| text.len()).sum::<usize>() + 512);
+        let values_bytes: usize = self.values.iter().map(|(_, text)| text.len()).sum();
+        let mut body = JsonText::with_capacity(values_bytes + 512);
         for (before, text) in [
             ("{\"Step\":", self.step.name()),
             (",\"SecretId\":", self.secret_id),
@@ -101,7 +101,8 @@ impl Message<'_> {
             Err(message) => return Verdict::Failed(message.clone()),
         };
 
-        let (step, status) = (self.step.name(), response.status);
+        let step = self.step.name();
+        let status = response.status;
         if (300..400).contains(&status) {
             return Verdict::Failed(format!(
                 "the webhook answered {step} with a redirect, which is not followed: configure the url that it leads to"
@@ -110,7 +111,7 @@ impl Message<'_> {
 
         let reason = shortened(&self.without_secrets(&reason(&response.body)));
         let report = format!("the webhook answered {step} with status {status}: {reason}");
-        if (400..500).contains(&status) && !NOT_NOW.contains(&status) {
+        if (400..500).contains(&status) && !RETRY_STATUSES.contains(&status) {
             Verdict::Refused(report)
         } else {
             Verdict::Failed(report)
@@ -121,19 +122,20 @@ impl Message<'_> {
     fn without_secrets(&self, message: &str) -> String {
         let mut report = message.to_owned();
         for value in self.values.iter().filter_map(|(_, text)| WipedValue::parse(text).ok()) {
-            cut_out(&value.0, &mut report);
+            redact(&value.0, &mut report);
         }
         report
     }
 }
 
-fn cut_out(value: &Value, message: &mut String) {
+/// Replaces each string of `value` that occurs in `message`.
+fn redact(value: &Value, message: &mut String) {
     match value {
         Value::String(secret) if secret.len() >= SECRET_BYTES_MIN => {
             *message = message.replace(secret.as_str(), "[secret]");
         }
-        Value::Array(items) => items.iter().for_each(|item| cut_out(item, message)),
-        Value::Object(fields) => fields.values().for_each(|field| cut_out(field, message)),
+        Value::Array(items) => items.iter().for_each(|item| redact(item, message)),
+        Value::Object(fields) => fields.values().for_each(|field| redact(field, message)),
         _ => {}
     }
 }
