@@ -115,7 +115,7 @@ fn compare_secrets(
 fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Result<Secret<'m>, Error> {
     let path = location.join("")?;
     let found = Secret::find(ctx, location.mount, path.clone())?;
-    rights::require_read(caller, Place::of(location.mount, &path, found.as_ref()))?;
+    rights::require_read(caller, Place::new(location.mount, &path, found.as_ref()))?;
     found.ok_or_else(|| {
         Error::invalid(format!("there is no secret at {}: for folders, use -recursive", location.shown()))
     })
@@ -158,7 +158,7 @@ fn compare_folders(
             let other_path = other.join(name)?;
             let twin = Secret::find(ctx, other.mount, other_path.clone())?;
             let may_read_twin =
-                rights::may_read(caller, Place::of(other.mount, &other_path, twin.as_ref()), "data");
+                rights::may_read(caller, Place::new(other.mount, &other_path, twin.as_ref()), "data");
             // Secrets that both folders have were compared in the first round.
             if side == 1 && twin.as_ref().is_some_and(is_shown) {
                 return Ok(ControlFlow::Continue(()));
@@ -218,8 +218,8 @@ fn compare(
     let is_expanded = expanded.is_some();
     let values = expanded.unwrap_or(written);
 
-    // Two secrets are compared with the keys that they inherit. Two versions of one secret are not, because its
-    // parent's keys are no part of its history.
+    // Two secrets are compared with the keys that they inherit. Two versions of one secret are not, because
+    // its parent's keys are no part of its history.
     let paths = sides.map(|side| side.map(|(secret, _)| secret.shown()));
     let merges = paths[0] != paths[1] && values.iter().flatten().any(|value| value.has_references);
     let parse = |at: usize| match (sides[at], &values[at]) {
@@ -283,7 +283,8 @@ fn compare(
     Ok(())
 }
 
-/// Returns a value's fields as they are written, with those that it inherits if the caller can read its parent.
+/// Returns a value's fields as they are written, with those that it inherits if the caller can read its
+/// parent.
 fn with_inherited(
     ctx: &Context<'_>,
     rights: &Rights<'_>,

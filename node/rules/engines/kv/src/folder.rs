@@ -109,7 +109,8 @@ impl<'a> Folder<'a> {
             if is_changed {
                 let value = value.with_fields(JsonText::of(&fields.0).into_bytes());
                 let slot = Slot::load(ctx, secret.mount, &secret.path)?;
-                let (plan, _) = data::next_version(ctx, slot, &value, None, &Author::of(requester))?;
+                let (plan, _) =
+                    data::next_version(ctx, slot, &value, None, &Author::from_requester(requester))?;
                 txn.append(plan.txn);
                 self.check_size(0, txn.size_bytes())?;
             }
@@ -142,7 +143,13 @@ impl<'a> Folder<'a> {
                 // it. So it goes to the trash.
                 trashed::keep_as(ctx, txn, (mount, &target), Deletion::default(), |_| Ok(whole))?;
             } else {
-                secret.copy_to(ctx, txn, (mount, &target), &whole, &Author::of(Default::default()))?;
+                secret.copy_to(
+                    ctx,
+                    txn,
+                    (mount, &target),
+                    &whole,
+                    &Author::from_requester(Default::default()),
+                )?;
             }
 
             if let Some(hour_ms) = last_read::load(ctx, mount, &secret.path)? {

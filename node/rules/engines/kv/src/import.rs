@@ -43,7 +43,7 @@ pub fn secret(
     let mount = Location::find(table, &typed)?.mount;
     let path = crate::path_to_change(typed.strip_prefix(mount.path()).unwrap_or_default())?;
     let found = Secret::find(ctx, mount, path.clone())?;
-    let place = Place::of(mount, &path, found.as_ref());
+    let place = Place::new(mount, &path, found.as_ref());
     require_rights(caller, place, found.is_some(), is_deleted)?;
 
     // A secret that an earlier run imported, and that was deleted here since, must not come back.
@@ -75,7 +75,7 @@ pub fn secret(
 
     let mut history = None;
     if let Some(metadata) = metadata {
-        let mut imported = History::of(&ImportRequest::parse(item.fields)?, ctx.now_ms, whole::BYTES_MAX)?;
+        let mut imported = History::parse(&ImportRequest::parse(item.fields)?, ctx.now_ms, whole::BYTES_MAX)?;
         warnings.extend(imported.keep_safeguards(ctx, &Slot::load(ctx, mount, &path)?)?);
         let metadata_version = metadata["current_metadata_version"].as_u64().unwrap_or_default();
         imported.meta.metadata_version = metadata_version.min(u32::MAX.into());

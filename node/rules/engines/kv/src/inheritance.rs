@@ -27,6 +27,6 @@ pub fn plan(
 
     let fields = json!({ ALL_KEYS: Reference { path: parent, field: ALL_KEYS }.shown() });
     let value = Value::from_fields(JsonText::of(&fields).into_bytes()).with_references(true);
-    let (plan, _) = data::next_version(ctx, slot, &value, None, &Author::of(requester))?;
+    let (plan, _) = data::next_version(ctx, slot, &value, None, &Author::from_requester(requester))?;
     Ok(plan.txn)
 }

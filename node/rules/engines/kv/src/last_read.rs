@@ -26,7 +26,7 @@ pub fn plan_note(ctx: &mut Context<'_>, table: &MountTable, reads: &[Read]) -> R
     for read in reads {
         let mount = table.iter().find(|mount| mount.uuid() == read.mount_uuid);
         let (Some(mount), Ok(path)) = (mount, SecretPath::parse(&read.path)) else { continue };
-        let stamp = |kind| ctx.view.stamp(&Address::of(ctx.barrier, kind, mount.uuid(), &path).key);
+        let stamp = |kind| ctx.view.stamp(&Address::new(ctx.barrier, kind, mount.uuid(), &path).key);
         let exists = stamp(Kind::KvMeta)?.is_some() || stamp(Kind::KvV1)?.is_some();
         if exists && load(ctx, mount, &path)?.is_none_or(|known_ms| known_ms < read.hour_ms) {
             put(ctx, &mut txn, mount, &path, read.hour_ms)?;
@@ -80,5 +80,5 @@ pub(crate) fn forget(
 }
 
 fn key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Vec<u8> {
-    Address::of(ctx.barrier, Kind::KvLastRead, mount.uuid(), path).key
+    Address::new(ctx.barrier, Kind::KvLastRead, mount.uuid(), path).key
 }

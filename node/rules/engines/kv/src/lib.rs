@@ -137,7 +137,7 @@ impl Engine for V1 {
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
         // The handler refuses an invalid path later.
         let Ok(path) = SecretPath::parse(path) else { return Ok(false) };
-        let key = Address::of(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
+        let key = Address::new(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
         Ok(ctx.view.stamp(&key)?.is_none())
     }
 
@@ -195,7 +195,7 @@ impl Engine for V2 {
     }
 
     fn rule_warnings(&self, mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
-        v2::rule_warnings::of(mount, below, rule)
+        v2::rule_warnings::check(mount, below, rule)
     }
 
     /// Strips the folder, because `data/x`, `metadata/x` and `undelete/x` all concern the same secret.
@@ -204,14 +204,14 @@ impl Engine for V2 {
     }
 
     fn creates(&self, ctx: &Context<'_>, mount: &Mount, path: &str) -> Result<bool, Error> {
-        if v2::rotation::is_about(path) || v2::rotation::rotators::is_about(path) {
-            return Ok(!v2::rotation::is_there(ctx, mount, path)?);
+        if v2::rotation::is_rotation_path(path) || v2::rotation::rotators::is_rotator_path(path) {
+            return Ok(!v2::rotation::has_record(ctx, mount, path)?);
         }
 
         let path = path.strip_prefix("data/").or_else(|| path.strip_prefix("metadata/"));
         let Some(path) = path.and_then(|path| SecretPath::parse(path).ok()) else { return Ok(false) };
         let has_record = |kind| {
-            let key = Address::of(ctx.barrier, kind, mount.uuid(), &path).key;
+            let key = Address::new(ctx.barrier, kind, mount.uuid(), &path).key;
             ctx.view.stamp(&key).map(|stamp| stamp.is_some())
         };
 
@@ -226,7 +226,7 @@ impl Engine for V2 {
         mount: &Mount,
         request: &Request<'_>,
     ) -> Result<PlanOutcome, Error> {
-        match v2::misdirected(request) {
+        match v2::wrong_path_warning(request) {
             Some(warning) => Ok(not_found_with(warning).into()),
             None => endpoint::route(v2::ENDPOINTS, ctx, mount, request),
         }
@@ -237,18 +237,18 @@ impl Engine for V2 {
         mount: &Mount,
         record: &ChangedRecord<'_>,
     ) -> Result<Option<ChangeEvent>, Error> {
-        if record.kind == Kind::KvMeta { v2::event::of_change(mount, record) } else { Ok(None) }
+        if record.kind == Kind::KvMeta { v2::event::from_record(mount, record) } else { Ok(None) }
     }
 
     fn source_of(&self, path: &str, body: &Map<String, Value>) -> Result<Option<String>, Error> {
-        if v2::rotation::is_about(path) { v2::rotation::source_path(body) } else { Ok(None) }
+        if v2::rotation::is_rotation_path(path) { v2::rotation::source_path(body) } else { Ok(None) }
     }
 
     fn since_format_of_write(&self, path: &str, _: &Map<String, Value>) -> Option<u32> {
-        if v2::rotation::rotators::is_about(path) {
+        if v2::rotation::rotators::is_rotator_path(path) {
             return Some(cloud::SINCE_FORMAT);
         }
-        v2::rotation::is_about(path).then_some(ROTATION_FORMAT)
+        v2::rotation::is_rotation_path(path).then_some(ROTATION_FORMAT)
     }
 
     fn api_path(&self, operation: Operation, typed: &str) -> Option<String> {
@@ -284,7 +284,7 @@ impl Schedule for V2 {
         name: &str,
         _changed: Option<&ChangeResult>,
     ) -> Result<Step, Error> {
-        if v2::removal::is_about(name) {
+        if v2::removal::is_removal(name) {
             return v2::removal::fall_due(ctx, entry, mount_uuid, name);
         }
         v2::rotation::fall_due(ctx, engines, entry, mount_uuid, name)
@@ -299,7 +299,7 @@ impl Schedule for V2 {
         outcome: &ExternalResult,
     ) -> Result<Step, Error> {
         let id = request.header(webhook::ID_HEADER).unwrap_or_default();
-        v2::rotation::answered(ctx, mount_uuid, name, id, outcome)
+        v2::rotation::on_response(ctx, mount_uuid, name, id, outcome)
     }
 
     fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
@@ -307,7 +307,7 @@ impl Schedule for V2 {
     }
 
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
-        v2::rotation::path_of(ctx, mount, name)
+        v2::rotation::api_path(ctx, mount, name)
     }
 }
 
@@ -346,7 +346,7 @@ fn not_found_with(warning: String) -> Plan {
 }
 
 /// Rewords the error about a record that is too large, so that it speaks of the secret.
-fn of_secret(error: Error) -> Error {
+fn reword_too_large(error: Error) -> Error {
     match error {
         Error::TooLarge(_) => Error::TooLarge(format!(
             "the secret is too large: its fields as JSON and its path must fit into {} MiB. Split it into several \

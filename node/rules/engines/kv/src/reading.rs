@@ -92,7 +92,8 @@ fn deletion_ms(secret: &Secret<'_>) -> Option<u64> {
 pub struct Reach {
     /// Maps the path of each secret after the transaction to its path before. The two differ in a rename.
     pub secrets: BTreeMap<String, String>,
-    /// The written secrets that have references. If there is none, no reader needs a key that it did not need before.
+    /// The written secrets that have references. If there is none, no reader needs a key that it did not need
+    /// before.
     pub written_referrers: BTreeSet<String>,
 }
 
@@ -136,7 +137,8 @@ impl Reach {
     }
 }
 
-/// Returns the mounts and the former names of folders that references can use in `before`, but not in `after`.
+/// Returns the mounts and the former names of folders that references can use in `before`, but not in
+/// `after`.
 fn lost_folders(before: &MountTable, after: &MountTable) -> Vec<String> {
     let mut lost = Vec::new();
     // A transaction that leaves the table alone must not cost a comparison of all mounts.
@@ -156,7 +158,8 @@ fn lost_folders(before: &MountTable, after: &MountTable) -> Vec<String> {
     lost
 }
 
-/// Returns `secrets` together with all secrets that refer to them or into `folders`, directly or through others.
+/// Returns `secrets` together with all secrets that refer to them or into `folders`, directly or through
+/// others.
 pub fn with_referrers(
     ctx: &Context<'_>,
     table: &MountTable,

@@ -23,7 +23,7 @@ pub(crate) struct Stored {
 }
 
 impl Address {
-    pub(crate) fn of(barrier: &Barrier, kind: Kind, mount_uuid: &str, path: &SecretPath) -> Self {
+    pub(crate) fn new(barrier: &Barrier, kind: Kind, mount_uuid: &str, path: &SecretPath) -> Self {
         Self {
             key: barrier.key(kind, std::iter::once(mount_uuid).chain(path.segments())),
             path: [mount_uuid, "/", path.as_str()].concat(),
@@ -31,7 +31,7 @@ impl Address {
     }
 
     /// Returns the address of one version of a KV v2 secret. The version number is one more path segment.
-    pub(crate) fn of_version(barrier: &Barrier, mount_uuid: &str, path: &SecretPath, version: u64) -> Self {
+    pub(crate) fn for_version(barrier: &Barrier, mount_uuid: &str, path: &SecretPath, version: u64) -> Self {
         let number = version.to_string();
         let segments =
             std::iter::once(mount_uuid).chain(path.segments()).chain(std::iter::once(number.as_str()));
@@ -42,15 +42,15 @@ impl Address {
     }
 }
 
-/// Extracts the secret's path from the path that its record is sealed with: the inverse of [`Address::of`].
+/// Extracts the secret's path from the path that its record is sealed with: the inverse of [`Address::new`].
 pub(crate) fn secret_path(sealed_path: &str) -> Result<SecretPath, Error> {
     let path = sealed_path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
     path.ok_or_else(conclave_kernel::stored::unknown)
 }
 
-pub(crate) fn read(context: &Context<'_>, key: &[u8]) -> Result<Option<Stored>, Error> {
-    let Some(record) = context.view.get(key)? else { return Ok(None) };
-    let opened = context.barrier.open(key, &record.sealed)?;
+pub(crate) fn read(ctx: &Context<'_>, key: &[u8]) -> Result<Option<Stored>, Error> {
+    let Some(record) = ctx.view.get(key)? else { return Ok(None) };
+    let opened = ctx.barrier.open(key, &record.sealed)?;
     Ok(Some(Stored { revision: record.revision, payload: opened.payload }))
 }
 
@@ -59,12 +59,12 @@ pub(crate) fn read(context: &Context<'_>, key: &[u8]) -> Result<Option<Stored>, 
 /// # Errors
 /// [`Error::TooLarge`] if the sealed record has more than [`conclave_proto::wire::RECORD_BYTES_MAX`] bytes.
 pub(crate) fn put(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     txn: &mut Txn,
     address: &Address,
     payload: &[u8],
 ) -> Result<(), Error> {
-    let sealed = context.barrier.seal(&address.key, &address.path, payload, context.rng)?;
+    let sealed = ctx.barrier.seal(&address.key, &address.path, payload, ctx.rng)?;
     txn.put(address.key.clone(), sealed);
     Ok(())
 }

@@ -37,7 +37,7 @@ pub(crate) fn references(value: &Json) -> Vec<Reference<'_>> {
 }
 
 /// Formats a reference's target as `PATH#FIELD`.
-pub(crate) fn target_of(reference: Reference<'_>) -> String {
+pub(crate) fn format_target(reference: Reference<'_>) -> String {
     [reference.path, reference.field].join("#")
 }
 
@@ -75,7 +75,7 @@ fn rewrite_text(text: &mut String, target: &mut impl FnMut(Reference<'_>) -> Opt
             && let Some(new) = target(old)
         {
             parts.extend([Cow::Borrowed(&text[copied..searched]), Cow::Owned(new)]);
-            copied = searched + target_of(old).len();
+            copied = searched + format_target(old).len();
         }
     }
     if parts.is_empty() {
@@ -128,8 +128,9 @@ pub(crate) fn text_warning(fields: &Map<String, Json>) -> Option<String> {
     ))
 }
 
-/// Returns a warning if a field of `written` has `${NAME}`, and the secret has a key of that name. In a `.env`
-/// file that is a reference, but here it is text. Used for fields whose writer has asked for references.
+/// Returns a warning if a field of `written` has `${NAME}`, and the secret has a key of that name. In a
+/// `.env` file that is a reference, but here it is text. Used for fields whose writer has asked for
+/// references.
 pub(crate) fn variable_warning(
     written: &Map<String, Json>,
     has_key: impl Fn(&str) -> bool,

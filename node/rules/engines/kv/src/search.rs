@@ -336,7 +336,8 @@ impl<'a> Scope<'a> {
         Ok(known)
     }
 
-    /// Returns the [`field_hashes`] of the versions that these entities wrote in secrets that are in the trash.
+    /// Returns the [`field_hashes`] of the versions that these entities wrote in secrets that are in the
+    /// trash.
     fn hashes_in_trash(
         &self,
         ctx: &Context<'_>,
@@ -346,7 +347,7 @@ impl<'a> Scope<'a> {
         for Location { mount, path } in self.locations() {
             trashed::each(ctx, (mount, path.as_ref()), None, |path, entries| {
                 for entry in &entries {
-                    let secret = Secret::of_trash(ctx, mount, &path, &entry.value)?;
+                    let secret = Secret::from_trash_entry(ctx, mount, &path, &entry.value)?;
                     let numbers = versions_by(&secret, entity_ids);
                     if numbers.is_empty() || !self.may_read(&secret, &["data"]) {
                         continue;
@@ -472,7 +473,7 @@ impl<'a> Scope<'a> {
 
             trashed::each(ctx, (location.mount, location.path.as_ref()), None, |path, entries| {
                 for entry in &entries {
-                    let secret = Secret::of_trash(ctx, location.mount, &path, &entry.value)?;
+                    let secret = Secret::from_trash_entry(ctx, location.mount, &path, &entry.value)?;
                     if !rights::may_name(self.caller, &secret) {
                         continue;
                     }
@@ -528,5 +529,5 @@ pub fn may_name(ctx: &Context<'_>, caller: &Caller, table: &MountTable, api_path
     let Ok(Some(path)) = crate::prefix_to_list(path) else { return true };
 
     let Ok(found) = Secret::find(ctx, mount, path.clone()) else { return false };
-    rights::may_name(caller, Place::of(mount, &path, found.as_ref()))
+    rights::may_name(caller, Place::new(mount, &path, found.as_ref()))
 }

@@ -21,7 +21,7 @@ use conclave_schema::list::{Keys, KeysWithInfo};
 use serde_json::{Map, Value};
 
 use crate::records::Address;
-use crate::rights::actions::Asked;
+use crate::rights::actions::SecretRequest;
 pub use crate::rights::actions::vault_parameters;
 pub use crate::rights::reaches;
 use crate::rights::{self, Place, resource};
@@ -74,7 +74,7 @@ impl<'a> Lookup<'a> {
         let (folder, name) = split(mount, rest);
         let mut target =
             Target { mount, folder, name: name.trim_end_matches('/'), meta: None, needs_rotator: false };
-        if target.asked(operation).is_about_one_secret()
+        if target.request(operation).is_about_one_secret()
             && let Some(path) = target.path()
         {
             target.meta = whole::meta(ctx, mount, &path)?;
@@ -111,8 +111,15 @@ impl<'a> Target<'a> {
         if self.needs_rotator { self.path() } else { None }
     }
 
-    fn asked(&self, operation: Operation) -> Asked<'a> {
-        Asked { operation, creates: false, folder: self.folder, name: self.name, cloud: None, fields: None }
+    fn request(&self, operation: Operation) -> SecretRequest<'a> {
+        SecretRequest {
+            operation,
+            creates: false,
+            folder: self.folder,
+            name: self.name,
+            cloud: None,
+            fields: None,
+        }
     }
 
     /// Builds the question that statements must answer for `access`. For a cloud's operation, the parameters
@@ -123,14 +130,14 @@ impl<'a> Target<'a> {
         access: &Access<'_>,
         cloud: Option<CloudOperation>,
     ) -> Result<Question, Error> {
-        let asked = Asked {
+        let request = SecretRequest {
             creates: access.creates,
             cloud,
             fields: access.parameters,
-            ..self.asked(access.operation)
+            ..self.request(access.operation)
         };
         let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
-        let mut question = resource::question(&settings, self.mount, &asked, self.meta.as_ref());
+        let mut question = resource::question(&settings, self.mount, &request, self.meta.as_ref());
         if let Some(path) = self.rotated_path() {
             question.resource.rotator_arn = Some(rotator_arn(ctx, self.mount, &path)?);
         }
@@ -141,7 +148,7 @@ impl<'a> Target<'a> {
     /// (invariant I7).
     pub fn guard(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let metadata =
-            self.path().map(|path| Address::of(ctx.barrier, Kind::KvMeta, self.mount.uuid(), &path).key);
+            self.path().map(|path| Address::new(ctx.barrier, Kind::KvMeta, self.mount.uuid(), &path).key);
         let rotation = self.rotated_path().map(|path| rotation_key(ctx, self.mount, &path));
         for key in metadata.into_iter().chain(rotation).chain([CloudApis::record_key()]) {
             let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
@@ -223,7 +230,8 @@ pub fn lint(
     Ok(warnings)
 }
 
-/// Whether the caller may receive an event about the secret at `data_path`. `metadata` is the record that the event was made from.
+/// Whether the caller may receive an event about the secret at `data_path`. `metadata` is the record that the
+/// event was made from.
 pub fn may_subscribe(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -248,8 +256,8 @@ pub fn may_subscribe(
         Scope::from(Question { needs: Actions::of(&[Action::DescribeSecret]), ..question.clone() });
     let scope = Scope::from(question);
 
-    // A reader of the secret gets its events. A rule for subscriptions suffices too, unless a statement denies
-    // reading or describing the secret.
+    // A reader of the secret gets its events. A rule for subscriptions suffices too, unless a statement
+    // denies reading or describing the secret.
     let verdict = caller.decide(&read, &scope);
     if verdict.is_allowed() {
         return Ok(true);
@@ -282,12 +290,12 @@ pub fn list(
     let is_shown = |ctx: &Context<'_>, name: &str| {
         if name.ends_with('/') {
             // Statements must not reveal the subfolders of a folder that a rule denies.
-            return Ok(is_by_rule || rights::may_name(caller, Place::of(mount, &location.join("-")?, None)));
+            return Ok(is_by_rule || rights::may_name(caller, Place::new(mount, &location.join("-")?, None)));
         }
         ctx.view.spend(1)?;
         let path = location.join(name)?;
         let found = Secret::find(ctx, mount, path.clone())?;
-        let place = Place::of(mount, &path, found.as_ref());
+        let place = Place::new(mount, &path, found.as_ref());
         Ok::<_, Error>(
             !place.is_denied(caller, hiding_actions) && (is_by_rule || rights::may_name(caller, place)),
         )

@@ -127,7 +127,7 @@ impl<'a> Location<'a> {
                 let opened = ctx.barrier.open(key, &record.sealed)?;
                 let meta = match kind {
                     Kind::KvMeta => Some(Meta::from_payload(&opened.payload)?),
-                    _ => mount.is_versioned().then(|| Meta::of_one(mount.upgraded_ms())),
+                    _ => mount.is_versioned().then(|| Meta::for_upgraded_secret(mount.upgraded_ms())),
                 };
                 visit(Secret { mount, path: records::secret_path(&opened.path)?, meta })
             })?;
@@ -154,18 +154,18 @@ impl<'a> Secret<'a> {
             return Ok(meta.map(|meta| Self { mount, path, meta: Some(meta) }));
         }
 
-        let key = Address::of(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
+        let key = Address::new(ctx.barrier, Kind::KvV1, mount.uuid(), &path).key;
         Ok(ctx.view.stamp(&key)?.map(|_| Self { mount, path, meta: None }))
     }
 
     /// Describes a secret in the trash, which was at `path`, from its loaded content.
-    pub(crate) fn of_whole(mount: &'a Mount, path: SecretPath, whole: &WholeSecret) -> Result<Self, Error> {
+    pub(crate) fn from_whole(mount: &'a Mount, path: SecretPath, whole: &WholeSecret) -> Result<Self, Error> {
         let meta = whole.metadata.as_ref().map(|payload| Meta::from_payload(payload)).transpose()?;
         Ok(Self { mount, path, meta })
     }
 
     /// Describes a secret in the trash, which was at `path`, without reading its versions.
-    pub(crate) fn of_trash(
+    pub(crate) fn from_trash_entry(
         ctx: &Context<'_>,
         mount: &'a Mount,
         path: &SecretPath,
@@ -173,7 +173,7 @@ impl<'a> Secret<'a> {
     ) -> Result<Self, Error> {
         let without_versions =
             WholeSecret { metadata: entry.metadata(ctx, mount)?, ..WholeSecret::default() };
-        Self::of_whole(mount, path.clone(), &without_versions)
+        Self::from_whole(mount, path.clone(), &without_versions)
     }
 
     /// Returns the path with its mount, as `kv get` takes it.
@@ -249,7 +249,7 @@ impl<'a> Secret<'a> {
     /// Reads the JSON text of one stored version.
     pub(crate) fn read(&self, ctx: &Context<'_>, number: u64) -> Result<Zeroizing<Vec<u8>>, Error> {
         if self.meta.is_some() {
-            let address = Address::of_version(ctx.barrier, self.mount.uuid(), &self.path, number);
+            let address = Address::for_version(ctx.barrier, self.mount.uuid(), &self.path, number);
             if let Some(stored) = records::read(ctx, &address.key)? {
                 return Ok(stored.payload);
             }
@@ -277,7 +277,7 @@ impl<'a> Secret<'a> {
     /// Makes `txn` require that the secret is unchanged.
     pub(crate) fn require(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         for kind in [Kind::KvMeta, Kind::KvV1] {
-            let key = Address::of(ctx.barrier, kind, self.mount.uuid(), &self.path).key;
+            let key = Address::new(ctx.barrier, kind, self.mount.uuid(), &self.path).key;
             if let Some(stamp) = ctx.view.stamp(&key)? {
                 txn.require(key, stamp.revision);
                 break;

@@ -1,4 +1,5 @@
-//! Copies and moves secrets with their versions and metadata, within a mount, between mounts, and out of a backup.
+//! Copies and moves secrets with their versions and metadata, within a mount, between mounts, and out of a
+//! backup.
 //!
 //! A folder is first checked as a whole, and then transferred in batches. Each secret is transferred in one
 //! transaction, so after an interruption it is either at its old path or at its new one. Repeating the
@@ -203,7 +204,7 @@ impl<'a> Transfer<'a> {
         let mut txn = Txn::default();
         let mut written = 0;
         let mut bytes = 0;
-        let author = Author::of(self.requester);
+        let author = Author::from_requester(self.requester);
 
         for (done, secret) in secrets.iter().enumerate() {
             if bytes >= BATCH_BYTES {
@@ -217,8 +218,12 @@ impl<'a> Transfer<'a> {
                 Some(Step::NextVersion(path, value)) => {
                     let mut slot = Slot::load(ctx, self.target.mount, &path)?;
                     let table = MountTable::load(ctx.view, ctx.barrier)?;
-                    slot.copied_authors =
-                        value_authors::of_keys(ctx, &table, &secret.shown(), &value.fields(false)?.0)?;
+                    slot.copied_authors = value_authors::find_key_authors(
+                        ctx,
+                        &table,
+                        &secret.shown(),
+                        &value.fields(false)?.0,
+                    )?;
                     let (plan, _) = data::next_version(ctx, slot, &value, None, &author)?;
                     txn.append(plan.txn);
                     secret.require(ctx, &mut txn)?;
@@ -306,12 +311,12 @@ impl<'a> Transfer<'a> {
         let Location { mount, path } = &self.source;
         // Rights are checked before anything is looked up, so that the response does not tell unauthorized
         // callers whether the source exists.
-        let may_browse = rights::may_name(self.caller, Place::of(mount, &self.source.join("-")?, None));
+        let may_browse = rights::may_name(self.caller, Place::new(mount, &self.source.join("-")?, None));
         let takes_one =
             self.selection == Selection::Secret || (self.selection == Selection::Tree && !may_browse);
         if takes_one && let Some(path) = path {
             let found = self.at_source(ctx, |ctx| Secret::find(ctx, mount, path.clone()))?;
-            rights::require_read(self.caller, Place::of(mount, path, found.as_ref()))?;
+            rights::require_read(self.caller, Place::new(mount, path, found.as_ref()))?;
             if found.is_some() || self.selection == Selection::Secret {
                 return Ok((Vec::from_iter(found), None));
             }
@@ -444,7 +449,7 @@ impl<'a> Transfer<'a> {
         let Some(present) = table.moved_to(&secret.shown()) else { return Ok(()) };
         let Location { mount, path: Some(path) } = Location::find(&table, &present)? else { return Ok(()) };
         let found = Secret::find(ctx, mount, path.clone())?;
-        rights::require_read(self.caller, Place::of(mount, &path, found.as_ref()))
+        rights::require_read(self.caller, Place::new(mount, &path, found.as_ref()))
     }
 
     /// Like `check`, for a copy that gives an existing secret a new version.
@@ -574,9 +579,9 @@ impl<'a> Transfer<'a> {
             our_ms != their_ms && !((1..=now_ms).contains(&our_ms) && their_ms != 0)
         };
         let has_other_ids = our.arn_suffix(&our_details) != their.arn_suffix(&their_details)
-            || ours
-                .iter()
-                .any(|&number| our.id_of(&our_details, number) != their.id_of(&their_details, number));
+            || ours.iter().any(|&number| {
+                our.version_id(&our_details, number) != their.version_id(&their_details, number)
+            });
         let aspects = [
             ("current version", our.current() != their.current()),
             ("staging labels", our.stages(&our_details).ne(their.stages(&their_details))),

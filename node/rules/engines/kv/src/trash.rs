@@ -111,12 +111,16 @@ fn visible_entries(
     entries: Vec<Stored<Entry>>,
 ) -> Result<Vec<Stored<Entry>>, Error> {
     if !caller.is_judged(mount.record.has_resource_policies) {
-        return Ok(if rights::may_name(caller, Place::of(mount, path, None)) { entries } else { Vec::new() });
+        return Ok(if rights::may_name(caller, Place::new(mount, path, None)) {
+            entries
+        } else {
+            Vec::new()
+        });
     }
 
     let mut named = Vec::new();
     for entry in entries {
-        if rights::may_name(caller, &Secret::of_trash(ctx, mount, path, &entry.value)?) {
+        if rights::may_name(caller, &Secret::from_trash_entry(ctx, mount, path, &entry.value)?) {
             named.push(entry);
         }
     }
@@ -181,7 +185,7 @@ impl<'a> Selection<'a> {
 
             let Some(entry) = entries.last() else { continue };
             let mut whole = entry.value.load(ctx, self.source.mount)?;
-            let secret = Secret::of_whole(self.source.mount, path.clone(), &whole)?;
+            let secret = Secret::from_whole(self.source.mount, path.clone(), &whole)?;
             let new_path = target.join(self.source.relative(path).unwrap_or_default())?;
             if target.mount.uuid() != self.source.mount.uuid() || new_path != *path {
                 secret.note_move(&mut whole);
@@ -204,7 +208,7 @@ impl<'a> Selection<'a> {
                     return Err(Error::invalid(message));
                 }
                 None => {
-                    let author = Author::of(requester);
+                    let author = Author::from_requester(requester);
                     secret.copy_to(ctx, &mut txn, (target.mount, &new_path), &whole, &author)?;
                     trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
                     restored += 1;
@@ -355,10 +359,10 @@ impl<'a> Selection<'a> {
             // The right is required even without an entry, so that the error does not reveal what the trash
             // has.
             if entries.is_empty() {
-                require(self.caller, Place::of(mount, &path, None))?;
+                require(self.caller, Place::new(mount, &path, None))?;
             }
             for entry in &entries {
-                require(self.caller, (&Secret::of_trash(ctx, mount, &path, &entry.value)?).into())?;
+                require(self.caller, (&Secret::from_trash_entry(ctx, mount, &path, &entry.value)?).into())?;
             }
 
             if !entries.is_empty() {

@@ -21,21 +21,21 @@ pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 ///
 /// No late KV v1 write can be lost: each requires the revision of the mount table, which the start of the
 /// upgrade has changed.
-pub fn next_batch(context: &mut Context<'_>, table: &MountTable, mount: &Mount) -> Result<Txn, Error> {
-    let prefix = context.barrier.key(Kind::KvV1, [mount.uuid()]);
-    let mut txn = mount.guarded_txn(context);
+pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> Result<Txn, Error> {
+    let prefix = ctx.barrier.key(Kind::KvV1, [mount.uuid()]);
+    let mut txn = mount.guarded_txn(ctx);
     let mut from = prefix.clone();
     let mut bytes = 0;
     while bytes < BATCH_BYTES_MAX && txn.writes.len() < BATCH_RECORDS_MAX {
-        let found = context.view.cursor_below(&prefix).seek(&from)?;
+        let found = ctx.view.cursor_below(&prefix).seek(&from)?;
         let Some((key, record)) = found.filter(|(key, _)| key.starts_with(&prefix)) else { break };
         bytes += record.sealed.len();
         txn.require(key.clone(), record.revision);
 
-        let opened = context.barrier.open(&key, &record.sealed)?;
+        let opened = ctx.barrier.open(&key, &record.sealed)?;
         let path = opened.path.split_once('/').and_then(|(_, path)| SecretPath::parse(path).ok());
         let path = path.ok_or_else(|| Error::Corrupt("a KV v1 record's path is malformed".to_owned()))?;
-        upgrade_one(context, &mut txn, mount, &path, &Secret::decode(opened.payload)?)?;
+        upgrade_one(ctx, &mut txn, mount, &path, &Secret::decode(opened.payload)?)?;
 
         from = right_after(&key);
         txn.delete(key);
@@ -46,20 +46,20 @@ pub fn next_batch(context: &mut Context<'_>, table: &MountTable, mount: &Mount) 
 
     let mut table = table.clone();
     table.change(mount.uuid(), Mount::end_upgrade)?;
-    table.into_txn(context)
+    table.into_txn(ctx)
 }
 
 /// Writes a KV v1 secret as version 1 of a KV v2 secret.
 fn upgrade_one(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
     path: &SecretPath,
     secret: &Secret,
 ) -> Result<(), Error> {
-    let meta = Meta::of_one(mount.upgraded_ms());
-    let meta_address = Address::of(context.barrier, Kind::KvMeta, mount.uuid(), path);
-    records::put(context, txn, &meta_address, &meta.to_payload())?;
-    let data_address = Address::of_version(context.barrier, mount.uuid(), path, Meta::FIRST);
-    records::put(context, txn, &data_address, secret.json_text())
+    let meta = Meta::for_upgraded_secret(mount.upgraded_ms());
+    let meta_address = Address::new(ctx.barrier, Kind::KvMeta, mount.uuid(), path);
+    records::put(ctx, txn, &meta_address, &meta.to_payload())?;
+    let data_address = Address::for_version(ctx.barrier, mount.uuid(), path, Meta::FIRST);
+    records::put(ctx, txn, &data_address, secret.json_text())
 }

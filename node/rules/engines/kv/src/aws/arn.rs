@@ -15,7 +15,7 @@ pub(crate) struct Arns {
 }
 
 impl Arns {
-    pub(crate) fn of(ctx: &Context<'_>, mount: &Mount) -> Result<Self, Error> {
+    pub(crate) fn new(ctx: &Context<'_>, mount: &Mount) -> Result<Self, Error> {
         let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
         let region = settings.region_of(mount.path()).ok_or_else(|| {
             errors::invalid_request("This mount has no region: give it one at sys/config/cloud-apis.")
@@ -28,7 +28,7 @@ impl Arns {
     /// Returns a secret's ARN for a read. The agent also reads mounts that have no region, and these get an
     /// ARN that is meant for the agent alone.
     pub(super) fn for_reader(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<String, Error> {
-        match Self::of(ctx, secret.mount) {
+        match Self::new(ctx, secret.mount) {
             Err(Error::Invalid(_)) => {
                 let mount = secret.mount.path().trim_end_matches('/');
                 let name = name_of(secret.path.as_str());
@@ -47,8 +47,9 @@ impl Arns {
         [&self.prefix, name_of(path.as_str())].concat()
     }
 
-    /// Whether `arn` is the secret's, with or without the suffix. ARNs from before a rename of its folder count too.
-    pub(super) fn is_arn_of(&self, arn: &str, secret: &Secret<'_>) -> bool {
+    /// Whether `arn` is the secret's, with or without the suffix. ARNs from before a rename of its folder
+    /// count too.
+    pub(super) fn identifies(&self, arn: &str, secret: &Secret<'_>) -> bool {
         let Some(end) = arn.strip_prefix(self.prefix.as_str()) else { return false };
         let name = end.strip_suffix(secret.arn_suffix().as_str()).and_then(|rest| rest.strip_suffix('-'));
         let is_named = |path: &str| end == name_of(path) || name == Some(name_of(path));

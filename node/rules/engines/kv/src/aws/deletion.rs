@@ -9,14 +9,14 @@ use conclave_proto::path::SecretPath;
 use serde_json::json;
 
 use super::target::{ARN, HAS_FALLBACK};
-use super::{Arns, Input, arn, errors, existing, find, live, name_of, named, seconds};
+use super::{Arns, Input, arn, errors, find, find_existing, find_live, name_members, name_of, seconds};
 use crate::cloud::{Request, Secret, State, reply};
 
 /// The allowed recovery windows. The longest is the default.
 const WINDOW_DAYS: RangeInclusive<i64> = 7..=30;
 
 pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let days = input.integer("RecoveryWindowInDays", i64::MIN..=i64::MAX)?;
     if input.flag("ForceDeleteWithoutRecovery")?.unwrap_or(false) {
         if days.is_some() {
@@ -34,10 +34,10 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         ));
     }
 
-    let mut secret = live(ctx, request)?;
+    let mut secret = find_live(ctx, request)?;
     let purge_ms = ctx.now_ms + days.unsigned_abs() * DAY_MS;
     secret.plan_deletion(ctx.now_ms, purge_ms, request.author())?;
-    let mut json = named(ctx, &secret)?;
+    let mut json = name_members(ctx, &secret)?;
     json["DeletionDate"] = seconds(purge_ms).into();
     Ok(reply(secret.save(ctx)?, &json))
 }
@@ -45,10 +45,10 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
 /// Deletes a secret without recovery. This skips the trash, and succeeds even if there is no such secret.
 fn purge(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let (txn, mut json) = match find(ctx, request)? {
-        Some(secret) => (secret.purge(ctx)?, named(ctx, &secret)?),
+        Some(secret) => (secret.purge(ctx)?, name_members(ctx, &secret)?),
         None if has_other_reading(ctx, request)? => return Err(errors::no_secret()),
         None => {
-            let arn = Arns::of(ctx, request.mount)?.partial(&request.path()?);
+            let arn = Arns::new(ctx, request.mount)?.partial(&request.path()?);
             (Txn::default(), json!({ "ARN": arn, "Name": name_of(request.name) }))
         }
     };
@@ -69,12 +69,12 @@ fn has_other_reading(ctx: &Context<'_>, request: &Request<'_>) -> Result<bool, E
     let Some(path) = arn::without_suffix(request.name).and_then(|path| SecretPath::parse(path).ok()) else {
         return Ok(false);
     };
-    let arns = Arns::of(ctx, request.mount)?;
+    let arns = Arns::new(ctx, request.mount)?;
     Ok(Secret::load(ctx, request.mount, path)?.is_some_and(|secret| arns.arn(&secret) == given))
 }
 
 pub(super) fn restore(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let mut secret = existing(ctx, request)?;
+    let mut secret = find_existing(ctx, request)?;
     // Each call undoes one deletion: a version that was disabled before the secret was deleted stays so.
     match secret.current(ctx).map(|current| (current.number, current.state)) {
         _ if secret.deletion().is_some() => secret.cancel_deletion(),
@@ -87,5 +87,5 @@ pub(super) fn restore(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pl
         }
         Some((_, State::Enabled)) | None => {}
     }
-    Ok(reply(secret.save(ctx)?, &named(ctx, &secret)?))
+    Ok(reply(secret.save(ctx)?, &name_members(ctx, &secret)?))
 }

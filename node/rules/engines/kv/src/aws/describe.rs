@@ -10,20 +10,22 @@ use serde_json::{Map, Value, json};
 use super::filters::Filters;
 use super::input::NEXT_TOKEN_CHARS;
 use super::values::{DEFAULT_KMS_KEY, KMS_KEY, TYPE};
-use super::{Arns, Input, errors, existing, name_of, named, replication, rotation, seconds, stages};
-use crate::cloud::{Listed, Listing, Order, Request, Secret, State, reply};
+use super::{
+    Arns, Input, errors, find_existing, name_members, name_of, replication, rotation, seconds, stages,
+};
+use crate::cloud::{ListedSecret, Listing, Order, Request, Secret, State, reply};
 
 /// Maximum size of a page, which is also the default.
 const PAGE_MAX: u16 = 100;
 
 pub(super) fn secret(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let secret = existing(ctx, request)?;
+    let secret = find_existing(ctx, request)?;
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let region = settings.region_of(request.mount.path()).unwrap_or_default();
     let mut json = metadata_members(ctx, (&secret, region), "VersionIdsToStages")?;
     rotation::describe(ctx, request, &secret, (&mut json, "VersionIdsToStages"))?;
     replication::describe(ctx, &secret, &mut json)?;
-    Ok(reply(Txn::default(), &Entry::new(&Arns::of(ctx, request.mount)?, &secret, json)))
+    Ok(reply(Txn::default(), &Entry::new(&Arns::new(ctx, request.mount)?, &secret, json)))
 }
 
 /// A secret as `DescribeSecret` and `ListSecrets` show it.
@@ -89,14 +91,14 @@ struct SecretList<'a> {
 }
 
 pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let orders = [
         ("created-date", Order::Created),
         ("last-accessed-date", Order::Accessed),
         ("last-changed-date", Order::Changed),
         ("name", Order::Name),
     ];
-    let filters = Filters::of(input)?;
+    let filters = Filters::parse(input)?;
 
     // The filters' folders are used only if the first is the one that policies have judged. Members of
     // earlier releases forward any operation that a client names, with any path.
@@ -118,19 +120,19 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     let includes_deleted = input.flag("IncludePlannedDeletion")?.unwrap_or(false);
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let region = settings.region_of(request.mount.path()).unwrap_or_default();
-    let is_wanted = |listed: &Listed<'_>| {
+    let is_wanted = |listed: &ListedSecret<'_>| {
         // Clients read each listed secret, and fail as a whole if one has lost its value.
         let is_live = listed.secret.deletion().is_none()
             && listed.secret.current(ctx).is_none_or(|current| current.state == State::Enabled);
         (includes_deleted || is_live) && filters.admit(listed, region)
     };
-    let arns = Arns::of(ctx, request.mount)?;
+    let arns = Arns::new(ctx, request.mount)?;
     let (page, next_token) =
         listing.page(ctx, request, |path| filters.admit_name(request.mount, path), is_wanted)?;
 
     let has_rotations = crate::v2::rotation::is_used(ctx, request.mount)?;
     let mut secret_list = Vec::with_capacity(page.len());
-    for Listed { secret, is_described, shows_tags } in &page {
+    for ListedSecret { secret, is_described, shows_tags } in &page {
         let mut json = if *is_described {
             metadata_members(ctx, (secret, region), "SecretVersionsToStages")?
         } else if *shows_tags && let Some(tags) = tags(secret) {
@@ -148,13 +150,13 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
 
 /// Lists a secret's versions, newest first. The page token is the number of the version that comes next.
 pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let size = input.count("MaxResults", PAGE_MAX)?.unwrap_or(PAGE_MAX.into());
     let includes_deprecated = input.flag("IncludeDeprecated")?.unwrap_or(false);
     let from = input.text("NextToken", NEXT_TOKEN_CHARS)?.map_or(Ok(u64::MAX), str::parse);
     let from = from.map_err(|_| errors::bad_next_token())?;
 
-    let secret = existing(ctx, request)?;
+    let secret = find_existing(ctx, request)?;
     let kms_key =
         Some(secret.setting::<String>(KMS_KEY)).filter(|key| !key.is_empty() && key != DEFAULT_KMS_KEY);
 
@@ -177,7 +179,7 @@ pub(super) fn versions(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
         json
     });
 
-    let mut json = named(ctx, &secret)?;
+    let mut json = name_members(ctx, &secret)?;
     json["Versions"] = page.collect();
     if let Some((next, _)) = shown.next() {
         json["NextToken"] = next.number.to_string().into();

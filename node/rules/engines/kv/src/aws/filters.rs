@@ -7,7 +7,7 @@ use conclave_kernel::{Error, Mount};
 use conclave_proto::path::SecretPath;
 
 use super::{Input, errors, input, name_of, path_of};
-use crate::cloud::Listed;
+use crate::cloud::ListedSecret;
 
 const FILTERS_MAX: usize = 10;
 const VALUES_MAX: usize = 10;
@@ -52,9 +52,9 @@ impl Filter {
 pub(super) struct Filters(Vec<Filter>);
 
 impl Filters {
-    pub(super) fn of(input: Input<'_>) -> Result<Self, Error> {
+    pub(super) fn parse(input: Input<'_>) -> Result<Self, Error> {
         let filters = input.list("Filters", 0..=FILTERS_MAX, |filter| {
-            let filter = Input::of_structure("Filters", filter)?;
+            let filter = Input::from_structure("Filters", filter)?;
             let key = filter
                 .choice("Key", &KEYS)?
                 .ok_or_else(|| errors::invalid_parameter("Invalid filter key"))?;
@@ -104,7 +104,7 @@ impl Filters {
     }
 
     /// Whether a secret passes all filters. Attributes that the caller may not read count as absent.
-    pub(super) fn admit(&self, listed: &Listed<'_>, region: &str) -> bool {
+    pub(super) fn admit(&self, listed: &ListedSecret<'_>, region: &str) -> bool {
         let name = name_of(listed.secret.path.as_str());
         let secret = if listed.is_described { Some(&listed.secret) } else { None };
         let description = secret.map_or("", |secret| secret.description());

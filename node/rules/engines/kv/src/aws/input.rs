@@ -26,17 +26,17 @@ pub(crate) struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    pub(crate) fn of(request: &Request<'a>) -> Result<Self, Error> {
+    pub(crate) fn from_request(request: &Request<'a>) -> Result<Self, Error> {
         Ok(Self { members: request.inner.body, is_query: !request.inner.operation.changes() })
     }
 
-    pub(crate) fn of_members(members: &'a Map<String, Value>) -> Self {
+    pub(crate) fn from_members(members: &'a Map<String, Value>) -> Self {
         Self { members, is_query: false }
     }
 
     /// Parses a structure that is the member `name`, or an item of that member.
-    pub(crate) fn of_structure(name: &str, value: &'a Value) -> Result<Self, Error> {
-        value.as_object().map(Self::of_members).ok_or_else(|| wrong_type(name, "a structure"))
+    pub(crate) fn from_structure(name: &str, value: &'a Value) -> Result<Self, Error> {
+        value.as_object().map(Self::from_members).ok_or_else(|| wrong_type(name, "a structure"))
     }
 
     pub(crate) fn has(self, name: &str) -> bool {

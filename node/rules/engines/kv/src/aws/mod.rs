@@ -61,19 +61,19 @@ pub const ACTIONS: &[Action] = &[
 fn find<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Option<Secret<'a>>, Error> {
     let found = request.load(ctx)?;
     let Some(given) = request.inner.query.first(target::ARN) else { return Ok(found) };
-    let arns = Arns::of(ctx, request.mount)?;
+    let arns = Arns::new(ctx, request.mount)?;
     arns.check_account_and_region(given)?;
-    Ok(found.filter(|secret| arns.is_arn_of(given, secret)))
+    Ok(found.filter(|secret| arns.identifies(given, secret)))
 }
 
 /// Like [`find`], but refuses if there is no such secret.
-fn existing<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
+fn find_existing<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
     find(ctx, request)?.ok_or_else(errors::no_secret)
 }
 
-/// Like [`existing`], but refuses a secret that is scheduled for deletion.
-fn live<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
-    let secret = existing(ctx, request)?;
+/// Like [`find_existing`], but refuses a secret that is scheduled for deletion.
+fn find_live<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
+    let secret = find_existing(ctx, request)?;
     if secret.deletion().is_some() {
         return Err(errors::marked_for_deletion());
     }
@@ -81,8 +81,8 @@ fn live<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Erro
 }
 
 /// Returns the members that most responses begin with: `ARN` and `Name`.
-fn named(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<Value, Error> {
-    Ok(json!({ "ARN": Arns::of(ctx, secret.mount)?.arn(secret), "Name": name_of(secret.path.as_str()) }))
+fn name_members(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<Value, Error> {
+    Ok(json!({ "ARN": Arns::new(ctx, secret.mount)?.arn(secret), "Name": name_of(secret.path.as_str()) }))
 }
 
 /// Converts a time to AWS's format: Unix seconds with a fraction.

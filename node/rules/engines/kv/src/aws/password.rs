@@ -30,7 +30,7 @@ struct Password {
 }
 
 pub(super) fn random(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let length = input.count("PasswordLength", LENGTH_MAX)?.unwrap_or(LENGTH_DEFAULT);
     let excluded = input.text("ExcludeCharacters", 0..=LENGTH_MAX.into())?.unwrap_or_default().as_bytes();
 

@@ -6,7 +6,7 @@ use conclave_proto::log::Txn;
 use serde_json::{Value, json};
 
 use super::input::NEXT_TOKEN_CHARS;
-use super::{Arns, Input, errors, existing, live, named};
+use super::{Arns, Input, errors, find_existing, find_live, name_members};
 use crate::cloud::{Request, Secret, reply};
 
 const POLICY_CHARS_MAX: usize = 20_480;
@@ -14,8 +14,8 @@ const POLICY_CHARS_MAX: usize = 20_480;
 const DEFAULT: &str = "default";
 
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let name = policy_name(Input::of(request)?)?;
-    let secret = live(ctx, request)?;
+    let name = policy_name(Input::from_request(request)?)?;
+    let secret = find_live(ctx, request)?;
     let mut answer = policy_response(ctx, &secret, name)?;
     if !secret.meta.resource_policy.is_empty() {
         answer["ResourcePolicy"] = secret.meta.resource_policy.as_str().into();
@@ -24,24 +24,24 @@ pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
 }
 
 pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     input.count("MaxResults", 100)?;
     if input.text("NextToken", NEXT_TOKEN_CHARS)?.is_some() {
         return Err(errors::bad_next_token());
     }
-    let has_policy = !live(ctx, request)?.meta.resource_policy.is_empty();
+    let has_policy = !find_live(ctx, request)?.meta.resource_policy.is_empty();
     let policies = Vec::from_iter(has_policy.then(|| json!({ "PolicyName": DEFAULT })));
     Ok(reply(Txn::default(), &json!({ "ResourcePolicies": policies })))
 }
 
 pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let name = policy_name(input)?;
     let blocks_public = input.flag("BlockPublicPolicy")? == Some(true);
     let (text, document) = parse_document(input)?;
     let mut secret = load_for_change(ctx, request)?;
 
-    for finding in document.findings(Some(&Arns::of(ctx, secret.mount)?.arn(&secret))) {
+    for finding in document.findings(Some(&Arns::new(ctx, secret.mount)?.arn(&secret))) {
         match finding {
             Finding::Public(why) if blocks_public => {
                 let message = format_args!("The BlockPublicPolicy parameter is set to true, and {why}.");
@@ -65,7 +65,7 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
 }
 
 pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let name = policy_name(Input::of(request)?)?;
+    let name = policy_name(Input::from_request(request)?)?;
     let mut secret = load_for_change(ctx, request)?;
     secret.meta.resource_policy.clear();
     secret.meta.principal_bindings.clear();
@@ -73,10 +73,10 @@ pub(super) fn delete(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
 }
 
 pub(super) fn validate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let (_, document) = parse_document(Input::of(request)?)?;
+    let (_, document) = parse_document(Input::from_request(request)?)?;
     let arn = match request.name {
         "" => None,
-        _ => Some(Arns::of(ctx, request.mount)?.arn(&existing(ctx, request)?)),
+        _ => Some(Arns::new(ctx, request.mount)?.arn(&find_existing(ctx, request)?)),
     };
     let error = |finding| match finding {
         Finding::Public(why) => json!({ "CheckName": "BLOCK_PUBLIC_POLICY", "ErrorMessage": why }),
@@ -94,7 +94,7 @@ pub(super) fn validate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
 /// Loads the secret for a change of its policy. A policy can let anybody read the secret, so the right to
 /// change metadata is not enough: the caller needs `sudo`, unless statements allow the action.
 fn load_for_change<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
-    let secret = live(ctx, request)?;
+    let secret = find_live(ctx, request)?;
     if !request.is_by_statements {
         let right = request.right(&secret, Operation::Write, "metadata").with_sudo(true);
         request.caller.acl().require(&right)?;
@@ -128,7 +128,7 @@ fn policy_response(
     secret: &Secret<'_>,
     policy_name: Option<&str>,
 ) -> Result<Value, Error> {
-    let mut answer = named(ctx, secret)?;
+    let mut answer = name_members(ctx, secret)?;
     if let Some(name) = policy_name {
         answer["PolicyName"] = name.into();
     }

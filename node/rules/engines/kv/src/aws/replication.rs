@@ -9,7 +9,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
-use super::{Arns, Input, errors, input, live};
+use super::{Arns, Input, errors, find_live, input};
 use crate::cloud::{Request, Secret, reply};
 use crate::rights::{self, Place};
 use crate::store;
@@ -22,11 +22,11 @@ const STATUS: &str = "ReplicationStatus";
 const REPLICAS_MAX: usize = 40;
 
 pub(super) fn replicate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    if !Input::of(request)?.has(ADD) {
+    if !Input::from_request(request)?.has(ADD) {
         return Err(input::missing(ADD));
     }
-    let mut secret = live(ctx, request)?;
-    let mut json = json!({ "ARN": Arns::of(ctx, request.mount)?.arn(&secret) });
+    let mut secret = find_live(ctx, request)?;
+    let mut json = json!({ "ARN": Arns::new(ctx, request.mount)?.arn(&secret) });
     let txn = save_with_replicas(ctx, request, &mut secret, &mut json)?;
     Ok(reply(txn, &json))
 }
@@ -39,9 +39,9 @@ pub(super) fn save_with_replicas(
     secret: &mut Secret<'_>,
     json: &mut Value,
 ) -> Result<Txn, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let region =
-        |item: &Value| Ok(Input::of_structure(ADD, item)?.required_text("Region", 1..=128)?.to_owned());
+        |item: &Value| Ok(Input::from_structure(ADD, item)?.required_text("Region", 1..=128)?.to_owned());
     let Some(regions) = input.list(ADD, 1..=REPLICAS_MAX, region)? else { return secret.save(ctx) };
     if BTreeSet::from_iter(&regions).len() < regions.len() {
         return Err(errors::invalid_parameter(format_args!("{ADD} has a region twice.")));
@@ -150,9 +150,10 @@ fn require_delete(request: &Request<'_>, secret: &Secret<'_>) -> Result<(), Erro
 /// Permanently deletes replicas at once. Nothing is lost, because the primary has all that they have.
 pub(super) fn remove(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let name = "RemoveReplicaRegions";
-    let regions =
-        Input::of(request)?.texts(name, 1..=REPLICAS_MAX, 1..=128)?.ok_or_else(|| input::missing(name))?;
-    let mut secret = live(ctx, request)?;
+    let regions = Input::from_request(request)?
+        .texts(name, 1..=REPLICAS_MAX, 1..=128)?
+        .ok_or_else(|| input::missing(name))?;
+    let mut secret = find_live(ctx, request)?;
     secret.meta.check_not_replica()?;
 
     let table = MountTable::load(ctx.view, ctx.barrier)?;
@@ -175,14 +176,14 @@ pub(super) fn remove(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     }
 
     let json =
-        json!({ "ARN": Arns::of(ctx, request.mount)?.arn(&secret), STATUS: statuses(ctx, &secret, &[])? });
+        json!({ "ARN": Arns::new(ctx, request.mount)?.arn(&secret), STATUS: statuses(ctx, &secret, &[])? });
     txn.append(secret.save(ctx)?);
     Ok(reply(txn, &json))
 }
 
 /// Promotes a replica to a secret of its own. This works even if the primary's mount is gone.
 pub(super) fn stop(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let mut secret = live(ctx, request)?;
+    let mut secret = find_live(ctx, request)?;
     let link = secret.meta.primary.take().ok_or_else(|| {
         errors::invalid_request(
             "Operation not permitted on a primary secret. Make the call in the replica's region.",
@@ -201,7 +202,7 @@ pub(super) fn stop(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
             .retain(|replica| replica.id != link.id || replica.mount_uuid != request.mount.uuid());
         txn.append(primary.save(ctx)?);
     }
-    Ok(reply(txn, &json!({ "ARN": Arns::of(ctx, request.mount)?.arn(&secret) })))
+    Ok(reply(txn, &json!({ "ARN": Arns::new(ctx, request.mount)?.arn(&secret) })))
 }
 
 /// Returns the `ReplicationStatus` of each replica. `written` has the IDs of the links whose replicas this

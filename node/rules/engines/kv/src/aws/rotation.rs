@@ -13,20 +13,20 @@ use conclave_proto::log::Txn;
 use serde_json::{Map, Value, json};
 
 use super::input::ID_CHARS;
-use super::{Arns, Input, errors, live, named, seconds};
+use super::{Arns, Input, errors, find_live, name_members, seconds};
 use crate::cloud::{CURRENT, Request, Secret, reply};
 use crate::rights;
 use crate::v2::Slot;
 use crate::v2::details::PENDING;
 use crate::v2::rotation::FollowRequest;
 use crate::v2::rotation::aws::{self, Change, Rotator, Status};
-use crate::v2::rotation::rotators::Named;
+use crate::v2::rotation::rotators::NamedRotator;
 
 const STATIC_ROLES: &str = "/static-roles/";
 const INCOMPLETE: &str = "A previous rotation isn't complete.";
 
 pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     for name in ["ExternalSecretRotationMetadata", "ExternalSecretRotationRoleArn"] {
         if input.has(name) {
             return Err(errors::invalid_parameter(format_args!(
@@ -52,10 +52,10 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     }
     let is_now = input.flag("RotateImmediately")?.unwrap_or(true);
 
-    let secret = live(ctx, request)?;
+    let secret = find_live(ctx, request)?;
     secret.meta.check_rotatable()?;
     let before = status(ctx, request, &secret)?;
-    let mut json = named(ctx, &secret)?;
+    let mut json = name_members(ctx, &secret)?;
     if is_now {
         json["VersionId"] = token.as_str().into();
         if is_repeated(ctx, &secret, before.as_ref(), &token)? {
@@ -81,7 +81,7 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     }
 
     let mut change =
-        Change::new(ctx, request.mount, &secret.path, Arns::of(ctx, request.mount)?.arn(&secret))?;
+        Change::new(ctx, request.mount, &secret.path, Arns::new(ctx, request.mount)?.arn(&secret))?;
     let mut role = before.and_then(|before| before.static_role);
     if let Some(arn) = new_arn {
         let rotator = rotator(ctx, request, arn)?;
@@ -131,8 +131,8 @@ fn is_repeated(
             "{INCOMPLETE} That rotation will be reattempted: rotation/PATH shows why it fails, and CancelRotateSecret ends it."
         )));
     }
-    let current = secret.labelled(ctx, CURRENT).map(|current| current.number);
-    match secret.labelled(ctx, PENDING).filter(|pending| Some(pending.number) != current) {
+    let current = secret.version_by_label(ctx, CURRENT).map(|current| current.number);
+    match secret.version_by_label(ctx, PENDING).filter(|pending| Some(pending.number) != current) {
         Some(pending) => Err(errors::invalid_request(format_args!(
             "{INCOMPLETE} Remove {PENDING} from version {}, or move {CURRENT} to it.",
             pending.id()
@@ -143,7 +143,7 @@ fn is_repeated(
 
 fn rules(input: Input<'_>) -> Result<Option<Rules>, Error> {
     let Some(value) = input.value("RotationRules")? else { return Ok(None) };
-    let rules = Input::of_structure("RotationRules", &value)?;
+    let rules = Input::from_structure("RotationRules", &value)?;
     Ok(Some(Rules {
         automatically_after_days: rules.integer("AutomaticallyAfterDays", 1..=1_000)?.map(i64::unsigned_abs),
         duration: rules.text("Duration", 2..=3)?.map(str::to_owned),
@@ -167,7 +167,7 @@ fn rotator(ctx: &Context<'_>, request: &Request<'_>, arn: &str) -> Result<Rotato
     }
 
     rights::require_rotator(request.caller, request.mount, name)?;
-    Named::find(ctx, request.mount, name)?.map(Rotator::Registered).ok_or_else(|| {
+    NamedRotator::find(ctx, request.mount, name)?.map(Rotator::Registered).ok_or_else(|| {
         errors::invalid_parameter(format_args!(
             "RotationLambdaARN names no rotator. Register one at {}rotators/NAME, and give NAME or the ARN of a Lambda \
              function of this name; or give MOUNT{STATIC_ROLES}ROLE for a database password.",
@@ -198,11 +198,11 @@ fn status(ctx: &Context<'_>, request: &Request<'_>, secret: &Secret<'_>) -> Resu
 }
 
 pub(super) fn cancel(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let secret = live(ctx, request)?;
+    let secret = find_live(ctx, request)?;
     secret.meta.check_not_replica()?;
-    let mut json = named(ctx, &secret)?;
+    let mut json = name_members(ctx, &secret)?;
     let current = secret.meta.current();
-    if let Some(pending) = secret.labelled(ctx, PENDING).filter(|pending| pending.number != current) {
+    if let Some(pending) = secret.version_by_label(ctx, PENDING).filter(|pending| pending.number != current) {
         json["VersionId"] = pending.id().into();
     }
 
@@ -212,7 +212,7 @@ pub(super) fn cancel(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
 
     require_settings(request, &secret, false)?;
     require_at_role(request, before.static_role.as_ref(), "static-roles")?;
-    let change = Change::new(ctx, request.mount, &secret.path, Arns::of(ctx, request.mount)?.arn(&secret))?;
+    let change = Change::new(ctx, request.mount, &secret.path, Arns::new(ctx, request.mount)?.arn(&secret))?;
     Ok(reply(change.save(ctx, request.inner.engines, None, (NextRotation::OnRequest, None))?, &json))
 }
 

@@ -3,7 +3,7 @@
 use conclave_kernel::{Context, Error, Plan};
 
 use super::input::{ID_CHARS, LABEL_CHARS};
-use super::{Input, errors, live, named};
+use super::{Input, errors, find_live, name_members};
 use crate::cloud::{CURRENT, PREVIOUS, Request, Secret, State, Version, reply};
 
 /// Maximum number of labels across all versions of a secret.
@@ -40,14 +40,14 @@ pub(super) fn attach(secret: &mut Secret<'_>, label: &str, number: u64) -> Resul
 }
 
 pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let label = input.required_text("VersionStage", LABEL_CHARS)?;
     let from = input.text("RemoveFromVersionId", ID_CHARS)?;
     let to = input.text("MoveToVersionId", ID_CHARS)?;
 
-    let mut secret = live(ctx, request)?;
+    let mut secret = find_live(ctx, request)?;
     let target = to.map(|id| find_enabled(ctx, &secret, id).map(|version| version.number)).transpose()?;
-    check_holder(secret.labelled(ctx, label), label, from, to)?;
+    check_holder(secret.version_by_label(ctx, label), label, from, to)?;
     match (target, label) {
         (Some(number), _) => attach(&mut secret, label, number)?,
         (None, CURRENT) => {
@@ -59,7 +59,7 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         (None, PREVIOUS) => secret.set_previous(None),
         (None, _) => secret.set_label(label, None)?,
     }
-    Ok(reply(secret.save(ctx)?, &named(ctx, &secret)?))
+    Ok(reply(secret.save(ctx)?, &name_members(ctx, &secret)?))
 }
 
 /// Refuses to take a label from a version that the request does not name. So if two clients move the label at

@@ -3,7 +3,7 @@
 use conclave_kernel::{Context, Error, Plan};
 use serde_json::Map;
 
-use super::{Input, errors, input, live};
+use super::{Input, errors, find_live, input};
 use crate::cloud::{Request, Secret, reply};
 
 const TAGS_MAX: usize = 50;
@@ -16,7 +16,7 @@ const VALUE_CHARS_MAX: usize = 256;
 /// Adds the tags in the request's member `Tags` to the secret, if the request has that member.
 pub(super) fn set(input: Input<'_>, secret: &mut Secret<'_>) -> Result<(), Error> {
     let tags = input.list("Tags", 0..=LIST_LENGTH_MAX, |tag| {
-        let tag = Input::of_structure("Tags", tag)?;
+        let tag = Input::from_structure("Tags", tag)?;
         let key = tag.required_text("Key", 1..=KEY_CHARS_MAX)?;
         if key.get(..4).is_some_and(|prefix| prefix.eq_ignore_ascii_case("aws:")) {
             return Err(errors::invalid_request(
@@ -35,20 +35,20 @@ pub(super) fn set(input: Input<'_>, secret: &mut Secret<'_>) -> Result<(), Error
 }
 
 pub(super) fn add(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     if !input.has("Tags") {
         return Err(input::missing("Tags"));
     }
 
-    let mut secret = live(ctx, request)?;
+    let mut secret = find_live(ctx, request)?;
     set(input, &mut secret)?;
     Ok(reply(secret.save(ctx)?, &Map::new()))
 }
 
 pub(super) fn remove(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let keys = Input::of(request)?.texts("TagKeys", 0..=LIST_LENGTH_MAX, 1..=KEY_CHARS_MAX)?;
+    let keys = Input::from_request(request)?.texts("TagKeys", 0..=LIST_LENGTH_MAX, 1..=KEY_CHARS_MAX)?;
     let keys = keys.ok_or_else(|| input::missing("TagKeys"))?;
-    let mut secret = live(ctx, request)?;
+    let mut secret = find_live(ctx, request)?;
     secret.tags_mut().retain(|key, _| !keys.contains(key));
     Ok(reply(secret.save(ctx)?, &Map::new()))
 }

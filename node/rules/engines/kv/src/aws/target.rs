@@ -90,7 +90,7 @@ impl Target {
 
 /// Translates an operation into a request to the engine. `action` is the operation's name without its prefix.
 pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> {
-    let input = Input::of_members(body);
+    let input = Input::from_members(body);
     let row = row(action, input)?;
     let mut query = Vec::new();
     if !row.operation.changes() {
@@ -110,7 +110,9 @@ pub fn target(action: &str, body: &Map<String, Value>) -> Result<Target, Error> 
     // These operations name no existing secret.
     match action {
         "CreateSecret" => return Ok(to_target(in_folder(new_path(input)?.as_str()), query)),
-        "ListSecrets" => return Ok(to_target(in_folder(&filters::Filters::of(input)?.folders()[0]), query)),
+        "ListSecrets" => {
+            return Ok(to_target(in_folder(&filters::Filters::parse(input)?.folders()[0]), query));
+        }
         "GetRandomPassword" => return Ok(to_target(row.folder.to_owned(), query)),
         "ValidateResourcePolicy" if !input.has(SECRET_ID) => {
             return Ok(to_target(row.folder.to_owned(), query));

@@ -9,7 +9,7 @@ use serde::Serialize;
 use zeroize::Zeroizing;
 
 use super::input::{self, ID_CHARS, LABEL_CHARS};
-use super::{Arns, Input, errors, live, name_of, named, seconds, stages, tags};
+use super::{Arns, Input, errors, find_live, name_members, name_of, seconds, stages, tags};
 use crate::cloud::{
     CURRENT, NewVersion, Request, Secret, State, Value, Version, reply, to_base64, with_version,
 };
@@ -40,11 +40,11 @@ struct SecretValue<'a> {
 }
 
 pub(super) fn get(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let id = input.text("VersionId", ID_CHARS)?;
     let label = input.text("VersionStage", LABEL_CHARS)?;
 
-    let secret = live(ctx, request)?;
+    let secret = find_live(ctx, request)?;
     let version = requested_version(ctx, &secret, id, label)?;
     request.read(ctx, &secret, &version, |value| {
         let bytes = value.bytes()?;
@@ -72,13 +72,14 @@ fn requested_version<'s>(
 ) -> Result<Version<'s>, Error> {
     let Some(id) = id else {
         let label = label.unwrap_or(CURRENT);
-        return secret.labelled(ctx, label).filter(|version| version.state == State::Enabled).ok_or_else(
-            || {
+        return secret
+            .version_by_label(ctx, label)
+            .filter(|version| version.state == State::Enabled)
+            .ok_or_else(|| {
                 errors::not_found(format_args!(
                     "Secrets Manager can't find the specified secret value for staging label: {label}"
                 ))
-            },
-        );
+            });
     };
 
     let version = stages::find_enabled(ctx, secret, id)?;
@@ -165,7 +166,7 @@ impl<'a> NewValue<'a> {
             return Err(errors::exists(format_args!(
                 "You can't use ClientRequestToken {} because that value is already in use for a version of secret {}.",
                 self.id,
-                Arns::of(ctx, secret.mount)?.arn(secret)
+                Arns::new(ctx, secret.mount)?.arn(secret)
             )));
         }
 
@@ -184,7 +185,7 @@ impl<'a> NewValue<'a> {
 }
 
 pub(super) fn create(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     if input.has("CrossAccountPrimaryARN") {
         return Err(errors::across_accounts("CrossAccountPrimaryARN"));
     }
@@ -235,12 +236,12 @@ fn check_repeat(
 }
 
 pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let labels = input.texts("VersionStages", 1..=stages::LABELS_MAX, LABEL_CHARS)?.unwrap_or_default();
     let given = NewValue::parse(input)?
         .ok_or_else(|| errors::invalid_request("You must provide either SecretString or SecretBinary."))?;
 
-    let mut secret = live(ctx, request)?;
+    let mut secret = find_live(ctx, request)?;
     let number = given.add(ctx, request, &mut secret, &labels)?;
     let mut json = write_response(ctx, &secret, Some(&given))?;
     json["VersionStages"] = stages::labels(&secret, number).into();
@@ -248,9 +249,9 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
 }
 
 pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
-    let input = Input::of(request)?;
+    let input = Input::from_request(request)?;
     let given = NewValue::parse(input)?;
-    let mut secret = live(ctx, request)?;
+    let mut secret = find_live(ctx, request)?;
 
     // Policies have judged only the folder of the request's row, so a change of the other needs its own
     // right.
@@ -289,7 +290,7 @@ fn write_response(
     secret: &Secret<'_>,
     given: Option<&NewValue<'_>>,
 ) -> Result<serde_json::Value, Error> {
-    let mut json = named(ctx, secret)?;
+    let mut json = name_members(ctx, secret)?;
     if let Some(given) = given {
         json["VersionId"] = given.id.into();
     }

@@ -8,7 +8,7 @@ use super::bundle::{Bundle, vault};
 use super::errors::bad_parameter;
 use super::parameters::{API_VERSION, MAX_RESULTS, SKIP_TOKEN, is_name};
 use super::secrets::existing;
-use crate::cloud::{Listed, Listing, Order, Request, State, reply};
+use crate::cloud::{ListedSecret, Listing, Order, Request, State, reply};
 
 /// Maximum size of a page, which is also the default.
 const RESULTS_MAX: usize = 25;
@@ -33,7 +33,7 @@ fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<P
     let token = request.inner.query.first(SKIP_TOKEN);
 
     // Clients read each listed secret, and fail if one has no value.
-    let is_wanted = |Listed { secret, .. }: &Listed<'_>| match secret.deletion() {
+    let is_wanted = |ListedSecret { secret, .. }: &ListedSecret<'_>| match secret.deletion() {
         Some(_) => are_deleted,
         None => !are_deleted && secret.current(ctx).is_some_and(|current| current.state != State::Destroyed),
     };
@@ -47,7 +47,7 @@ fn list(ctx: &Context<'_>, request: &Request<'_>, are_deleted: bool) -> Result<P
     };
     let (listed, token) = listing.page(ctx, request, is_name, is_wanted)?;
 
-    let item = |Listed { secret, is_described, shows_tags }: &Listed<'_>| {
+    let item = |ListedSecret { secret, is_described, shows_tags }: &ListedSecret<'_>| {
         let bundle = match secret.current(ctx) {
             // The right to read the value suffices, because that read returns all these attributes.
             Some(current) if *is_described || (*shows_tags && secret.deleted_ms(ctx).is_none()) => {

@@ -250,7 +250,8 @@ impl ImportedVersion {
             return Ok(None);
         };
         let found = if self.number > 0 {
-            // The time is compared too, because a secret that was created anew at the source reuses the numbers.
+            // The time is compared too, because a secret that was created anew at the source reuses the
+            // numbers.
             before.version(ctx, self.number).filter(|found| found.created_ms == self.created_ms)
         } else {
             before.version_by_id(ctx, &self.id)
@@ -330,7 +331,7 @@ impl Secret<'_> {
     /// deletion counts from now, as for a copy.
     fn apply_limits(&mut self, ctx: &Context<'_>) -> Result<usize, Error> {
         let config = self.mount.kv_config();
-        let deletion_ms = self.meta.deletion_of_version_made(ctx.now_ms, config);
+        let deletion_ms = self.meta.automatic_deletion_ms(ctx.now_ms, config);
         for (number, _) in &self.added {
             self.meta.set_deletion(*number, deletion_ms);
         }

@@ -54,7 +54,7 @@ pub(crate) struct Listing<'a> {
 }
 
 /// A secret in a listing, with what the caller may see of it.
-pub(crate) struct Listed<'a> {
+pub(crate) struct ListedSecret<'a> {
     pub(crate) secret: Secret<'a>,
     /// Whether the caller may read the secret's metadata.
     pub(crate) is_described: bool,
@@ -172,8 +172,8 @@ impl Listing<'_> {
         ctx: &Context<'_>,
         request: &Request<'r>,
         has_name: impl Fn(&str) -> bool,
-        is_wanted: impl Fn(&Listed<'_>) -> bool,
-    ) -> Result<(Vec<Listed<'r>>, Option<String>), Error> {
+        is_wanted: impl Fn(&ListedSecret<'_>) -> bool,
+    ) -> Result<(Vec<ListedSecret<'r>>, Option<String>), Error> {
         let token = self.token.map(|text| self.parse_token(text).ok_or_else(self.bad_token)).transpose()?;
         let size =
             Page::of(request.inner.query)?.limit.map_or(self.size, |limit| limit.min(self.size)).max(1);
@@ -210,7 +210,7 @@ impl Listing<'_> {
 
             let is_described = request.may_describe(&secret);
             let shows_tags = is_described || request.may(&secret, Operation::Read, "data");
-            let listed = Listed { secret, is_described, shows_tags };
+            let listed = ListedSecret { secret, is_described, shows_tags };
             if !is_wanted(&listed) {
                 continue;
             }
@@ -242,7 +242,7 @@ impl Listing<'_> {
         let may_list = |folder: &str| {
             // The made-up name `-` stands for any secret in the folder.
             let any = crate::path_to_change(&format!("{folder}-"))?;
-            let place = rights::Place::of(request.mount, &any, None);
+            let place = rights::Place::new(request.mount, &any, None);
             Ok::<_, Error>(rights::may_name_below(request.caller, place, folder))
         };
         for folder in self.folders.iter().skip(1) {

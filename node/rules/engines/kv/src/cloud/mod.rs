@@ -13,7 +13,7 @@ mod translated;
 mod versions;
 
 pub use self::listing::Indexes;
-pub(crate) use self::listing::{Listed, Listing, Order};
+pub(crate) use self::listing::{ListedSecret, Listing, Order};
 pub use self::refusal::Refusal;
 pub use self::request::Action;
 pub(crate) use self::request::{Request, reply, with_version};

@@ -94,7 +94,7 @@ impl<'a> Request<'a> {
     }
 
     pub(crate) fn author(&self) -> Author {
-        Author::of(self.inner.requester)
+        Author::from_requester(self.inner.requester)
     }
 
     /// Returns the right that Vault's request for this secret in `folder` needs.

@@ -217,7 +217,7 @@ impl<'a> Secret<'a> {
         }
         for (number, json) in self.added.iter().filter(|(number, _)| is_stored(*number)) {
             records::put(ctx, &mut txn, &slot.version_address(ctx, *number), json)
-                .map_err(crate::of_secret)?;
+                .map_err(crate::reword_too_large)?;
         }
 
         let from_ms = before.and_then(Meta::removal_ms);

@@ -111,7 +111,7 @@ impl Secret<'_> {
     }
 
     /// Finds the version with a label, which may be [`CURRENT`] or [`PREVIOUS`].
-    pub(crate) fn labelled(&self, ctx: &Context<'_>, label: &str) -> Option<Version<'_>> {
+    pub(crate) fn version_by_label(&self, ctx: &Context<'_>, label: &str) -> Option<Version<'_>> {
         self.version(ctx, self.meta.number_of_label(&self.details, label)?)
     }
 
@@ -125,7 +125,8 @@ impl Secret<'_> {
         self.meta.stages(&self.details)
     }
 
-    /// Moves or removes one of [`Secret::labels`]. A version with a label is kept beyond the limit of versions.
+    /// Moves or removes one of [`Secret::labels`]. A version with a label is kept beyond the limit of
+    /// versions.
     pub(crate) fn set_label(&mut self, label: &str, number: Option<u64>) -> Result<(), Error> {
         if label == CURRENT || label == PREVIOUS {
             return Err(Error::invalid(format!("the name {label} is reserved: choose another")));
@@ -160,7 +161,7 @@ impl Secret<'_> {
     pub(crate) fn add_version(&mut self, new: &NewVersion<'_>) -> u64 {
         let current = self.meta.current();
         let previous = self.meta.previous();
-        let deletion_ms = self.meta.deletion_of_version_made(new.created_ms, self.mount.kv_config());
+        let deletion_ms = self.meta.automatic_deletion_ms(new.created_ms, self.mount.kv_config());
         let number = self.meta.push_version(new.created_ms, deletion_ms);
         self.meta.set_author(number, &new.author);
 
@@ -191,7 +192,7 @@ impl Secret<'_> {
 
         match state {
             State::Enabled => {
-                let deletion_ms = self.meta.deletion_of_version_made(ctx.now_ms, self.mount.kv_config());
+                let deletion_ms = self.meta.automatic_deletion_ms(ctx.now_ms, self.mount.kv_config());
                 self.meta.set_deletion(number, deletion_ms);
             }
             State::Disabled => self.meta.set_deletion(number, Some(ctx.now_ms)),
@@ -218,7 +219,7 @@ impl Secret<'_> {
             return Err(Error::NotFound);
         }
 
-        let address = Address::of_version(ctx.barrier, self.mount.uuid(), &self.path, version.number);
+        let address = Address::for_version(ctx.barrier, self.mount.uuid(), &self.path, version.number);
         let json = match records::read(ctx, &address.key)? {
             Some(stored) => stored.payload,
             // The mount is being upgraded from KV v1, and this secret is not converted yet.

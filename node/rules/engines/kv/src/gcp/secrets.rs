@@ -14,7 +14,7 @@ use super::messages::{self, ListSecretsResponse, NamedRequest, Replication};
 use super::names::{FILTER, LATEST, LOCATION, PAGE_SIZE, PAGE_TOKEN, UPDATE_MASK, check_secret_id, is_id};
 use super::proto_json::Timestamp;
 use super::status::{Code, check_etag, invalid, malformed_json};
-use crate::cloud::{CURRENT, Listed, Listing, Order, PREVIOUS, Request, Secret, reply};
+use crate::cloud::{CURRENT, ListedSecret, Listing, Order, PREVIOUS, Request, Secret, reply};
 use crate::v2::details::PENDING;
 
 /// The name under which Google's settings of a secret or a version are stored.
@@ -94,10 +94,10 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
         token: request.inner.query.first(PAGE_TOKEN),
         bad_token,
     };
-    let is_wanted = |listed: &Listed<'_>| listed.secret.deletion().is_none() && filter.matches(listed);
+    let is_wanted = |listed: &ListedSecret<'_>| listed.secret.deletion().is_none() && filter.matches(listed);
     let (page, token) = listing.page(ctx, request, is_id, is_wanted)?;
 
-    let item = |Listed { secret, is_described, shows_tags }: &Listed<'_>| {
+    let item = |ListedSecret { secret, is_described, shows_tags }: &ListedSecret<'_>| {
         let mut item = describe(request, secret, *is_described);
         if *shows_tags && !is_described {
             item.labels.clone_from(secret.tags());
@@ -113,7 +113,7 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     Ok(reply(Txn::default(), &response))
 }
 
-impl Filtered for Listed<'_> {
+impl Filtered for ListedSecret<'_> {
     fn text(&self, field: &str) -> Option<&str> {
         match field.strip_prefix("labels.") {
             Some(key) if self.shows_tags => self.secret.tags().get(key).map(String::as_str),

@@ -19,7 +19,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal};
 use crate::approval;
-use crate::reference_syntax::{self, ALL_KEYS, Reference, target_of};
+use crate::reference_syntax::{self, ALL_KEYS, Reference, format_target};
 use crate::references::Rights;
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
@@ -136,7 +136,7 @@ impl Drafter<'_> {
         let hidden = || {
             Error::refused(format!("permission denied: this needs list on all folders of {}", source.shown()))
         };
-        if !rights::may_name(self.caller, Place::of(source.mount, &source.join("-")?, None)) {
+        if !rights::may_name(self.caller, Place::new(source.mount, &source.join("-")?, None)) {
             return Err(hidden());
         }
 
@@ -165,7 +165,7 @@ impl Drafter<'_> {
         let mount = self.target.mount;
         let path = self.target.join(name)?;
         let found = Secret::find(ctx, mount, path.clone())?;
-        let place = Place::of(mount, &path, found.as_ref());
+        let place = Place::new(mount, &path, found.as_ref());
 
         let is_compared = rights::may_read(self.caller, place, "data");
         if !is_compared {
@@ -174,7 +174,7 @@ impl Drafter<'_> {
             place.require(self.caller, &place.right(Operation::Read, "subkeys"), "subkeys")?;
         }
 
-        let base = Base::of(place.meta, ctx.now_ms);
+        let base = Base::from_meta(place.meta, ctx.now_ms);
         let expected = change.base_version.get()?;
         check_version(path.as_str(), expected, base.version)?;
         let mut edit = Edit {
@@ -295,10 +295,10 @@ impl Drafter<'_> {
                     (self.retarget)(ctx, Reference { path, ..old })?
                 };
                 let new = Reference { path: new.as_deref().unwrap_or(old.path), ..old };
-                targets.insert(target_of(old), target_of(new));
+                targets.insert(format_target(old), format_target(new));
             }
 
-            reference_syntax::rewrite(value, &mut |old| targets.get(&target_of(old)).cloned());
+            reference_syntax::rewrite(value, &mut |old| targets.get(&format_target(old)).cloned());
             rows.extend(targets.into_iter().map(|(from, to)| [key.clone(), from, to]));
         }
         Ok(rows)
@@ -316,7 +316,7 @@ impl Drafter<'_> {
             self.source.as_ref().ok_or_else(|| Error::invalid("missing from: the environment to promote"))?;
         let path = source.join(&edit.secret)?;
         let found = Secret::find(ctx, source.mount, path.clone())?;
-        let place = Place::of(source.mount, &path, found.as_ref());
+        let place = Place::new(source.mount, &path, found.as_ref());
         rights::require_read(self.caller, place)?;
 
         let current = found.as_ref().and_then(|found| Some((found, found.readable_version(ctx.now_ms)?)));
@@ -335,7 +335,7 @@ impl Drafter<'_> {
         let new = read_plain(ctx, found, version)?;
         let origin = Origin { mount: source.mount, path: &path, is_current: true };
         let mut offered = self.with_inherited(ctx, origin, &new)?;
-        edit.authors = value_authors::of_keys(ctx, self.table, &found.shown(), &offered.0)?;
+        edit.authors = value_authors::find_key_authors(ctx, self.table, &found.shown(), &offered.0)?;
         let present = WipedValue::parse(&old.json)?;
         if new.has_references {
             edit.promoted_references = self.map_references(ctx, source, &mut offered.0)?;

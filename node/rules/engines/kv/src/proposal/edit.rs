@@ -60,7 +60,7 @@ impl Edit {
 
         // A rollback brings back targets that the author has not typed. Keep only those that they may know.
         let path = path_to_change(&self.path)?;
-        let restored = self.restored(ctx, &Slot::load(ctx, mount, &path)?, number)?;
+        let restored = self.rollback_value(ctx, &Slot::load(ctx, mount, &path)?, number)?;
         self.note_targets(rights.table, &restored.fields(true)?.0);
         let targets = std::mem::take(&mut self.targets);
         for target in &targets {
@@ -101,7 +101,7 @@ impl Edit {
         let is_gone =
             |number| !meta.into_iter().flat_map(Meta::stored_versions).any(|stored| stored == number);
         let conflicts_as_whole = Ok(Some(Vec::new()));
-        let now = Base::of(meta, ctx.now_ms);
+        let now = Base::from_meta(meta, ctx.now_ms);
         if self.version.is_some_and(is_gone) {
             return conflicts_as_whole;
         }
@@ -146,7 +146,7 @@ impl Edit {
     }
 
     /// Returns the keys and values that a rollback takes from an earlier version.
-    fn restored(&self, ctx: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
+    fn rollback_value(&self, ctx: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
         let value = data::read_value(ctx, slot, number)?;
         if self.is_partial { draft::only(&value, &self.keys().cloned().collect()) } else { Ok(value) }
     }
@@ -192,7 +192,7 @@ impl Edit {
 
         let set = match self.version {
             Some(number) if !self.is_partial => return data::read_value(ctx, slot, number),
-            Some(number) => self.restored(ctx, slot, number)?,
+            Some(number) => self.rollback_value(ctx, slot, number)?,
             None => Value::from_fields(json).with_references(self.has_references),
         };
         let earlier = self.base_value(ctx, slot)?;

@@ -117,7 +117,7 @@ struct Base {
 }
 
 impl Base {
-    fn of(meta: Option<&Meta>, now_ms: u64) -> Self {
+    fn from_meta(meta: Option<&Meta>, now_ms: u64) -> Self {
         meta.map_or_else(Self::default, |meta| Self {
             version: meta.current(),
             written_ms: meta.written_ms(),
@@ -344,10 +344,10 @@ impl Proposal {
             let mapped = edit.promoted_references.iter().filter(|[_, from, to]| from != to);
             let mapped: BTreeSet<_> = mapped.map(|[.., to]| to).collect();
             for reference in reference_syntax::references(&fields.0) {
-                // A promotion itself chooses the targets that it redirects, and those within the secret. So only
-                // the person who writes the proposal needs the rights to these targets.
+                // A promotion itself chooses the targets that it redirects, and those within the secret. So
+                // only the person who writes the proposal needs the rights to these targets.
                 let is_redirected =
-                    reference.path.is_empty() || mapped.contains(&reference_syntax::target_of(reference));
+                    reference.path.is_empty() || mapped.contains(&reference_syntax::format_target(reference));
                 let is_chosen_by_promotion = edit.action == Action::Promote && is_redirected;
                 if !is_chosen_by_promotion {
                     require_target(ctx, rights, &own, reference)?;
@@ -392,7 +392,7 @@ impl Proposal {
         })?;
 
         self.require_rights(ctx, rights.table, rights.caller)?;
-        let txn = self.plan(ctx, rights, self.mount(rights.table)?, &Author::of(requester))?;
+        let txn = self.plan(ctx, rights, self.mount(rights.table)?, &Author::from_requester(requester))?;
         self.forget_values();
         Ok(txn)
     }
@@ -453,7 +453,7 @@ impl Proposal {
                         meta.check_not_deleted()?;
                     }
 
-                    edit.base = Base::of(slot.meta.as_ref(), ctx.now_ms);
+                    edit.base = Base::from_meta(slot.meta.as_ref(), ctx.now_ms);
                     let value = edit.result(ctx, rights.table, &slot, &self.mount)?;
                     if let Some((renamed, meta)) = edit.renamed_key(&self.mount).zip(slot.meta.as_mut()) {
                         renamed.move_note(meta);
@@ -481,8 +481,8 @@ impl Proposal {
         let preview = Preview::new(ctx.view, &txn.writes, None);
         for (edit, path, mut value) in written {
             let after = Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
-            let used = expansion::check_references(&after, Some(rights), (mount, &path), &mut value)?;
-            let targets = used.check_inherited(ctx, Some(rights), (mount, &path))?;
+            let trial = expansion::check_references(&after, Some(rights), (mount, &path), &mut value)?;
+            let targets = trial.check_inherited(ctx, Some(rights), (mount, &path))?;
             edit.targets = targets.0.iter().map(|target| target.path.clone()).collect();
             edit.target_keys = targets.0.into_iter().map(|target| (target.path, target.keys)).collect();
             unguarded::refuse_new(ctx, rights, &[mount.path(), &edit.path].concat(), &edit.targets)?;

@@ -1,4 +1,5 @@
-//! Renames a key, and rewrites the secrets that refer to it or inherit it. Their readers get the same values as before.
+//! Renames a key, and rewrites the secrets that refer to it or inherit it. Their readers get the same values
+//! as before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -109,7 +110,7 @@ impl Proposal {
         let mut rewriter = Rewriter {
             rights,
             folder,
-            author: Author::of(requester),
+            author: Author::from_requester(requester),
             proposal: self,
             followed: Followed::default(),
         };

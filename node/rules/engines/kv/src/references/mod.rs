@@ -18,7 +18,7 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
 
-use crate::reference_syntax::{self, target_of};
+use crate::reference_syntax::{self, format_target};
 use crate::rights::{self, Place};
 use crate::statements;
 use crate::store::{Location, Secret};
@@ -177,7 +177,7 @@ pub fn list(
 
     let may_know_path = |path: SecretPath| -> Result<bool, Error> {
         let found = Secret::find(ctx, mount, path.clone())?;
-        Ok(may_know(caller, Place::of(mount, &path, found.as_ref())))
+        Ok(may_know(caller, Place::new(mount, &path, found.as_ref())))
     };
 
     // For a folder, the made-up name `-` stands for any secret in it.
@@ -362,7 +362,7 @@ pub(crate) fn check_copy(
     while let Some(json) = to_check.pop() {
         let fields = WipedValue::parse(&json)?;
         for reference in reference_syntax::references(&fields.0) {
-            if reference.path.is_empty() || !checked_references.insert(target_of(reference)) {
+            if reference.path.is_empty() || !checked_references.insert(format_target(reference)) {
                 continue;
             }
 

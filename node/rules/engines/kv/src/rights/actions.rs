@@ -19,7 +19,7 @@ const TAGGING: Actions = Actions::of(&[A::TagResource, A::UntagResource]);
 
 /// A request about a secret, or about a folder of them.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct SecretRequest<'a> {
     pub(crate) operation: Operation,
     pub(crate) creates: bool,
     /// The folder of KV v2, such as `data`, or `None` if the mount has no versions.
@@ -31,7 +31,7 @@ pub(crate) struct Asked<'a> {
     pub(crate) fields: Option<&'a Map<String, Value>>,
 }
 
-impl Asked<'_> {
+impl SecretRequest<'_> {
     /// Whether statements can apply to this request.
     fn is_for_statements(&self) -> bool {
         self.folder.is_none_or(|folder| !NO_SECRET.contains(&folder))
@@ -223,7 +223,7 @@ impl Asked<'_> {
         };
         let requested_label =
             || if let Some(VersionName::Label(label)) = name { Some(vec![label.to_owned()]) } else { None };
-        facts.set(P::VersionId, number.map(|number| Vec::from_iter(meta.id_of(details, number))));
+        facts.set(P::VersionId, number.map(|number| Vec::from_iter(meta.version_id(details, number))));
         facts.set(P::VersionStage, number.map(labels_of).or_else(requested_label));
     }
 }

@@ -13,7 +13,7 @@ use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Error, Mount, Operation, ResolvedPath};
 use conclave_proto::path::SecretPath;
 
-use self::actions::Asked;
+use self::actions::SecretRequest;
 use crate::store::Secret;
 use crate::v2::Meta;
 
@@ -33,7 +33,7 @@ impl<'a> From<&'a Secret<'_>> for Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    pub(crate) fn of(mount: &'a Mount, path: &'a SecretPath, found: Option<&'a Secret<'_>>) -> Self {
+    pub(crate) fn new(mount: &'a Mount, path: &'a SecretPath, found: Option<&'a Secret<'_>>) -> Self {
         Self { mount, path, meta: found.and_then(|secret| secret.meta.as_ref()) }
     }
 
@@ -42,9 +42,16 @@ impl<'a> Place<'a> {
         Right::new(operation, api_path(self.mount, folder, self.path.as_str()))
     }
 
-    fn asked(self, operation: Operation, folder: &'a str) -> Asked<'a> {
+    fn request(self, operation: Operation, folder: &'a str) -> SecretRequest<'a> {
         let folder = self.mount.is_versioned().then_some(folder);
-        Asked { operation, creates: false, folder, name: self.path.as_str(), cloud: None, fields: None }
+        SecretRequest {
+            operation,
+            creates: false,
+            folder,
+            name: self.path.as_str(),
+            cloud: None,
+            fields: None,
+        }
     }
 
     /// Returns the scope for a decision about this secret. Calls `question` only if statements must be
@@ -57,8 +64,8 @@ impl<'a> Place<'a> {
     }
 
     fn scope(self, caller: &Caller, right: &Right, folder: &'a str) -> Scope {
-        let asked = Asked { creates: right.creates, ..self.asked(right.operation, folder) };
-        self.scope_with(caller, |settings| resource::question(settings, self.mount, &asked, self.meta))
+        let request = SecretRequest { creates: right.creates, ..self.request(right.operation, folder) };
+        self.scope_with(caller, |settings| resource::question(settings, self.mount, &request, self.meta))
     }
 
     /// Whether the caller has `right`, which must be a right for this secret in `folder`.
@@ -81,7 +88,7 @@ impl<'a> Place<'a> {
         let scope = self.scope_with(caller, |settings| Question {
             needs: Actions::NONE,
             denied_with: Actions::of(actions),
-            ..resource::question(settings, self.mount, &self.asked(Operation::Read, "metadata"), self.meta)
+            ..resource::question(settings, self.mount, &self.request(Operation::Read, "metadata"), self.meta)
         });
         let mount = ResolvedPath::without_secret(self.mount.path());
         caller.decide(&Access::at(Operation::Read, &mount), &scope).is_denied()
@@ -195,11 +202,11 @@ pub(crate) fn require_copy(
 
     // The resource policy is copied too, and could let the caller read what others write at the target later.
     if resource::has_policy(source.meta) {
-        let asked = Asked {
+        let request = SecretRequest {
             cloud: Some(Action::PutResourcePolicy.operation()),
-            ..target.asked(Operation::Write, "metadata")
+            ..target.request(Operation::Write, "metadata")
         };
-        let scope = target.scope_with(caller, |settings| resource::question(settings, mount, &asked, None));
+        let scope = target.scope_with(caller, |settings| resource::question(settings, mount, &request, None));
         // If the caller has statements, the question itself demands `sudo`, and only of the ACL's rules.
         caller.require(&create("metadata").with_sudo(!caller.is_judged(false)), &scope)?;
     }
@@ -217,7 +224,7 @@ pub(crate) fn require_copy(
 pub(crate) fn require_rotator(caller: &Caller, mount: &Mount, function: &str) -> Result<(), Error> {
     let scope = match caller.settings() {
         Some(settings) if caller.is_judged(false) => {
-            let mut resource = resource::of_mount(settings, mount);
+            let mut resource = resource::for_mount(settings, mount);
             resource.arn =
                 Some(format!("arn:aws:lambda:{}:{}:function:{function}", resource.region, resource.account));
             Question { needs: Actions::of(&[Action::InvokeFunction]), resource, ..Question::default() }.into()

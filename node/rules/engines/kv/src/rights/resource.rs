@@ -5,7 +5,7 @@ use conclave_access::policy::iam::{Attachment, Document, Question, Resource};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Mount, Operation};
 
-use super::actions::Asked;
+use super::actions::SecretRequest;
 use crate::v2::Meta;
 use crate::v2::details::name_of;
 
@@ -23,7 +23,7 @@ pub(crate) fn brief_scope(meta: Option<&Meta>) -> Scope {
 }
 
 /// Returns the resource for an action in this mount that concerns no secret.
-pub(super) fn of_mount(settings: &CloudApis, mount: &Mount) -> Resource {
+pub(super) fn for_mount(settings: &CloudApis, mount: &Mount) -> Resource {
     let region = settings.region_of(mount.path()).unwrap_or_default();
     Resource { region: region.to_owned(), account: settings.aws_account_id.clone(), ..Resource::default() }
 }
@@ -33,18 +33,18 @@ pub(super) fn of_mount(settings: &CloudApis, mount: &Mount) -> Resource {
 pub(crate) fn question(
     settings: &CloudApis,
     mount: &Mount,
-    asked: &Asked<'_>,
+    request: &SecretRequest<'_>,
     meta: Option<&Meta>,
 ) -> Question {
     let details = meta.and_then(|meta| meta.details().ok());
     let secret = meta.zip(details.as_ref());
-    let mut question = asked.question(secret);
-    let mut resource = of_mount(settings, mount);
+    let mut question = request.question(secret);
+    let mut resource = for_mount(settings, mount);
 
-    if asked.is_about_one_secret() {
+    if request.is_about_one_secret() {
         let suffix = secret.map(|(meta, details)| meta.arn_suffix(details));
         let suffix = suffix.as_deref().unwrap_or(NO_SUFFIX);
-        let name = name_of(asked.name);
+        let name = name_of(request.name);
         let Resource { region, account, .. } = &resource;
         resource.arn = Some(format!("arn:aws:secretsmanager:{region}:{account}:secret:{name}-{suffix}"));
         resource.tags = meta.map(|meta| meta.custom_metadata.clone()).unwrap_or_default();
@@ -58,8 +58,8 @@ pub(crate) fn question(
 
         // A caller to whom a rule denies a secret's values must not reach or change them through another
         // folder.
-        if asked.folder.is_some_and(|folder| asked.operation != Operation::Read || folder == "subkeys") {
-            question.related_paths.push(format!("{}data/{}", mount.path(), asked.name));
+        if request.folder.is_some_and(|folder| request.operation != Operation::Read || folder == "subkeys") {
+            question.related_paths.push(format!("{}data/{}", mount.path(), request.name));
         }
     }
     Question { resource, ..question }

@@ -93,16 +93,16 @@ fn lease_s(body: &Map<String, Value>) -> Option<u64> {
     seconds.ok().map(|seconds| u64::try_from(seconds).unwrap_or(0))
 }
 
-fn read(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Object>, Error> {
-    let address = address(context, mount, crate::path_to_read(request.path)?);
-    let stored = records::read(context, &address.key)?.ok_or(Error::NotFound)?;
+fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Object>, Error> {
+    let address = address(ctx, mount, crate::path_to_read(request.path)?);
+    let stored = records::read(ctx, &address.key)?.ok_or(Error::NotFound)?;
     let mut reply = Secret::decode(stored.payload)?.into_reply(mount);
     reply.warnings = fields::unknown_warning(request.query.names(), &[]);
     Ok(reply)
 }
 
 fn write(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, AnyFields>,
@@ -116,58 +116,58 @@ fn write(
         return Err(Error::invalid("missing data fields"));
     }
 
-    let address = address(context, mount, path);
-    let mut txn = mount.guarded_txn(context);
-    records::put(context, &mut txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)?;
+    let address = address(ctx, mount, path);
+    let mut txn = mount.guarded_txn(ctx);
+    records::put(ctx, &mut txn, &address, &Secret::encode(fields)).map_err(crate::reword_too_large)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn delete(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let path = crate::path_to_change(request.path)?;
-    let mut txn = mount.guarded_txn(context);
-    if !remove(context, &mut txn, mount, &path)? {
+    let mut txn = mount.guarded_txn(ctx);
+    if !remove(ctx, &mut txn, mount, &path)? {
         return Ok(Reply::no_content().into());
     }
 
-    let load = |context: &Context<'_>| export(context, mount, &path)?.ok_or(Error::NotFound);
-    let reply = trashed::keep(context, &mut txn, (mount, &path), request, load)?;
+    let load = |ctx: &Context<'_>| export(ctx, mount, &path)?.ok_or(Error::NotFound);
+    let reply = trashed::keep(ctx, &mut txn, (mount, &path), request, load)?;
     Ok(Plan { txn, reply })
 }
 
 /// Permanently deletes a secret. Returns whether it existed.
 pub(crate) fn remove(
-    context: &Context<'_>,
+    ctx: &Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
     path: &SecretPath,
 ) -> Result<bool, Error> {
-    let key = address(context, mount, path.clone()).key;
-    let Some(stamp) = context.view.stamp(&key)? else { return Ok(false) };
+    let key = address(ctx, mount, path.clone()).key;
+    let Some(stamp) = ctx.view.stamp(&key)? else { return Ok(false) };
     mount.check_deletable(path.as_str())?;
 
     txn.require(key.clone(), stamp.revision);
     txn.delete(key);
-    last_read::forget(context, txn, mount, path)?;
+    last_read::forget(ctx, txn, mount, path)?;
     Ok(true)
 }
 
 /// Reads a secret in the form that copies and the trash use, with its value as version 1.
 pub(crate) fn export(
-    context: &Context<'_>,
+    ctx: &Context<'_>,
     mount: &Mount,
     path: &SecretPath,
 ) -> Result<Option<WholeSecret>, Error> {
-    let Some(stored) = records::read(context, &address(context, mount, path.clone()).key)? else {
+    let Some(stored) = records::read(ctx, &address(ctx, mount, path.clone()).key)? else {
         return Ok(None);
     };
     let mut whole = WholeSecret::default();
-    whole.add(context, 1, Zeroizing::new(Secret::decode(stored.payload)?.json_text().to_vec()))?;
+    whole.add(ctx, 1, Zeroizing::new(Secret::decode(stored.payload)?.json_text().to_vec()))?;
     Ok(Some(whole))
 }
 
 /// Writes a secret at a path that must be free.
 pub(crate) fn create(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     txn: &mut Txn,
     (mount, path): (&Mount, &SecretPath),
     json_text: &[u8],
@@ -177,14 +177,14 @@ pub(crate) fn create(
         return Err(Error::invalid("a mount without versions cannot have a secret without fields"));
     };
 
-    let address = address(context, mount, path.clone());
+    let address = address(ctx, mount, path.clone());
     txn.require(address.key.clone(), 0);
-    records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
+    records::put(ctx, txn, &address, &Secret::encode(fields)).map_err(crate::reword_too_large)
 }
 
 /// Writes a secret, and requires that the record at its path is still as the view has it.
 pub(crate) fn replace(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     txn: &mut Txn,
     (mount, path): (&Mount, &SecretPath),
     fields: &Map<String, Value>,
@@ -193,13 +193,13 @@ pub(crate) fn replace(
         return Err(Error::invalid("missing data fields"));
     }
 
-    let address = address(context, mount, path.clone());
-    let revision = context.view.stamp(&address.key)?.map_or(0, |stamp| stamp.revision);
+    let address = address(ctx, mount, path.clone());
+    let revision = ctx.view.stamp(&address.key)?.map_or(0, |stamp| stamp.revision);
     txn.require(address.key.clone(), revision);
-    records::put(context, txn, &address, &Secret::encode(fields)).map_err(crate::of_secret)
+    records::put(ctx, txn, &address, &Secret::encode(fields)).map_err(crate::reword_too_large)
 }
 
-fn list(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let listing = Listing {
         kind: Kind::KvV1,
         root: &[mount.uuid()],
@@ -208,7 +208,7 @@ fn list(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
         with_payloads: false,
     };
     let scan = request.operation == Operation::Scan;
-    let names = if scan { listing.descendants(context)? } else { listing.children(context)? };
+    let names = if scan { listing.descendants(ctx)? } else { listing.children(ctx)? };
 
     if names.is_empty() {
         return crate::nothing_listed(scan);
@@ -218,8 +218,8 @@ fn list(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     Ok(reply)
 }
 
-fn address(context: &Context<'_>, mount: &Mount, path: SecretPath) -> Address {
-    Address::of(context.barrier, Kind::KvV1, mount.uuid(), &path)
+fn address(ctx: &Context<'_>, mount: &Mount, path: SecretPath) -> Address {
+    Address::new(ctx.barrier, Kind::KvV1, mount.uuid(), &path)
 }
 
 #[cfg(test)]

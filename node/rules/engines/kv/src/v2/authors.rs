@@ -20,7 +20,7 @@ pub(crate) struct Author {
 }
 
 impl Author {
-    pub(crate) fn of(requester: Requester<'_>) -> Self {
+    pub(crate) fn from_requester(requester: Requester<'_>) -> Self {
         Self { actor: requester.name(), entity_id: requester.entity_id.to_owned() }
     }
 
@@ -47,7 +47,7 @@ struct Run {
 }
 
 impl Authors {
-    pub(super) fn of(&self, version: u64) -> Option<&Author> {
+    pub(super) fn get(&self, version: u64) -> Option<&Author> {
         self.runs.iter().find(|run| (run.first..=run.last).contains(&version)).map(|run| &run.author)
     }
 

@@ -28,7 +28,7 @@ pub(super) fn read(
 }
 
 pub(super) fn write(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     _: &Request<'_>,
     payload: Payload<'_, KvSettingsRequest>,
@@ -50,7 +50,8 @@ pub(super) fn write(
     // Settings that lose versions sooner count as a deletion, so protection and approval apply.
     let earlier = mount.kv_config();
     let secret_without_settings = &Meta::new(0);
-    // A negative duration on the mount overrides the durations of all secrets, which apply again once it is gone.
+    // A negative duration on the mount overrides the durations of all secrets, which apply again once it is
+    // gone.
     let lifts_override = earlier.delete_version_after_s < 0 && config.delete_version_after_s >= 0;
     if lifts_override || secret_without_settings.keeps_less(&config, (secret_without_settings, earlier)) {
         for path in &mount.record.protected {
@@ -65,7 +66,7 @@ pub(super) fn write(
     ));
     let limit = secret_without_settings.versions_to_keep(&config);
     if limit < secret_without_settings.versions_to_keep(earlier)
-        && any_below(context.view, &context.barrier.key(Kind::KvMeta, [mount.uuid()]))?
+        && any_below(ctx.view, &ctx.barrier.key(Kind::KvMeta, [mount.uuid()]))?
     {
         warnings.push(format!(
             "The next write of a secret permanently removes its versions before the newest {limit}. To keep them, \
@@ -73,17 +74,17 @@ pub(super) fn write(
         ));
     }
 
-    let mut table = MountTable::load(context.view, context.barrier)?;
+    let mut table = MountTable::load(ctx.view, ctx.barrier)?;
     table.change(mount.uuid(), |mount| mount.set_kv_config(config))?;
-    let mut txn = table.into_txn(context)?;
-    event::announce_config(context, &mut txn, mount)?;
+    let mut txn = table.into_txn(ctx)?;
+    event::announce_config(ctx, &mut txn, mount)?;
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
 }
 
 /// Returns a warning if a change of settings turns on automatic deletion, which is easily mistaken for a
 /// cleanup of old versions.
 pub(super) fn expiry_warning(before: (&Meta, &KvConfig), after: (&Meta, &KvConfig)) -> Option<String> {
-    let expires = |(meta, config): (&Meta, &KvConfig)| meta.deletion_of_version_made(0, config).is_some();
+    let expires = |(meta, config): (&Meta, &KvConfig)| meta.automatic_deletion_ms(0, config).is_some();
     (expires(after) && !expires(before)).then(|| {
         "delete_version_after deletes each version written from now on, even while it is the current one. To limit \
          only the history, set it to 0s and use max_versions"

@@ -56,20 +56,19 @@ struct WithTargets<'a> {
 
 /// Reads a version. The response is built around the stored text.
 pub(super) fn read(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<VersionedSecret>, Error> {
     let path = &super::path_to_read(request)?;
     let query = request.query.fields();
     let requested_number = VersionQuery::parse(&query)?.number();
-    let slot = Slot::load(context, mount, path)?;
+    let slot = Slot::load(ctx, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let version = requested_version(meta, requested_number)?;
 
-    let is_readable = version.is_readable(context.now_ms);
-    let mut stored =
-        if is_readable { Some(read_version(context, &slot, version.number)?.payload) } else { None };
+    let is_readable = version.is_readable(ctx.now_ms);
+    let mut stored = if is_readable { Some(read_version(ctx, &slot, version.number)?.payload) } else { None };
 
     // Only a version with references is parsed, to expand them.
     let expands = meta.has_references(version.number) && !RawQuery::parse(&query)?.raw;
@@ -79,9 +78,9 @@ pub(super) fn read(
         let mut value = Value::from_fields(json).with_references(true);
         let origin = Origin { mount, path, is_current: version.number == meta.current() };
         if RawQuery::parse(&query)?.templates {
-            templates = Some(expansion::templates(context, request.read_rights, origin, &value)?);
+            templates = Some(expansion::templates(ctx, request.read_rights, origin, &value)?);
         }
-        targets = expansion::read(context, request.read_rights, origin, &mut value)?;
+        targets = expansion::read(ctx, request.read_rights, origin, &mut value)?;
         stored = Some(value.json);
     }
 
@@ -121,7 +120,7 @@ pub(super) fn requested_version(meta: &Meta, number: Option<u64>) -> Result<Vers
 
 /// Reads the JSON text of a version that the metadata lists as stored.
 pub(crate) fn read_version(
-    context: &Context<'_>,
+    ctx: &Context<'_>,
     slot: &Slot<'_>,
     number: u64,
 ) -> Result<records::Stored, Error> {
@@ -129,29 +128,29 @@ pub(crate) fn read_version(
         let payload = Zeroizing::new(unversioned.secret.json_text().to_vec());
         return Ok(records::Stored { revision: unversioned.revision, payload });
     }
-    records::read(context, &slot.version_address(context, number).key)?
+    records::read(ctx, &slot.version_address(ctx, number).key)?
         .ok_or_else(|| Error::Corrupt("a version that the metadata lists has no record".to_owned()))
 }
 
 /// Reads a stored version together with its form, its properties and its flag for references.
-pub(crate) fn read_value(context: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
+pub(crate) fn read_value(ctx: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
-    let json = read_version(context, slot, number)?.payload;
+    let json = read_version(ctx, slot, number)?.payload;
     let value = Value::from_stored(json, meta.details()?.versions.get(&number));
     Ok(value.with_references(meta.has_references(number)))
 }
 
 /// Writes the next version of a secret, and creates the secret if it does not exist.
 pub(super) fn write(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, WriteSecretRequest<'static>>,
 ) -> Result<Plan<SecretVersion>, Error> {
     let path = &super::path_to_change(request)?;
-    let slot = Slot::load(context, mount, path)?;
+    let slot = Slot::load(ctx, mount, path)?;
     let write = payload.parse()?;
-    write_from(context, slot, request, &write, write.options.from_version.get()?)
+    write_from(ctx, slot, request, &write, write.options.from_version.get()?)
 }
 
 /// Writes the request's fields as the next version. `base` is the version that the client read to make these
@@ -161,7 +160,7 @@ pub(super) fn write(
 /// The caller needs no right to read, because neither the response nor the new metadata depends on whether
 /// the fields equal those of `base`.
 pub(crate) fn write_from(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     slot: Slot<'_>,
     request: &Request<'_>,
     write: &WriteSecretRequest<'_>,
@@ -177,16 +176,16 @@ pub(crate) fn write_from(
     Meta::check_cas(meta.map_or(0, Meta::current), cas_is_required(slot.mount, meta), write.options.cas)?;
 
     if let Some(base) = base {
-        check_base(context, &slot, base)?;
+        check_base(ctx, &slot, base)?;
     }
 
     // The form of the earlier value matters only if a cloud's API uses the secret.
     let mut earlier = None;
     if let Some(meta) = meta
         && meta.is_used_by_clouds()
-        && let Some(number) = base.or(meta.readable_version(context.now_ms))
+        && let Some(number) = base.or(meta.readable_version(ctx.now_ms))
     {
-        earlier = Some(read_value(context, &slot, number)?);
+        earlier = Some(read_value(ctx, &slot, number)?);
     }
     let value = match &earlier {
         Some(earlier) if base.is_some() => earlier.with_fields(json),
@@ -197,12 +196,12 @@ pub(crate) fn write_from(
     // client that does not know references has read that version expanded.
     let references_option = write.options.references.get()?;
     let mut value = value.with_references(references_option == Some(true));
-    expansion::check_write(context, request.read_rights, (slot.mount, slot.path), &mut value)?;
+    expansion::check_write(ctx, request.read_rights, (slot.mount, slot.path), &mut value)?;
 
     let mut warnings = Vec::from_iter(envelope::write_warning(data));
     warnings.extend(reference_warnings(&slot, data, references_option));
 
-    let (mut plan, _) = next_version(context, slot, &value, None, &Author::of(request.requester))?;
+    let (mut plan, _) = next_version(ctx, slot, &value, None, &Author::from_requester(request.requester))?;
     plan.reply.warnings = body_warnings(request);
     plan.reply.warnings.extend(warnings);
     plan.reply.warnings.extend(earlier.and_then(|earlier| form_warning(&earlier, &value)));
@@ -211,8 +210,8 @@ pub(crate) fn write_from(
 
 /// Refuses a write whose `base` version cannot be read. A write that is based on an older version is a
 /// rollback, so it is also refused where rollbacks need approval.
-fn check_base(context: &Context<'_>, slot: &Slot<'_>, base: u64) -> Result<(), Error> {
-    let Some(meta) = slot.meta.as_ref().filter(|meta| meta.is_readable(base, context.now_ms)) else {
+fn check_base(ctx: &Context<'_>, slot: &Slot<'_>, base: u64) -> Result<(), Error> {
+    let Some(meta) = slot.meta.as_ref().filter(|meta| meta.is_readable(base, ctx.now_ms)) else {
         return Err(Error::invalid(format!(
             "from_version: version {base} is deleted or destroyed, or never existed"
         )));
@@ -274,15 +273,15 @@ pub(super) fn body_warnings(request: &Request<'_>) -> Vec<String> {
 /// Plans the next version, and prunes the oldest versions beyond the limit. The version gets the ID `id`
 /// unless another version already has it. Returns the plan and the new metadata.
 pub(crate) fn next_version(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mut slot: Slot<'_>,
     value: &Value,
     id: Option<&str>,
     author: &Author,
 ) -> Result<(Plan<SecretVersion>, Meta), Error> {
-    let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(context.now_ms));
+    let mut meta = slot.meta.take().unwrap_or_else(|| Meta::new(ctx.now_ms));
     let config = slot.mount.kv_config();
-    let deletion_ms = meta.deletion_of_version_made(context.now_ms, config);
+    let deletion_ms = meta.automatic_deletion_ms(ctx.now_ms, config);
 
     // Details are stored only if the version has any, so that plain secrets keep a small metadata record.
     let mut details = meta.details()?;
@@ -296,22 +295,22 @@ pub(crate) fn next_version(
 
     // Add the version, and prune. The authors of values are noted before the new author is set, because
     // setting it forgets the authors of pruned versions.
-    let number = meta.push_version(context.now_ms, deletion_ms);
+    let number = meta.push_version(ctx.now_ms, deletion_ms);
     if value.has_references {
         meta.note_references(&value.json)?;
     }
-    let dropped = meta.prune(slot.versions_to_keep(context, &meta, value.json.len())?);
-    value_authors::note(context, &slot, &mut meta, (&value.json, author), &dropped)?;
+    let dropped = meta.prune(slot.versions_to_keep(ctx, &meta, value.json.len())?);
+    value_authors::note(ctx, &slot, &mut meta, (&value.json, author), &dropped)?;
     meta.set_author(number, author);
 
     // The version's record goes into the transaction before the metadata, because replicas copy it from
     // there.
-    let mut txn = slot.txn(context)?;
-    let address = slot.version_address(context, number);
-    records::put(context, &mut txn, &address, &value.json).map_err(crate::of_secret)?;
-    slot.put_meta(context, &mut txn, &meta)?;
+    let mut txn = slot.txn(ctx)?;
+    let address = slot.version_address(ctx, number);
+    records::put(ctx, &mut txn, &address, &value.json).map_err(crate::reword_too_large)?;
+    slot.put_meta(ctx, &mut txn, &meta)?;
     for version in dropped {
-        slot.delete_version(context, &mut txn, version);
+        slot.delete_version(ctx, &mut txn, version);
     }
 
     let version = meta.version(number).expect("it was pushed just now, and pruning keeps at least one");

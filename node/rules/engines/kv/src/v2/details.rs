@@ -161,7 +161,7 @@ impl Meta {
     }
 
     /// Returns a version's ID as AWS names it.
-    pub(crate) fn id_of(&self, details: &Details, number: u64) -> Option<String> {
+    pub(crate) fn version_id(&self, details: &Details, number: u64) -> Option<String> {
         let given = details.versions.get(&number).map(|version| &version.id).filter(|id| !id.is_empty());
         given.cloned().or_else(|| Some(derived_id(self.own_version(number)?.created_ms, number)))
     }
@@ -172,7 +172,7 @@ impl Meta {
             details.versions.iter().rev().find(|(_, version)| version.id == id).map(|(number, _)| *number);
         // A derived ID ends in the version's number.
         let number = given.or_else(|| u64::from_str_radix(id.rsplit('-').next()?, 16).ok())?;
-        (self.id_of(details, number)? == id).then_some(number)
+        (self.version_id(details, number)? == id).then_some(number)
     }
 }
 
@@ -227,10 +227,10 @@ mod tests {
     /// Policies and programs hold them, so no release may derive others.
     #[test]
     fn derived_suffixes_and_ids_never_change() {
-        let (meta, none) = (Meta::of_one(1_700_000_000_000), Details::default());
+        let (meta, none) = (Meta::for_upgraded_secret(1_700_000_000_000), Details::default());
         assert_eq!(meta.arn_suffix(&none), "1o9Sty");
         let id = "018bcfe5-6800-8000-8000-000000000001";
-        assert_eq!((meta.id_of(&none, 1).as_deref(), meta.number_of_id(&none, id)), (Some(id), Some(1)));
-        assert_eq!(Meta::of_one(1_700_000_000_001).number_of_id(&none, id), None);
+        assert_eq!((meta.version_id(&none, 1).as_deref(), meta.number_of_id(&none, id)), (Some(id), Some(1)));
+        assert_eq!(Meta::for_upgraded_secret(1_700_000_000_001).number_of_id(&none, id), None);
     }
 }

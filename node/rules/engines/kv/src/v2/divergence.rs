@@ -53,7 +53,7 @@ fn compare_versions(old: &Meta, present: Option<&Meta>, cut_ms: u64) -> Option<D
     }
 
     let newest = written.last().max(taken.last());
-    let by = newest.and_then(|number| old.authors().of(*number).map(|author| author.actor.clone()));
+    let by = newest.and_then(|number| old.authors().get(*number).map(|author| author.actor.clone()));
     let has_lost_value = newest.is_some();
 
     // These arguments of `conclave kv` repeat the old site's deletions.

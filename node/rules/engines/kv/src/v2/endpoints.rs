@@ -146,7 +146,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
 
 /// Returns a warning if a request names no folder of KV v2, like the requests of KV v1 clients, or names a
 /// folder without a secret.
-pub fn misdirected(request: &Request<'_>) -> Option<String> {
+pub fn wrong_path_warning(request: &Request<'_>) -> Option<String> {
     let (folder, path) = request.path.split_once('/').unwrap_or((request.path, ""));
     let lists = matches!(request.operation, List | Scan);
 

@@ -14,7 +14,7 @@ use super::meta::{Meta, Version};
 /// Announces a patch of the secret's `data` or `metadata`. `versions` are the current and the oldest version
 /// after the patch.
 pub(super) fn announce_patch(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
     (folder, path): (&str, &SecretPath),
@@ -27,19 +27,19 @@ pub(super) fn announce_patch(
         versions: Some(versions),
         name: None,
     };
-    announcement.put(context, txn, mount.uuid())
+    announcement.put(ctx, txn, mount.uuid())
 }
 
 /// Announces a change of the mount's settings.
-pub(super) fn announce_config(context: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
+pub(super) fn announce_config(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
     let path = "config".to_owned();
     let data_path = path.clone();
     let event = ChangeEvent { event_type: "kv-v2/config-write", path, data_path, versions: None };
-    Announcement::from(event).put(context, txn, mount.uuid())
+    Announcement::from(event).put(ctx, txn, mount.uuid())
 }
 
 /// Returns the event for a changed metadata record, or `None` if subscribers need not hear of the change.
-pub fn of_change(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
+pub fn from_record(mount: &Mount, record: &ChangedRecord<'_>) -> Result<Option<ChangeEvent>, Error> {
     let before = record.before.map(Meta::from_payload).transpose()?;
     let after = record.after.map(Meta::from_payload).transpose()?;
 

@@ -112,9 +112,9 @@ pub(crate) fn check_write(
 pub(crate) type InheritedKeys = BTreeSet<(String, String)>;
 
 /// The result of expanding a new version.
-pub(crate) struct Used {
-    /// The targets, or the error of the expansion. An error is held back until `inherited` is checked, because
-    /// it may reveal which keys a parent has.
+pub(crate) struct TrialExpansion {
+    /// The targets, or the error of the expansion. An error is held back until `inherited` is checked,
+    /// because it may reveal which keys a parent has.
     targets: Result<Targets, Error>,
     /// The keys that the expansion has asked for, whether or not they exist.
     inherited: InheritedKeys,
@@ -122,7 +122,7 @@ pub(crate) struct Used {
     readable_referrers: Vec<String>,
 }
 
-impl Used {
+impl TrialExpansion {
     fn without_references() -> Self {
         Self {
             targets: Ok(Targets::default()),
@@ -195,14 +195,14 @@ pub(crate) fn check_references(
     rights: Option<&dyn ReadRights>,
     (mount, path): (&Mount, &SecretPath),
     value: &mut Value,
-) -> Result<Used, Error> {
+) -> Result<TrialExpansion, Error> {
     if !value.has_references {
-        return Ok(Used::without_references());
+        return Ok(TrialExpansion::without_references());
     }
     let fields = WipedValue::parse(&value.json)?;
     if reference_syntax::targets(&fields.0)?.is_none() {
         value.has_references = false;
-        return Ok(Used::without_references());
+        return Ok(TrialExpansion::without_references());
     }
 
     if ctx.view.format() < format::TEAMS {
@@ -231,7 +231,7 @@ pub(crate) fn check_references(
         .filter(|(_, source)| source.is_readable && source.has_references)
         .map(|(target, _)| target.path.clone())
         .collect();
-    Ok(Used { targets: expanded.map(|_| Targets(targets)), inherited, readable_referrers })
+    Ok(TrialExpansion { targets: expanded.map(|_| Targets(targets)), inherited, readable_referrers })
 }
 
 /// Returns the fields of `value` together with those that it inherits, without expanding their references.
@@ -556,7 +556,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
     }
 
     /// Notes each key of the origin's `merged` fields at the ancestors that it comes through. A key that is
-    /// hidden or overridden on its way to the origin must not be noted, or a writer could refer to it directly.
+    /// hidden or overridden on its way to the origin must not be noted, or a writer could refer to it
+    /// directly.
     fn note_inherited_keys(&mut self, merged: &Json) -> Result<(), Error> {
         if !self.sources.iter().any(|source| source.is_inherited) {
             return Ok(());

@@ -71,7 +71,7 @@ fn time_unless_empty(body: &Object, name: &str) -> Result<Option<u64>, Invalid> 
 /// [`Error::Invalid`] if a secret already exists and `options.cas` does not name its current version.
 /// [`Error::TooLarge`] if the versions exceed the size limit.
 pub(super) fn write(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, ImportRequest<'static>>,
@@ -79,19 +79,13 @@ pub(super) fn write(
     let path = &super::path_to_change(request)?;
     let import = payload.parse()?;
     let cas = import.options.get()?.cas;
-    let mut history = History::of(&import, context.now_ms, BYTES_MAX)?;
-    let slot = Slot::load(context, mount, path)?;
+    let mut history = History::parse(&import, ctx.now_ms, BYTES_MAX)?;
+    let slot = Slot::load(ctx, mount, path)?;
 
     let mut reply = Reply::no_content();
-    reply.warnings.extend(history.keep_safeguards(context, &slot)?);
-    let mut txn = history.replace(context, &slot)?;
-    reply.warnings.extend(replaced::keep_versions(
-        context,
-        &mut txn,
-        &slot,
-        &history.meta,
-        request.requester,
-    )?);
+    reply.warnings.extend(history.keep_safeguards(ctx, &slot)?);
+    let mut txn = history.replace(ctx, &slot)?;
+    reply.warnings.extend(replaced::keep_versions(ctx, &mut txn, &slot, &history.meta, request.requester)?);
 
     let before = slot.meta.as_ref();
     Meta::check_cas(before.map_or(0, Meta::current), before.is_some(), cas)?;
@@ -110,38 +104,38 @@ impl History {
     /// cluster. Returns a line for the import's report if there are such versions.
     pub(crate) fn keep_safeguards(
         &mut self,
-        context: &Context<'_>,
+        ctx: &Context<'_>,
         slot: &Slot<'_>,
     ) -> Result<Option<String>, Error> {
-        let warning = replaced::keep_safeguards(context, slot, &mut self.meta)?;
+        let warning = replaced::keep_safeguards(ctx, slot, &mut self.meta)?;
         self.data.retain(|number, _| self.meta.version(*number).is_some_and(|version| !version.destroyed));
         Ok(warning)
     }
 
     /// Returns the transaction that writes this history, replacing the slot's secret if there is one.
-    pub(crate) fn replace(&self, context: &mut Context<'_>, slot: &Slot<'_>) -> Result<Txn, Error> {
+    pub(crate) fn replace(&self, ctx: &mut Context<'_>, slot: &Slot<'_>) -> Result<Txn, Error> {
         let before = slot.meta.as_ref();
         if before.is_some() {
             slot.mount.check_deletable(slot.path.as_str())?;
         }
 
-        let mut txn = slot.txn(context)?;
+        let mut txn = slot.txn(ctx)?;
         let versions = before.into_iter().flat_map(Meta::versions).filter(|version| !version.destroyed);
         for replaced in versions.filter(|version| !self.data.contains_key(&version.number)) {
-            slot.delete_version(context, &mut txn, replaced.number);
+            slot.delete_version(ctx, &mut txn, replaced.number);
         }
 
         for (number, text) in &self.data {
-            let address = slot.version_address(context, *number);
+            let address = slot.version_address(ctx, *number);
             slot.forget_write(&mut txn, &address.key);
-            records::put(context, &mut txn, &address, text).map_err(crate::of_secret)?;
+            records::put(ctx, &mut txn, &address, text).map_err(crate::reword_too_large)?;
         }
-        slot.put_meta(context, &mut txn, &self.meta)?;
+        slot.put_meta(ctx, &mut txn, &self.meta)?;
         Ok(txn)
     }
 
     /// Parses and validates an import. `bytes_max` limits the data of all versions together.
-    pub(crate) fn of(import: &ImportRequest<'_>, now_ms: u64, bytes_max: usize) -> Result<Self, Error> {
+    pub(crate) fn parse(import: &ImportRequest<'_>, now_ms: u64, bytes_max: usize) -> Result<Self, Error> {
         let missing = |name: &str| Error::invalid(format!("missing {name}"));
         let metadata = import.metadata.ok_or_else(|| missing("metadata"))?;
         let data = version_texts(import.data.ok_or_else(|| missing("data"))?, bytes_max)?;
@@ -181,11 +175,11 @@ impl History {
         }
 
         let created_ms = created_time.unwrap_or(now_ms);
-        let mut meta = Meta::of_history(created_ms, updated_time.unwrap_or(now_ms), &states);
+        let mut meta = Meta::from_history(created_ms, updated_time.unwrap_or(now_ms), &states);
         for (number, author) in &authors {
             meta.set_author(*number, author);
         }
-        Changes::of(Payload::new(metadata))?.set(&mut meta)?;
+        Changes::from_write(Payload::new(metadata))?.set(&mut meta)?;
         Ok(Self { meta, data })
     }
 }

@@ -99,7 +99,8 @@ pub(crate) struct Meta {
     /// consecutive versions.
     #[prost(message, repeated, tag = "23")]
     kept_versions: Vec<KeptVersion>,
-    /// The number of versions that this secret keeps instead of [`VERSIONS_DEFAULT`], or 0 to use that default.
+    /// The number of versions that this secret keeps instead of [`VERSIONS_DEFAULT`], or 0 to use that
+    /// default.
     #[prost(uint32, tag = "24")]
     pub(crate) versions_default: u32,
     /// The principals that the names in the resource policy stood for when the policy was written. Since
@@ -152,10 +153,10 @@ impl Meta {
 
     /// Returns the metadata of a secret that was written before its mount was upgraded from KV v1. Its value
     /// becomes version 1.
-    pub(crate) fn of_one(upgraded_ms: u64) -> Self {
+    pub(crate) fn for_upgraded_secret(upgraded_ms: u64) -> Self {
         let mut meta = Self::new(upgraded_ms);
         meta.push_version(upgraded_ms, None);
-        meta.show_oldest();
+        meta.update_oldest_version();
         meta
     }
 
@@ -164,7 +165,7 @@ impl Meta {
     }
 
     /// Builds the metadata of an imported secret. `versions` must be oldest first and without a gap.
-    pub(crate) fn of_history(created_ms: u64, updated_ms: u64, versions: &[Version]) -> Self {
+    pub(crate) fn from_history(created_ms: u64, updated_ms: u64, versions: &[Version]) -> Self {
         let first = versions.first();
         let mut meta = Self::new(first.map_or(created_ms, |first| created_ms.min(first.created_ms)));
         meta.current_version = first.map_or(0, |first| first.number - 1);
@@ -176,7 +177,7 @@ impl Meta {
         }
 
         if meta.first_version() > 1 {
-            meta.show_oldest();
+            meta.update_oldest_version();
         }
         meta.updated_ms = updated_ms;
         meta
@@ -186,7 +187,8 @@ impl Meta {
         let meta =
             Self::decode(payload).map_err(|_| Error::Corrupt("a metadata record is malformed".to_owned()))?;
 
-        // The other methods index both lists alike, and subtract their length from the newest version's number.
+        // The other methods index both lists alike, and subtract their length from the newest version's
+        // number.
         let count = meta.version_created_after_ms.len();
         let is_consistent = count == meta.version_deleted_after_ms.len()
             && u64::try_from(count).is_ok_and(|count| count <= meta.current_version);
@@ -330,7 +332,7 @@ impl Meta {
 
     /// Sets `oldest_version`, which otherwise stays 0. Secrets that were upgraded from KV v1 have it set from
     /// the start.
-    fn show_oldest(&mut self) {
+    fn update_oldest_version(&mut self) {
         self.oldest_version = self.first_version();
     }
 
@@ -386,7 +388,7 @@ impl Meta {
         details.versions.retain(|number, _| stays(number));
         self.set_details(&details);
         self.prune_references();
-        self.show_oldest();
+        self.update_oldest_version();
 
         dropped.iter().filter(|version| !version.destroyed).map(|version| version.number).collect()
     }
@@ -402,7 +404,7 @@ impl Meta {
     /// Returns when a version that is created or undeleted now is deleted automatically, if ever. The shorter
     /// of the secret's and the mount's durations applies. A negative duration on the mount disables automatic
     /// deletion.
-    pub(crate) fn deletion_of_version_made(&self, now_ms: u64, config: &KvConfig) -> Option<u64> {
+    pub(crate) fn automatic_deletion_ms(&self, now_ms: u64, config: &KvConfig) -> Option<u64> {
         let after_s = match (self.delete_version_after_s, config.delete_version_after_s) {
             (_, mount_s) if mount_s < 0 => return None,
             (0, 0) => return None,
@@ -419,7 +421,7 @@ impl Meta {
         config: &KvConfig,
         (earlier, earlier_config): (&Self, &KvConfig),
     ) -> bool {
-        let lasts_ms = |meta: &Self, config| meta.deletion_of_version_made(0, config).unwrap_or(u64::MAX);
+        let lasts_ms = |meta: &Self, config| meta.automatic_deletion_ms(0, config).unwrap_or(u64::MAX);
         self.versions_to_keep(config) < earlier.versions_to_keep(earlier_config)
             || lasts_ms(self, config) < lasts_ms(earlier, earlier_config)
     }
@@ -515,7 +517,7 @@ impl Serialize for VersionsJson<'_> {
             let state = VersionStateJson {
                 meta,
                 version,
-                author: authors.of(version.number),
+                author: authors.get(version.number),
                 details: details.as_ref(),
             };
             json.serialize_entry(&version.number.to_string(), &state)?;

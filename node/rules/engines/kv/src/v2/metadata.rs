@@ -43,18 +43,18 @@ struct WithReplicas<'a> {
 }
 
 pub(super) fn read(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<SecretMetadata>, Error> {
     let path = &super::path_to_read(request)?;
-    let slot = Slot::load(context, mount, path)?;
+    let slot = Slot::load(ctx, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
 
     let mut replicas = BTreeMap::new();
     let mut replica_of = BTreeMap::new();
     if meta.links().next().is_some() {
-        let table = MountTable::load(context.view, context.barrier)?;
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
         let region_and_path = |link: &Link| {
             (link.region.clone(), link.mount(&table).map(|mount| [mount.path(), path.as_str()].concat()))
         };
@@ -70,45 +70,45 @@ pub(super) fn read(
 
 /// `POST`: sets the given fields, and creates the secret's metadata if there is none.
 pub(super) fn write(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, SecretMetadataRequest<'static>>,
 ) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
-    let changes = Changes::of(payload)?;
+    let changes = Changes::from_write(payload)?;
     if changes.is_empty() {
         return Ok(Reply::no_content().into());
     }
-    let slot = Slot::load(context, mount, path)?;
-    change(context, slot, &changes, Changes::set)
+    let slot = Slot::load(ctx, mount, path)?;
+    change(ctx, slot, &changes, Changes::set)
 }
 
 /// `PATCH`: applies a merge patch, so custom metadata is changed key by key, and `null` removes a key or all
 /// of them.
 pub(super) fn patch(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, SecretMetadataRequest<'static>>,
 ) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
-    let changes = Changes::of_patch(payload)?;
-    let slot = Slot::load(context, mount, path)?;
+    let changes = Changes::from_patch(payload)?;
+    let slot = Slot::load(ctx, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let versions = (meta.current(), meta.oldest_version);
     if changes.is_empty() {
         return Ok(Reply::no_content().into());
     }
 
-    let mut plan = change(context, slot, &changes, Changes::merge)?;
-    event::announce_patch(context, &mut plan.txn, mount, ("metadata", path), versions)?;
+    let mut plan = change(ctx, slot, &changes, Changes::merge)?;
+    event::announce_patch(ctx, &mut plan.txn, mount, ("metadata", path), versions)?;
     Ok(plan)
 }
 
 /// Plans a change of the secret's settings. `apply` either replaces or merges the custom metadata.
 fn change(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mut slot: Slot<'_>,
     changes: &Changes,
     apply: impl Fn(&Changes, &mut Meta) -> Result<(), Error>,
@@ -117,7 +117,7 @@ fn change(
     check_metadata_cas(slot.meta.as_ref(), config, changes.metadata_cas)?;
 
     let earlier = slot.meta.take();
-    let mut meta = earlier.clone().unwrap_or_else(|| Meta::new(context.now_ms));
+    let mut meta = earlier.clone().unwrap_or_else(|| Meta::new(ctx.now_ms));
     apply(changes, &mut meta)?;
     // Settings that lose versions sooner count as a deletion, so protection applies.
     if earlier.as_ref().is_some_and(|earlier| meta.keeps_less(config, (earlier, config))) {
@@ -125,16 +125,16 @@ fn change(
     }
 
     meta.metadata_version += 1;
-    meta.updated_ms = context.now_ms;
-    let mut txn = slot.txn(context)?;
-    slot.put_meta(context, &mut txn, &meta)?;
+    meta.updated_ms = ctx.now_ms;
+    let mut txn = slot.txn(ctx)?;
+    slot.put_meta(ctx, &mut txn, &meta)?;
 
     let mut reply = Reply::no_content();
     reply.warnings = overruled_warnings(changes, config);
     reply.show_warnings();
 
     // The further warnings leave the status at 204.
-    let earlier = earlier.unwrap_or_else(|| Meta::new(context.now_ms));
+    let earlier = earlier.unwrap_or_else(|| Meta::new(ctx.now_ms));
     reply.warnings.extend(pruning_warning(&earlier, &meta, config));
     reply.warnings.extend(expiry_warning((&earlier, config), (&meta, config)));
     Ok(Plan { txn, reply })
@@ -187,18 +187,18 @@ fn overruled_warnings(changes: &Changes, config: &KvConfig) -> Vec<String> {
 }
 
 /// Deletes the secret with all its versions, and moves it to the trash if the deletion allows that.
-pub(super) fn delete(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
+pub(super) fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
     let mut txn = Txn::default();
-    if !whole::remove(context, &mut txn, mount, path)? {
+    if !whole::remove(ctx, &mut txn, mount, path)? {
         return Ok(Reply::no_content().into());
     }
 
-    let load = |context: &Context<'_>| whole::export(context, mount, path)?.ok_or(Error::NotFound);
+    let load = |ctx: &Context<'_>| whole::export(ctx, mount, path)?.ok_or(Error::NotFound);
     let deletion = Deletion::of(request.query, request.requester)?;
-    let is_restorable = deletion.purge_ms(context, mount.trash_retention_s).is_some();
-    let mut reply = trashed::keep_as(context, &mut txn, (mount, path), deletion, load)?;
-    if is_restorable && whole::is_rotated(context, mount, path)? {
+    let is_restorable = deletion.purge_ms(ctx, mount.trash_retention_s).is_some();
+    let mut reply = trashed::keep_as(ctx, &mut txn, (mount, path), deletion, load)?;
+    if is_restorable && whole::is_rotated(ctx, mount, path)? {
         reply.warnings.push(format!(
             "{WARNING_ROTATION_ENDED}If you restore the secret, write {}rotation/{} again",
             mount.path(),
@@ -209,8 +209,8 @@ pub(super) fn delete(context: &mut Context<'_>, mount: &Mount, request: &Request
 }
 
 /// Lists or scans the names of secrets.
-pub(super) fn list(context: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
-    let names = find_names(context, mount, request, false)?;
+pub(super) fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
+    let names = find_names(ctx, mount, request, false)?;
     if names.is_empty() {
         return nothing_listed(request.operation == Operation::Scan);
     }
@@ -219,26 +219,26 @@ pub(super) fn list(context: &mut Context<'_>, mount: &Mount, request: &Request<'
 
 /// Lists the secrets of one folder with their metadata.
 pub(super) fn list_detailed(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<KeysWithInfo<SecretMetadata>>, Error> {
-    detailed_reply(request, &find_names(context, mount, request, true)?)
+    detailed_reply(request, &find_names(ctx, mount, request, true)?)
 }
 
 /// Lists all secrets below a folder with their metadata.
 pub(super) fn scan_detailed(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<Scanned<KeysWithInfo<SecretMetadata>>>, Error> {
-    detailed_reply(request, &find_names(context, mount, request, true)?)
+    detailed_reply(request, &find_names(ctx, mount, request, true)?)
 }
 
-/// Returns one page of the names that a list or a scan asks for. With `with_metadata`, each secret's name comes
-/// with the payload of its metadata record.
+/// Returns one page of the names that a list or a scan asks for. With `with_metadata`, each secret's name
+/// comes with the payload of its metadata record.
 fn find_names(
-    context: &Context<'_>,
+    ctx: &Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     with_metadata: bool,
@@ -258,20 +258,20 @@ fn find_names(
             page: Page { after: after.clone(), limit: listing_limit },
             with_payloads: with_metadata || excludes_deleted,
         };
-        if scan { listing.descendants(context) } else { listing.children(context) }
+        if scan { listing.descendants(ctx) } else { listing.children(ctx) }
     };
     let mut names = list_records(Kind::KvMeta)?;
 
     // Secrets that are not converted yet exist only as KV v1 records.
     if mount.is_upgrading() {
-        let meta = Meta::of_one(mount.upgraded_ms()).to_payload();
+        let meta = Meta::for_upgraded_secret(mount.upgraded_ms()).to_payload();
         for (name, payload) in list_records(Kind::KvV1)? {
             names.entry(name).or_insert_with(|| payload.map(|_| meta.clone()));
         }
     }
 
     if excludes_deleted {
-        let is_deleted = |meta: Meta| meta.readable_version(context.now_ms).is_none();
+        let is_deleted = |meta: Meta| meta.readable_version(ctx.now_ms).is_none();
         names.retain(|_, payload| {
             !payload.as_ref().is_some_and(|meta| Meta::from_payload(meta).is_ok_and(is_deleted))
         });

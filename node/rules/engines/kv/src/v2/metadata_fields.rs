@@ -36,12 +36,12 @@ enum CustomMetadata {
 
 impl Changes {
     /// Parses a full write, in which every key of the custom metadata needs a value.
-    pub(super) fn of(payload: Payload<'_, SecretMetadataRequest<'static>>) -> Result<Self, Error> {
+    pub(super) fn from_write(payload: Payload<'_, SecretMetadataRequest<'static>>) -> Result<Self, Error> {
         Self::parse(payload, false)
     }
 
     /// Parses a merge patch, in which `null` removes a key of the custom metadata.
-    pub(super) fn of_patch(payload: Payload<'_, SecretMetadataRequest<'static>>) -> Result<Self, Error> {
+    pub(super) fn from_patch(payload: Payload<'_, SecretMetadataRequest<'static>>) -> Result<Self, Error> {
         Self::parse(payload, true)
     }
 

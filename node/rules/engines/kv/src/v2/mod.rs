@@ -47,7 +47,7 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 
 pub(crate) use self::authors::Author;
-pub(crate) use self::endpoints::{ENDPOINTS, VERSIONED_FOLDERS, misdirected};
+pub(crate) use self::endpoints::{ENDPOINTS, VERSIONED_FOLDERS, wrong_path_warning};
 pub(crate) use self::meta::Meta;
 pub(crate) use self::metadata_fields::CUSTOM_METADATA_KEY_BYTES_MAX;
 pub use self::metadata_fields::CUSTOM_METADATA_KEYS_MAX;
@@ -100,26 +100,26 @@ struct Unversioned {
 }
 
 impl Unversioned {
-    fn load(context: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<Self>, Error> {
-        let key = Address::of(context.barrier, Kind::KvV1, mount.uuid(), path).key;
-        let Some(stored) = records::read(context, &key)? else { return Ok(None) };
+    fn load(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<Self>, Error> {
+        let key = Address::new(ctx.barrier, Kind::KvV1, mount.uuid(), path).key;
+        let Some(stored) = records::read(ctx, &key)? else { return Ok(None) };
         Ok(Some(Self { key, revision: stored.revision, secret: Secret::decode(stored.payload)? }))
     }
 }
 
 impl<'a> Slot<'a> {
-    pub(crate) fn load(context: &Context<'_>, mount: &'a Mount, path: &'a SecretPath) -> Result<Self, Error> {
-        let address = Address::of(context.barrier, Kind::KvMeta, mount.uuid(), path);
-        let stored = records::read(context, &address.key)?;
+    pub(crate) fn load(ctx: &Context<'_>, mount: &'a Mount, path: &'a SecretPath) -> Result<Self, Error> {
+        let address = Address::new(ctx.barrier, Kind::KvMeta, mount.uuid(), path);
+        let stored = records::read(ctx, &address.key)?;
         let revision = stored.as_ref().map_or(0, |stored| stored.revision);
         let mut meta = stored.map(|stored| Meta::from_payload(&stored.payload)).transpose()?;
 
         // While the mount is being upgraded, a secret without metadata may still have a KV v1 record.
         let mut unversioned = None;
         if meta.is_none() && mount.is_upgrading() {
-            unversioned = Unversioned::load(context, mount, path)?;
+            unversioned = Unversioned::load(ctx, mount, path)?;
             if unversioned.is_some() {
-                meta = Some(Meta::of_one(mount.upgraded_ms()));
+                meta = Some(Meta::for_upgraded_secret(mount.upgraded_ms()));
             }
         }
 
@@ -139,8 +139,8 @@ impl<'a> Slot<'a> {
     }
 
     /// Returns the address of one version's record.
-    pub(crate) fn version_address(&self, context: &Context<'_>, version: u64) -> Address {
-        Address::of_version(context.barrier, self.mount.uuid(), self.path, version)
+    pub(crate) fn version_address(&self, ctx: &Context<'_>, version: u64) -> Address {
+        Address::for_version(ctx.barrier, self.mount.uuid(), self.path, version)
     }
 
     /// Returns a transaction without writes that requires this secret's metadata to be unchanged.
@@ -152,8 +152,8 @@ impl<'a> Slot<'a> {
 
     /// Starts a transaction that requires the mount table and this secret's metadata to be unchanged. If the
     /// secret still has a KV v1 record, the transaction converts that record to version 1.
-    pub(crate) fn txn(&self, context: &mut Context<'_>) -> Result<Txn, Error> {
-        let mut txn = self.mount.guarded_txn(context);
+    pub(crate) fn txn(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
+        let mut txn = self.mount.guarded_txn(ctx);
         if !planted::is(Bug::MetadataUnguarded) {
             txn.require(self.address.key.clone(), self.revision);
         }
@@ -161,21 +161,21 @@ impl<'a> Slot<'a> {
         if let Some(Unversioned { key, revision, secret }) = &self.unversioned {
             txn.require(key.clone(), *revision);
             txn.delete(key.clone());
-            let address = self.version_address(context, Meta::FIRST);
-            records::put(context, &mut txn, &address, secret.json_text())?;
+            let address = self.version_address(ctx, Meta::FIRST);
+            records::put(ctx, &mut txn, &address, secret.json_text())?;
         }
         Ok(txn)
     }
 
     /// Adds the deletion of one version's record to `txn`.
-    pub(crate) fn delete_version(&self, context: &Context<'_>, txn: &mut Txn, version: u64) {
-        let key = self.version_address(context, version).key;
+    pub(crate) fn delete_version(&self, ctx: &Context<'_>, txn: &mut Txn, version: u64) {
+        let key = self.version_address(ctx, version).key;
         self.forget_write(txn, &key);
         txn.delete(key);
     }
 
-    /// Removes from `txn` the write that converts a KV v1 record to the version at `key`. This is needed before
-    /// the same transaction deletes or replaces that version, because it may write each key only once.
+    /// Removes from `txn` the write that converts a KV v1 record to the version at `key`. This is needed
+    /// before the same transaction deletes or replaces that version, because it may write each key only once.
     fn forget_write(&self, txn: &mut Txn, key: &[u8]) {
         if self.unversioned.is_some() {
             txn.writes.retain(|write| write.key != key);
@@ -184,24 +184,19 @@ impl<'a> Slot<'a> {
 
     /// Writes the secret's metadata, and updates its replicas. `txn` must already contain the new versions,
     /// because the replicas get them too.
-    pub(crate) fn put_meta(
-        &self,
-        context: &mut Context<'_>,
-        txn: &mut Txn,
-        meta: &Meta,
-    ) -> Result<(), Error> {
-        replicas::mirror(context, txn, self, meta)?;
-        self.put_own_meta(context, txn, meta)
+    pub(crate) fn put_meta(&self, ctx: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
+        replicas::mirror(ctx, txn, self, meta)?;
+        self.put_own_meta(ctx, txn, meta)
     }
 
     /// Refuses a change in a folder that needs approval, unless no reader of the values could notice the
     /// change, now or later.
-    fn check_approval(&self, context: &Context<'_>, txn: &Txn, meta: &Meta) -> Result<(), Error> {
+    fn check_approval(&self, ctx: &Context<'_>, txn: &Txn, meta: &Meta) -> Result<(), Error> {
         let Err(refusal) = self.mount.check_changeable(self.path.as_str()) else { return Ok(()) };
-        let Some(before) = Slot::load(context, self.mount, self.path)?.meta else { return Err(refusal) };
+        let Some(before) = Slot::load(ctx, self.mount, self.path)?.meta else { return Err(refusal) };
 
         // An import can bring other values with the same metadata.
-        let versions_prefix = Address::of(context.barrier, Kind::KvData, self.mount.uuid(), self.path).key;
+        let versions_prefix = Address::new(ctx.barrier, Kind::KvData, self.mount.uuid(), self.path).key;
         let writes_values = txn.writes.iter().any(|write| write.key.starts_with(&versions_prefix));
         if writes_values {
             return Err(refusal);
@@ -210,7 +205,7 @@ impl<'a> Slot<'a> {
         if meta.without_annotations()? == before.without_annotations()? {
             return Ok(());
         }
-        match meta.as_proposed(&before, context.now_ms) {
+        match meta.as_proposed(&before, ctx.now_ms) {
             Some(change) => self.mount.check_approved(self.path.as_str(), &change),
             None => self
                 .mount
@@ -220,13 +215,13 @@ impl<'a> Slot<'a> {
 
     /// Writes the metadata without updating replicas. Also updates the index of referrers and the mount's
     /// flag for resource policies.
-    fn put_own_meta(&self, context: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
+    fn put_own_meta(&self, ctx: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
         self.mount.check_not_moved(self.path.as_str())?;
-        self.check_approval(context, txn, meta)?;
+        self.check_approval(ctx, txn, meta)?;
 
-        referrers::reindex(context, txn, self, Some(meta))?;
-        resource_policy::note(context, txn, self.mount, meta)?;
-        records::put(context, txn, &self.address, &meta.to_payload())
+        referrers::reindex(ctx, txn, self, Some(meta))?;
+        resource_policy::note(ctx, txn, self.mount, meta)?;
+        records::put(ctx, txn, &self.address, &meta.to_payload())
     }
 }
 

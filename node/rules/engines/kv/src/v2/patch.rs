@@ -20,7 +20,7 @@ use crate::text_reply;
 use crate::wiped::{WipedValue, wipe};
 
 pub(super) fn patch(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, WriteSecretRequest<'static>>,
@@ -29,15 +29,15 @@ pub(super) fn patch(
     let write = payload.parse()?;
     let patch = &*write.checked_data()?;
 
-    let slot = Slot::load(context, mount, path)?;
+    let slot = Slot::load(ctx, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let current = meta.version(meta.current()).ok_or(Error::NotFound)?;
     Meta::check_cas(meta.current(), data::cas_is_required(mount, Some(meta)), write.options.cas)?;
-    if !current.is_readable(context.now_ms) {
+    if !current.is_readable(ctx.now_ms) {
         return Ok(text_reply(JsonText::of(&VersionJson { meta, version: current }), 404).into());
     }
 
-    let earlier = data::read_value(context, &slot, current.number)?;
+    let earlier = data::read_value(ctx, &slot, current.number)?;
     let references_option = write.options.references.get()?;
     let mut changes = WipedValue(patch.clone());
 
@@ -45,14 +45,14 @@ pub(super) fn patch(
     let mut warnings = Vec::new();
     if (earlier.has_references || references_option == Some(true))
         && let Some(rights) = request.read_rights
-        && may_read_values(context, rights, mount, path)?
+        && may_read_values(ctx, rights, mount, path)?
     {
-        let reader = WriteBack { ctx: &*context, rights, origin: Origin { mount, path, is_current: true } };
+        let reader = WriteBack { ctx: &*ctx, rights, origin: Origin { mount, path, is_current: true } };
         warnings = keep_references(&reader, &earlier, &mut changes.0, references_option)?;
     }
 
-    let mut value = earlier.patched(&changes.0, references_option)?;
-    expansion::check_write(context, request.read_rights, (mount, path), &mut value)?;
+    let mut value = earlier.with_patch(&changes.0, references_option)?;
+    expansion::check_write(ctx, request.read_rights, (mount, path), &mut value)?;
 
     warnings.extend(envelope::patch_warning(patch, &value.json));
     if references_option.is_none() && !earlier.has_references {
@@ -62,16 +62,18 @@ pub(super) fn patch(
         warnings.extend(data::form_warning(&earlier, &value));
     }
 
-    let (mut plan, meta) = data::next_version(context, slot, &value, None, &Author::of(request.requester))?;
+    let (mut plan, meta) =
+        data::next_version(ctx, slot, &value, None, &Author::from_requester(request.requester))?;
     let versions = (meta.current_version, meta.oldest_version);
-    event::announce_patch(context, &mut plan.txn, mount, ("data", path), versions)?;
+    event::announce_patch(ctx, &mut plan.txn, mount, ("data", path), versions)?;
     plan.reply.warnings = data::body_warnings(request);
     plan.reply.warnings.extend(warnings);
     Ok(plan)
 }
 
-/// Takes the keys out of a patch that would only replace a reference by its value, and returns warnings about the
-/// patch's references. A client that sets the option `references` knows what it replaces, so its patch stays whole.
+/// Takes the keys out of a patch that would only replace a reference by its value, and returns warnings about
+/// the patch's references. A client that sets the option `references` knows what it replaces, so its patch
+/// stays whole.
 fn keep_references(
     reader: &WriteBack<'_, '_>,
     earlier: &value::Value,
@@ -102,7 +104,7 @@ impl value::Value {
     /// Returns this value with a merge patch applied. `has_references` says whether the patch has references,
     /// and defaults to whether this value has. If only one side has references, the other is escaped, so that
     /// its text stays text.
-    pub(crate) fn patched(&self, patch: &Value, has_references: Option<bool>) -> Result<Self, Error> {
+    pub(crate) fn with_patch(&self, patch: &Value, has_references: Option<bool>) -> Result<Self, Error> {
         let mut merged = WipedValue::parse(&self.json)?;
         let mut patch = WipedValue(patch.clone());
         match (self.has_references, has_references) {

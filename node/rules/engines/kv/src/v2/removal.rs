@@ -21,7 +21,7 @@ const PREFIX: &str = "removal/";
 const REPRIEVE_MS: u64 = 7 * DAY_MS;
 
 /// Whether an entry in the index of due work is a removal.
-pub(crate) fn is_about(name: &str) -> bool {
+pub(crate) fn is_removal(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 

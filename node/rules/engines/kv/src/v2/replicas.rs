@@ -269,7 +269,7 @@ pub(crate) fn copy(
         }
         ctx.view.spend(1 + text.len() / BYTES_PER_STEP)?;
         records::put(ctx, &mut versions_txn, &replica.version_address(ctx, number), &text)
-            .map_err(crate::of_secret)?;
+            .map_err(crate::reword_too_large)?;
     }
 
     txn.append(versions_txn);

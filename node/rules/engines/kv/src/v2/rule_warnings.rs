@@ -5,7 +5,7 @@ use conclave_kernel::backend::PathRule;
 use super::VERSIONED_FOLDERS;
 
 /// Implements [`conclave_kernel::backend::Engine::rule_warnings`] for KV v2.
-pub fn of(mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
+pub fn check(mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     let (stem, is_glob) = below.strip_suffix('*').map_or((below, false), |stem| (stem, true));
     let (first, rest) = stem.split_once('/').map_or((stem, None), |(first, rest)| (first, Some(rest)));
@@ -57,7 +57,7 @@ mod tests {
             ("meta*", false, &[], ""),
         ] {
             let rule = PathRule { path: "", only_lists, parameters: parameters.to_vec() };
-            let warnings = of("secret/", below, &rule);
+            let warnings = check("secret/", below, &rule);
             assert_eq!(warnings.is_empty(), part.is_empty(), "{below}: {warnings:?}");
             assert!(warnings.iter().all(|warning| warning.contains(part)), "{below}: {warnings:?}");
         }

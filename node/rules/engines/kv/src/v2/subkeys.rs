@@ -35,7 +35,7 @@ pub(super) struct Subkeys {
 }
 
 pub(super) fn read(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<Subkeys>, Error> {
@@ -48,26 +48,26 @@ pub(super) fn read(
         depth => usize::try_from(depth).unwrap_or(1),
     };
 
-    let slot = Slot::load(context, mount, path)?;
+    let slot = Slot::load(ctx, mount, path)?;
     let meta = slot.meta.as_ref().ok_or(Error::NotFound)?;
     let version = data::requested_version(meta, VersionQuery::parse(&query)?.number())?;
-    let is_readable = version.is_readable(context.now_ms);
+    let is_readable = version.is_readable(ctx.now_ms);
 
     let mut names = Value::Null;
     let mut origins = KeyOrigins::default();
     let mut warnings = fields::query_warnings(request.query, &[VersionQuery::FIELDS, SubkeysQuery::FIELDS]);
     if is_readable {
-        let stored = data::read_value(context, &slot, version.number)?;
+        let stored = data::read_value(ctx, &slot, version.number)?;
         let own = WipedValue::parse(&stored.json)?;
 
         // Inherited keys and the origins of keys are shown only to a caller who may read the values.
         let mut merged = None;
         if (options.details || stored.has_references)
             && let Some(rights) = request.read_rights
-            && may_read_values(context, rights, mount, path)?
+            && may_read_values(ctx, rights, mount, path)?
         {
             let origin = Origin { mount, path, is_current: version.number == meta.current() };
-            match expansion::with_inherited(context, rights, origin, &stored) {
+            match expansion::with_inherited(ctx, rights, origin, &stored) {
                 Err(Error::Invalid(why) | Error::Refused(why)) => {
                     warnings.push(format!("Inherited keys are left out: {why}"));
                 }
@@ -104,7 +104,7 @@ fn key_origins(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
     for (key, value) in all.as_object().into_iter().flatten() {
         let references = reference_syntax::references(value);
         if stored.has_references && !references.is_empty() {
-            let targets = references.into_iter().map(reference_syntax::target_of);
+            let targets = references.into_iter().map(reference_syntax::format_target);
             origins.targets.insert(key.clone(), targets.collect());
             origins.references.push(key.clone());
         }

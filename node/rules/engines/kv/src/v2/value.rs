@@ -223,7 +223,7 @@ impl Value {
 
     /// Like [`Value::with_fields`], for a new credential. Drops `nbf` and `exp`, because they belonged to the
     /// old credential.
-    pub(crate) fn rotated(&self, json: Zeroizing<Vec<u8>>) -> Self {
+    pub(crate) fn with_new_credential(&self, json: Zeroizing<Vec<u8>>) -> Self {
         let mut next = self.with_fields(json).with_references(false);
         next.properties.nbf = None;
         next.properties.exp = None;

@@ -2,8 +2,8 @@
 //! versions are not enough for that: a value may have been promoted or copied from another secret, or the
 //! version that introduced it may have been pruned.
 //!
-//! A value is remembered by a fingerprint, so it keeps its author through renames and rollbacks, and loses the
-//! author when it is replaced.
+//! A value is remembered by a fingerprint, so it keeps its author through renames and rollbacks, and loses
+//! the author when it is replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +57,7 @@ struct Entry {
 }
 
 impl ValueAuthors {
-    fn of(meta: &Meta) -> Self {
+    fn from_meta(meta: &Meta) -> Self {
         Self::decode(meta.value_authors.as_slice()).unwrap_or_default()
     }
 
@@ -127,7 +127,7 @@ pub(crate) fn peek(
     path: &SecretPath,
     number: u64,
 ) -> Result<WipedValue, Error> {
-    let key = Address::of_version(ctx.barrier, mount.uuid(), path, number).key;
+    let key = Address::for_version(ctx.barrier, mount.uuid(), path, number).key;
     let found = ctx.view.cursor_below(&key).seek(&key)?;
     let Some((_, record)) = found.filter(|(found, _)| *found == key) else {
         return Ok(WipedValue(Json::Null));
@@ -154,7 +154,7 @@ fn find<'t>(
 
 /// Returns the authors of `fields`, which are values of `source` or of the secrets that it inherits from.
 /// `source` is a path as `kv get` takes it.
-pub(crate) fn of_keys(
+pub(crate) fn find_key_authors(
     ctx: &Context<'_>,
     table: &MountTable,
     source: &str,
@@ -172,13 +172,13 @@ pub(crate) fn of_keys(
     let mut next = find(ctx, table, source)?;
     for _ in 0..=DEPTH_MAX {
         let Some((mount, path, meta)) = next.take() else { break };
-        for entry in ValueAuthors::of(&meta).entries {
+        for entry in ValueAuthors::from_meta(&meta).entries {
             credit(&entry.entity_id, BTreeSet::from_iter(entry.fingerprints));
         }
 
         let runs = meta.authors();
         for number in meta.numbers().rev().take(VERSIONS_MAX) {
-            if let Some(author) = runs.of(number).filter(|author| !author.entity_id.is_empty()) {
+            if let Some(author) = runs.get(number).filter(|author| !author.entity_id.is_empty()) {
                 let written = fingerprints(ctx, &peek(ctx, mount, &path, number)?.0);
                 credit(&author.entity_id, BTreeSet::from_iter(written.into_values()));
             }
@@ -210,7 +210,7 @@ pub(super) fn note(
     // A pruned version's author needs no entry if it is unknown, or has also written the following or the new
     // version. That holds for most writes, which then decrypt nothing.
     let runs = meta.authors();
-    let author_entity = |number: u64| runs.of(number).map_or("", |run| run.entity_id.as_str());
+    let author_entity = |number: u64| runs.get(number).map_or("", |run| run.entity_id.as_str());
     let is_forgotten = |number: &&u64| {
         let entity_id = author_entity(**number);
         !entity_id.is_empty()
@@ -224,7 +224,7 @@ pub(super) fn note(
 
     let by_key = fingerprints(ctx, &WipedValue::parse(json)?.0);
     let current = BTreeSet::from_iter(by_key.values().copied());
-    let mut authors = ValueAuthors::of(meta);
+    let mut authors = ValueAuthors::from_meta(meta);
     for (key, fingerprint) in &by_key {
         for entity_id in slot.copied_authors.get(key).into_iter().flatten() {
             authors.add(entity_id, true, *fingerprint);
@@ -249,7 +249,7 @@ pub(crate) fn reason_to_know(
     meta: &Meta,
     entity_ids: &BTreeSet<String>,
 ) -> Result<Option<&'static str>, Error> {
-    let mut entries = ValueAuthors::of(meta).entries;
+    let mut entries = ValueAuthors::from_meta(meta).entries;
     entries.retain(|entry| entity_ids.contains(&entry.entity_id));
     if entries.is_empty() {
         return Ok(None);

@@ -17,33 +17,29 @@ pub(super) struct VersionsRequest {
 }
 
 /// `DELETE data/`: soft deletion of the current version.
-pub(crate) fn delete_current(
-    context: &mut Context<'_>,
-    mount: &Mount,
-    path: &SecretPath,
-) -> Result<Plan, Error> {
-    let slot = Slot::load(context, mount, path)?;
+pub(crate) fn delete_current(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
+    let slot = Slot::load(ctx, mount, path)?;
     let current = slot.meta.as_ref().map_or(0, Meta::current);
-    soft_delete(context, slot, &[current])
+    soft_delete(ctx, slot, &[current])
 }
 
 /// `POST delete/`: soft deletion of the named versions.
 pub(super) fn delete(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
     let numbers = parse_numbers(payload, "No version number provided")?;
-    let slot = Slot::load(context, mount, path)?;
-    soft_delete(context, slot, &numbers)
+    let slot = Slot::load(ctx, mount, path)?;
+    soft_delete(ctx, slot, &numbers)
 }
 
-fn soft_delete(context: &mut Context<'_>, slot: Slot<'_>, numbers: &[u64]) -> Result<Plan, Error> {
+fn soft_delete(ctx: &mut Context<'_>, slot: Slot<'_>, numbers: &[u64]) -> Result<Plan, Error> {
     slot.mount.check_deletable(slot.path.as_str())?;
-    let now_ms = context.now_ms;
-    change_each(context, slot, numbers, |meta, number| {
+    let now_ms = ctx.now_ms;
+    change_each(ctx, slot, numbers, |meta, number| {
         if meta.version(number).is_some_and(|version| version.is_readable(now_ms)) {
             meta.set_deletion(number, Some(now_ms));
         }
@@ -53,20 +49,20 @@ fn soft_delete(context: &mut Context<'_>, slot: Slot<'_>, numbers: &[u64]) -> Re
 /// `POST undelete/`: makes versions readable again, for as long as a version that is written now would be.
 /// Also cancels a scheduled deletion of the secret.
 pub(super) fn undelete(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
     let numbers = parse_numbers(payload, "No version number provided")?;
-    let slot = Slot::load(context, mount, path)?;
-    let now_ms = context.now_ms;
-    change_each(context, slot, &numbers, |meta, number| {
+    let slot = Slot::load(ctx, mount, path)?;
+    let now_ms = ctx.now_ms;
+    change_each(ctx, slot, &numbers, |meta, number| {
         if meta.version(number).is_some_and(|version| !version.destroyed) {
             meta.deleted_ms = 0;
             meta.purge_ms = 0;
-            let deletion_ms = meta.deletion_of_version_made(now_ms, mount.kv_config());
+            let deletion_ms = meta.automatic_deletion_ms(now_ms, mount.kv_config());
             meta.set_deletion(number, deletion_ms);
         }
     })
@@ -74,27 +70,27 @@ pub(super) fn undelete(
 
 /// `POST destroy/`: the data is permanently deleted; the metadata still lists the version.
 pub(super) fn destroy(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     request: &Request<'_>,
     payload: Payload<'_, VersionsRequest>,
 ) -> Result<Plan, Error> {
     let path = &super::path_to_change(request)?;
-    destroy_numbers(context, mount, path, &parse_numbers(payload, "no version number provided")?)
+    destroy_numbers(ctx, mount, path, &parse_numbers(payload, "no version number provided")?)
 }
 
 /// Permanently deletes the data of these versions.
 pub(crate) fn destroy_numbers(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mount: &Mount,
     path: &SecretPath,
     numbers: &[u64],
 ) -> Result<Plan, Error> {
-    let slot = Slot::load(context, mount, path)?;
+    let slot = Slot::load(ctx, mount, path)?;
     mount.check_deletable(path.as_str())?;
-    let mut plan = change_each(context, slot, numbers, Meta::destroy)?;
+    let mut plan = change_each(ctx, slot, numbers, Meta::destroy)?;
     if !plan.txn.is_empty() {
-        plan.reply.warnings.extend(kept_state_warning(context)?);
+        plan.reply.warnings.extend(kept_state_warning(ctx)?);
     }
     Ok(plan)
 }
@@ -102,7 +98,7 @@ pub(crate) fn destroy_numbers(
 /// Applies `change` to each version, and stores the metadata if any has changed. Deletes the data of newly
 /// destroyed versions.
 fn change_each(
-    context: &mut Context<'_>,
+    ctx: &mut Context<'_>,
     mut slot: Slot<'_>,
     numbers: &[u64],
     change: impl Fn(&mut Meta, u64),
@@ -114,19 +110,19 @@ fn change_each(
     }
 
     let unchanged = numbers.iter().filter(|number| meta.version(**number) == before.version(**number));
-    let warnings = unchanged.map(|number| unchanged_warning(&meta, *number, context.now_ms)).collect();
+    let warnings = unchanged.map(|number| unchanged_warning(&meta, *number, ctx.now_ms)).collect();
     let reply = Reply { warnings, ..Reply::no_content() };
     if meta == before {
         return Ok(reply.into());
     }
 
-    let mut txn = slot.txn(context)?;
-    removal::reschedule(context, &mut txn, (slot.mount, slot.path), before.removal_ms(), meta.removal_ms())?;
-    slot.put_meta(context, &mut txn, &meta)?;
-    destroyed::note(context, &mut txn, &slot, &before, &meta)?;
+    let mut txn = slot.txn(ctx)?;
+    removal::reschedule(ctx, &mut txn, (slot.mount, slot.path), before.removal_ms(), meta.removal_ms())?;
+    slot.put_meta(ctx, &mut txn, &meta)?;
+    destroyed::note(ctx, &mut txn, &slot, &before, &meta)?;
     for (was, is) in before.versions().zip(meta.versions()) {
         if is.destroyed && !was.destroyed {
-            slot.delete_version(context, &mut txn, is.number);
+            slot.delete_version(ctx, &mut txn, is.number);
         }
     }
     Ok(Plan { txn, reply })

@@ -60,7 +60,7 @@ pub(crate) fn create(
 
     // A copy must not escape the mount's automatic deletion.
     if mount.kv_config().delete_version_after_s > 0 {
-        let deletion_ms = meta.deletion_of_version_made(ctx.now_ms, mount.kv_config());
+        let deletion_ms = meta.automatic_deletion_ms(ctx.now_ms, mount.kv_config());
         let lasting: Vec<_> = meta
             .numbers()
             .filter_map(|number| meta.own_version(number))
@@ -76,7 +76,7 @@ pub(crate) fn create(
     removal::reschedule(ctx, txn, (mount, path), None, meta.removal_ms())?;
     slot.put_meta(ctx, txn, &meta)?;
     for (number, text) in &secret.versions {
-        records::put(ctx, txn, &slot.version_address(ctx, *number), text).map_err(crate::of_secret)?;
+        records::put(ctx, txn, &slot.version_address(ctx, *number), text).map_err(crate::reword_too_large)?;
     }
     Ok(())
 }
@@ -116,7 +116,7 @@ pub(super) fn remove_loaded(ctx: &mut Context<'_>, txn: &mut Txn, slot: &Slot<'_
 }
 
 pub(crate) fn is_rotated(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<bool, Error> {
-    rotation::is_there(ctx, mount, &format!("{}/{}", rotation::AREA, path.as_str()))
+    rotation::has_record(ctx, mount, &format!("{}/{}", rotation::AREA, path.as_str()))
 }
 
 impl Meta {
@@ -140,7 +140,7 @@ impl Meta {
     }
 
     pub(crate) fn author(&self, number: u64) -> Option<Author> {
-        self.authors().of(number).cloned()
+        self.authors().get(number).cloned()
     }
 
     /// Returns the metadata with all fields cleared that do not affect the secret's values. Any field that is

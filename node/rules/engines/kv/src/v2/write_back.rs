@@ -1,5 +1,5 @@
-//! Keeps references when their values are written back. People export an environment, edit one line and import
-//! the file again. That must not turn each reference into a copy of its present value.
+//! Keeps references when their values are written back. People export an environment, edit one line and
+//! import the file again. That must not turn each reference into a copy of its present value.
 
 use std::collections::BTreeSet;
 
@@ -24,9 +24,9 @@ pub(crate) struct WriteBack<'a, 'c> {
 }
 
 impl WriteBack<'_, '_> {
-    /// Returns the keys of `set` that have a reference or are inherited, and that would only get the value that
-    /// they have now, or that they will have after the rest of the write. `set` is written as in a version with
-    /// references, and `removes` says which keys of `old` the write removes.
+    /// Returns the keys of `set` that have a reference or are inherited, and that would only get the value
+    /// that they have now, or that they will have after the rest of the write. `set` is written as in a
+    /// version with references, and `removes` says which keys of `old` the write removes.
     pub(crate) fn unchanged_keys(
         &self,
         old: &Value,
@@ -62,9 +62,9 @@ impl WriteBack<'_, '_> {
         }
         let mut rest_written = Value::from_fields(JsonText::of(&own.0).into_bytes()).with_references(true);
 
-        // The caller chooses the references in the rest of the write, and a preview's right to inherit resolves
-        // even the keys that the preview hides. So values are compared only if the caller could write this
-        // version and then read it. Otherwise the outcome would confirm a guess at a hidden value.
+        // The caller chooses the references in the rest of the write, and a preview's right to inherit
+        // resolves even the keys that the preview hides. So values are compared only if the caller could
+        // write this version and then read it. Otherwise the outcome would confirm a guess at a hidden value.
         let place = (self.origin.mount, self.origin.path);
         match expansion::check_write(self.ctx, Some(self.rights), place, &mut rest_written) {
             Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(BTreeSet::new()),
@@ -81,8 +81,8 @@ impl WriteBack<'_, '_> {
         Ok(unchanged.map(|(key, _)| key.clone()).collect())
     }
 
-    /// Returns the fields that the caller reads, written as in a version with references. Returns `None` if the
-    /// value has no references, or the caller cannot resolve them.
+    /// Returns the fields that the caller reads, written as in a version with references. Returns `None` if
+    /// the value has no references, or the caller cannot resolve them.
     fn expand(&self, value: &Value) -> Result<Option<WipedValue>, Error> {
         if !value.has_references {
             return Ok(None);
@@ -109,8 +109,8 @@ pub(crate) fn kept_warning(keys: &BTreeSet<String>) -> Option<String> {
     })
 }
 
-/// Returns a warning that names the keys that have a reference in `old`, and a value without one in `new`. Both
-/// are written as in a version with references.
+/// Returns a warning that names the keys that have a reference in `old`, and a value without one in `new`.
+/// Both are written as in a version with references.
 pub(crate) fn replaced_warning(old: &Json, new: &Json) -> Option<String> {
     let replaced = new.as_object()?.iter().filter(|(key, value)| {
         let is_plain = !value.is_null() && references(value).is_empty();

@@ -10,10 +10,10 @@ use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 
 use super::following::FollowRequest;
-use super::rotators::Named;
+use super::rotators::NamedRotator;
 use super::steps::Target;
 use super::webhook::Step;
-use super::{Rotation, check_approved, check_configurable, load, name_of, put, record_key};
+use super::{Rotation, check_approved, check_configurable, load, put, record_key, record_name};
 use crate::v2::Meta;
 
 /// The extra state that a rotation has once AWS's API has changed it. Since format 7.
@@ -28,7 +28,7 @@ pub struct Aws {
 
 /// What `RotationLambdaARN` names.
 pub enum Rotator {
-    Registered(Named),
+    Registered(NamedRotator),
     StaticRole(FollowRequest),
 }
 
@@ -55,13 +55,13 @@ pub struct Status {
 
 /// Returns the `RotationLambdaARN` of a secret, or an empty string if it has none.
 pub fn rotator_arn(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<String, Error> {
-    let found = load(ctx, mount.uuid(), &name_of(path))?;
+    let found = load(ctx, mount.uuid(), &record_name(path))?;
     Ok(found.and_then(|found| found.value.aws).unwrap_or_default().rotator_arn)
 }
 
 /// Returns the key of a secret's rotation record, which holds its `RotationLambdaARN`.
 pub fn rotation_key(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Vec<u8> {
-    record_key(ctx.barrier, mount.uuid(), &name_of(path))
+    record_key(ctx.barrier, mount.uuid(), &record_name(path))
 }
 
 /// Describes a secret's rotation, or returns `None` if the secret is not rotated.
@@ -71,7 +71,7 @@ pub fn status(
     (mount, path): (&Mount, &SecretPath),
     meta: &Meta,
 ) -> Result<Option<Status>, Error> {
-    let Some(Stored { value: rotation, .. }) = load(ctx, mount.uuid(), &name_of(path))? else {
+    let Some(Stored { value: rotation, .. }) = load(ctx, mount.uuid(), &record_name(path))? else {
         return Ok(None);
     };
 
@@ -112,7 +112,7 @@ impl<'a> Change<'a> {
         path: &SecretPath,
         secret_arn: String,
     ) -> Result<Self, Error> {
-        let name = name_of(path);
+        let name = record_name(path);
         let found = load(ctx, mount.uuid(), &name)?;
         let mut found =
             found.unwrap_or_else(|| Stored { revision: 0, expires_at_ms: 0, value: Rotation::never() });

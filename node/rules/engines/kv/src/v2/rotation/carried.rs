@@ -37,16 +37,16 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     }
 
     let sealed_path = difference.path(ctx)?;
-    let place = Target::new(mount, sealed_path.split_once('/').unwrap_or_default().1);
-    if let Some(path) = &place.path {
+    let target = Target::new(mount, sealed_path.split_once('/').unwrap_or_default().1);
+    if let Some(path) = &target.path {
         let known = restored.as_ref().and_then(|restored| restored.completed.clone());
         let is_new = |(token, _): &&mut (String, u64)| known.as_ref().is_none_or(|(known, _)| known != token);
-        let mut current = place.meta(ctx)?.filter(|meta| meta.primary.is_none()).map(|meta| meta.current());
+        let mut current = target.meta(ctx)?.filter(|meta| meta.primary.is_none()).map(|meta| meta.current());
 
         // If a rotation was completed after the backup, the restored secret must get its value.
         match rotation.completed.as_mut().filter(is_new) {
             None => rotation.completed = known,
-            Some((_, number)) => match keep_value(ctx, difference, (&place, path), *number) {
+            Some((_, number)) => match keep_value(ctx, difference, (&target, path), *number) {
                 Ok((version_txn, kept)) => {
                     txn.append(version_txn);
                     // The version gets a new number, which continues from the backup's versions.
@@ -72,7 +72,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     rotation.due_ms = restored.as_ref().map_or(rotation.due_ms, |restored| restored.due_ms);
     // Only whether the revision is 0 matters, because a merge has no preconditions.
     let revision = u64::from(restored.is_some());
-    put(ctx, txn, mount.uuid(), place.name, Stored { revision, expires_at_ms: 0, value: rotation })
+    put(ctx, txn, mount.uuid(), target.name, Stored { revision, expires_at_ms: 0, value: rotation })
 }
 
 /// Copies version `number` of the present secret into the restored state, or the whole secret if the restored
@@ -80,14 +80,14 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
 fn keep_value(
     ctx: &mut Context<'_>,
     difference: &Difference<'_>,
-    (place, path): (&Target<'_>, &SecretPath),
+    (target, path): (&Target<'_>, &SecretPath),
     number: u64,
 ) -> Result<(Txn, u64), Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
-    let mount = records::find_mount(&table, place.mount.uuid())
+    let mount = records::find_mount(&table, target.mount.uuid())
         .filter(|mount| mount.is_versioned())
         .ok_or(Error::NotFound)?;
-    let is_restored = place.meta(ctx)?.is_some();
+    let is_restored = target.meta(ctx)?.is_some();
 
     let present = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
     let slot = Slot::load(&present, &mount, path)?;
@@ -98,7 +98,7 @@ fn keep_value(
     if is_restored {
         let value = data::read_value(&present, &slot, number)?;
         let id = meta.details()?.versions.remove(&number).map(|version| version.id);
-        let kept = place.put_version(ctx, &mut txn, &value, id)?;
+        let kept = target.put_version(ctx, &mut txn, &value, id)?;
         return Ok((txn, kept));
     }
 

@@ -5,7 +5,7 @@ use conclave_credentials::consumers::Report;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_schema::Payload;
 
-use super::{load, name_of, put};
+use super::{load, put, record_name};
 use crate::v2::path_to_change;
 
 /// Records a consumer's report. Once all consumers have the newest value, the earlier value ends.
@@ -20,7 +20,7 @@ pub fn report(
 ) -> Result<Plan, Error> {
     let path = &path_to_change(request)?;
     let report = Report::parse(payload.json())?;
-    let record = name_of(path);
+    let record = record_name(path);
     let mut found = load(ctx, mount.uuid(), &record)?
         .filter(|found| found.value.settings.confirmed_by_consumers)
         .ok_or(Error::NotFound)?;

@@ -21,7 +21,7 @@ use serde_json::{Map, Value, json};
 use super::settings::{FIELD_BYTES_MAX, RotatorChoice, RotatorKind};
 use super::status::{FollowedRole, RotationStatus};
 use super::steps::Target;
-use super::{Rotation, item, load, name_of, put, webhook};
+use super::{Rotation, item, load, put, record_name, webhook};
 use crate::wiped::WipedValue;
 
 /// The engine type of a database mount.
@@ -74,7 +74,7 @@ impl FollowRequest {
     }
 
     /// Parses and validates a request. Returns `None` if it asks for another rotator.
-    fn of(payload: Payload<'_, Self>) -> Result<Option<Self>, Error> {
+    fn from_payload(payload: Payload<'_, Self>) -> Result<Option<Self>, Error> {
         if RotatorChoice::parse(payload.json())?
             .rotator
             .is_none_or(|rotator| rotator != RotatorKind::Database)
@@ -110,7 +110,7 @@ impl FollowRequest {
 /// # Errors
 /// [`Error::Invalid`] if the request does not say which role to follow.
 pub fn source_path(body: &Map<String, Value>) -> Result<Option<String>, Error> {
-    let role = FollowRequest::of(Payload::new(body))?;
+    let role = FollowRequest::from_payload(Payload::new(body))?;
     Ok(role.map(|FollowRequest { mount, static_role, .. }| format!("{mount}/static-creds/{static_role}")))
 }
 
@@ -125,10 +125,10 @@ pub fn write(
     (mount, path): (&Mount, &SecretPath),
     payload: Payload<'_, FollowRequest>,
 ) -> Result<Option<Plan<WebhookKey>>, Error> {
-    let name = name_of(path);
+    let name = record_name(path);
     let found = load(ctx, mount.uuid(), &name)?;
     let follows = found.as_ref().map(|found| found.value.follows.is_some());
-    let Some(role) = FollowRequest::of(payload)? else {
+    let Some(role) = FollowRequest::from_payload(payload)? else {
         if follows == Some(true) {
             return Err(Error::invalid(
                 "this secret follows a static role: give rotator=database with mount and static_role, or delete rotation/PATH first",
@@ -160,22 +160,22 @@ pub fn fall_due(
     ctx: &mut Context<'_>,
     engines: Engines,
     entry: &Entry,
-    place: &Target<'_>,
+    target: &Target<'_>,
     mut found: Stored<Rotation>,
 ) -> Result<due::Step, Error> {
-    let mut txn = place.mount.guarded_txn(ctx);
+    let mut txn = target.mount.guarded_txn(ctx);
     let rotation = &mut found.value;
     // An entry that the static role added is not the record's own, so `put` would not remove it.
     if entry.due_ms != rotation.due_ms {
         txn.delete(entry.key.clone());
     }
 
-    match rotation.follow(ctx, engines, &mut txn, place) {
+    match rotation.follow(ctx, engines, &mut txn, target) {
         Ok(()) => rotation.mark_up_to_date(),
         Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
         Err(error) => rotation.begins_ms = ctx.now_ms + rotation.note_failure(ctx.now_ms, error.to_string()),
     }
-    put(ctx, &mut txn, place.mount.uuid(), place.name, found)?;
+    put(ctx, &mut txn, target.mount.uuid(), target.name, found)?;
     Ok(due::Step::Commit(txn))
 }
 
@@ -254,7 +254,7 @@ impl Rotation {
         ctx: &mut Context<'_>,
         engines: Engines,
         txn: &mut Txn,
-        place: &Target<'_>,
+        target: &Target<'_>,
         FollowRequest { mount, static_role, username_field, password_field }: FollowRequest,
     ) -> Result<(), Error> {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
@@ -262,11 +262,11 @@ impl Rotation {
         let database =
             database.ok_or_else(|| Error::invalid("mount must be the path of a database mount"))?;
 
-        followers::add(ctx, txn, database.uuid(), &static_role, &item(place.mount.uuid(), place.name))?;
+        followers::add(ctx, txn, database.uuid(), &static_role, &item(target.mount.uuid(), target.name))?;
         let mount_uuid = database.uuid().to_owned();
         self.follows = Some(Source { mount_uuid, static_role, username_field, password_field, given_ms: 0 });
         self.take_token();
-        self.follow(ctx, engines, txn, place)?;
+        self.follow(ctx, engines, txn, target)?;
         self.mark_up_to_date();
         Ok(())
     }
@@ -284,10 +284,10 @@ impl Rotation {
         ctx: &mut Context<'_>,
         engines: Engines,
         txn: &mut Txn,
-        place: &Target<'_>,
+        target: &Target<'_>,
     ) -> Result<(), Error> {
         let Some(source) = &mut self.follows else { return Ok(()) };
-        if place.path.is_none() {
+        if target.path.is_none() {
             return Ok(());
         }
 
@@ -298,7 +298,7 @@ impl Rotation {
             return Ok(());
         }
 
-        let present = place.present(ctx)?;
+        let present = target.present(ctx)?;
         let present = present.ok_or_else(|| {
             Error::invalid("the secret's current version is deleted: write a new one, or undelete it")
         })?;
@@ -311,10 +311,10 @@ impl Rotation {
             return Ok(());
         }
 
-        let fields = webhook::merged(&present.value.json, &given.0).map_err(Error::Invalid)?;
+        let fields = webhook::apply_patch(&present.value.json, &given.0).map_err(Error::Invalid)?;
         let value = present.next(&fields, self.aws.is_some()).map_err(Error::Invalid)?;
         source.given_ms = credentials.made_ms;
-        let version = place.put_version(ctx, txn, &value, self.take_token())?;
+        let version = target.put_version(ctx, txn, &value, self.take_token())?;
         self.note(ctx.now_ms, Some(version), None);
         Ok(())
     }

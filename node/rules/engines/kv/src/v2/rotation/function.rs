@@ -24,15 +24,15 @@ fn staged_version(meta: &Meta, token: &str) -> Result<Option<u64>, Error> {
 fn unfinished_token(meta: &Meta) -> Result<Option<String>, Error> {
     let details = meta.details()?;
     let pending = details.labels.get(PENDING).filter(|number| **number != meta.current());
-    let id = pending.and_then(|number| meta.id_of(&details, *number));
+    let id = pending.and_then(|number| meta.version_id(&details, *number));
     // The token is sent in a header, so it must be printable ASCII.
     Ok(id.filter(|id| id.bytes().all(|byte| byte.is_ascii_graphic())))
 }
 
 impl Rotation {
     /// Begins a rotation if one is due, or ends the running one if its pending version is gone.
-    pub(super) fn prepare_call(&mut self, ctx: &mut Context<'_>, place: &Target<'_>) -> Result<(), Error> {
-        let meta = place.meta(ctx)?.filter(|meta| meta.deleted_ms == 0);
+    pub(super) fn prepare_call(&mut self, ctx: &mut Context<'_>, target: &Target<'_>) -> Result<(), Error> {
+        let meta = target.meta(ctx)?.filter(|meta| meta.deleted_ms == 0);
         let is_lost = match (&self.run, &meta) {
             (None, _) => false,
             (Some(run), Some(meta)) => {
@@ -68,9 +68,9 @@ impl Rotation {
     pub(super) fn complete_call(
         &mut self,
         ctx: &Context<'_>,
-        place: &Target<'_>,
+        target: &Target<'_>,
     ) -> Result<Option<String>, Error> {
-        let (Some(run), Some(meta)) = (&mut self.run, place.meta(ctx)?) else { return Ok(None) };
+        let (Some(run), Some(meta)) = (&mut self.run, target.meta(ctx)?) else { return Ok(None) };
         match (run.step, staged_version(&meta, &run.token)?) {
             (Step::Create, None) => {
                 return Ok(Some(format!(

@@ -63,7 +63,7 @@ use self::following::Source;
 pub(crate) use self::following::{FollowRequest, source_path};
 use self::settings::{RotationRequest, Settings};
 pub(super) use self::status::read;
-pub(crate) use self::steps::{answered, fall_due};
+pub(crate) use self::steps::{fall_due, on_response};
 use self::webhook::Step;
 use super::Slot;
 use crate::{V2, nothing_listed, prefix_to_list};
@@ -226,7 +226,7 @@ impl Rotation {
     }
 
     /// Returns when a retiring value is revoked, or `u64::MAX` if no time is planned.
-    fn end_of(&self, retiring: &Retiring) -> u64 {
+    fn revocation_ms(&self, retiring: &Retiring) -> u64 {
         if retiring.ends_ms == u64::MAX { self.begins_ms } else { retiring.ends_ms }
     }
 
@@ -234,7 +234,7 @@ impl Rotation {
     fn work_ms(&self) -> u64 {
         match (&self.run, &self.retiring) {
             (Some(_), _) => 0,
-            (None, Some(retiring)) => self.end_of(retiring),
+            (None, Some(retiring)) => self.revocation_ms(retiring),
             (None, None) => self.begins_ms,
         }
     }
@@ -285,14 +285,14 @@ fn record_key(barrier: &Barrier, mount_uuid: &str, name: &str) -> Vec<u8> {
 }
 
 /// Returns the name of a secret's rotation record.
-fn name_of(path: &SecretPath) -> String {
+fn record_name(path: &SecretPath) -> String {
     format!("{AREA}/{}", path.as_str())
 }
 
 /// Returns the API path of a rotation below its mount. For a secret that is no longer rotated, this is the
 /// path that its rotation had.
-pub(crate) fn path_of(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
-    if is_about(name) {
+pub(crate) fn api_path(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
+    if is_rotation_path(name) {
         return Ok(name.to_owned());
     }
 
@@ -388,7 +388,7 @@ pub(crate) fn is_requested(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> R
 }
 
 /// Whether a path below a mount is that of a secret's rotation.
-pub(crate) fn is_about(path: &str) -> bool {
+pub(crate) fn is_rotation_path(path: &str) -> bool {
     path.strip_prefix(AREA).is_some_and(|rest| rest.starts_with('/'))
 }
 
@@ -397,8 +397,8 @@ pub(crate) fn is_used(ctx: &Context<'_>, mount: &Mount) -> Result<bool, Error> {
     any_below(ctx.view, &RECORDS.key(ctx.barrier, mount.uuid(), &[]))
 }
 
-/// Whether a secret's rotation is configured, for policies that distinguish `create`.
-pub(crate) fn is_there(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<bool, Error> {
+/// Whether the rotation or the rotator at the API path `name` exists.
+pub(crate) fn has_record(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<bool, Error> {
     Ok(ctx.view.stamp(&record_key(ctx.barrier, mount.uuid(), name))?.is_some())
 }
 
@@ -433,7 +433,7 @@ pub(crate) fn check_proposable(ctx: &Context<'_>, mount: &Mount, path: &SecretPa
 
 /// Loads a secret's rotation, and refuses if it has none or follows a static role.
 fn load_own(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Stored<Rotation>, Error> {
-    let found = load(ctx, mount.uuid(), &name_of(path))?.ok_or_else(|| Error::invalid(NOT_CONFIGURED))?;
+    let found = load(ctx, mount.uuid(), &record_name(path))?.ok_or_else(|| Error::invalid(NOT_CONFIGURED))?;
     if found.value.follows.is_some() { Err(Error::invalid(FOLLOWS)) } else { Ok(found) }
 }
 
@@ -444,7 +444,7 @@ pub(crate) fn find_function(
     folder: &SecretPath,
 ) -> Result<Option<String>, Error> {
     let mut found = None;
-    scan(ctx.view, &record_key(ctx.barrier, mount.uuid(), &name_of(folder)), None, |key, record| {
+    scan(ctx.view, &record_key(ctx.barrier, mount.uuid(), &record_name(folder)), None, |key, record| {
         let opened = ctx.barrier.open(key, &record.sealed)?;
         let rotation: Rotation = serde_json::from_slice(&opened.payload).map_err(|_| stored::unknown())?;
         if !rotation.settings.is_function() {
@@ -473,7 +473,7 @@ pub(super) fn write(
         return Ok(plan);
     }
 
-    let name = name_of(path);
+    let name = record_name(path);
     let found = load(ctx, mount.uuid(), &name)?;
     let is_new = found.is_none();
     let mut found =
@@ -524,7 +524,7 @@ pub(super) fn end(
     mount: &Mount,
     path: &SecretPath,
 ) -> Result<(), Error> {
-    let name = name_of(path);
+    let name = record_name(path);
     let Some(found) = load(ctx, mount.uuid(), &name)? else { return Ok(()) };
     delete_record(ctx, txn, mount.uuid(), &name, &found);
 
@@ -573,7 +573,7 @@ fn change_now(
     proposed_as: &str,
     change: impl FnOnce(&Context<'_>, &mut Rotation) -> Result<(), Error>,
 ) -> Result<Plan, Error> {
-    let name = name_of(path);
+    let name = record_name(path);
     let mut found = load_own(ctx, mount, path)?;
     check_approved(ctx, mount, path.as_str(), proposed_as)?;
     change(ctx, &mut found.value)?;

@@ -44,7 +44,7 @@ impl Settings {
 impl Rotation {
     /// Refuses settings with which every rotation would fail. If a rotated field has no value yet, a rotation
     /// begins at once.
-    pub(super) fn prepare_random(&mut self, ctx: &mut Context<'_>, place: &Target<'_>) -> Result<(), Error> {
+    pub(super) fn prepare_random(&mut self, ctx: &mut Context<'_>, target: &Target<'_>) -> Result<(), Error> {
         if self.settings.random_fields().next().is_none() {
             return Err(Error::invalid("field must name the fields that get random values"));
         }
@@ -57,7 +57,7 @@ impl Rotation {
             )));
         }
 
-        let (_, lacks_field) = self.next_value(ctx, place, true)?;
+        let (_, lacks_field) = self.next_value(ctx, target, true)?;
         if lacks_field {
             self.begin_now(ctx)?;
             self.hurry();
@@ -70,22 +70,22 @@ impl Rotation {
         &mut self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        place: &Target<'_>,
+        target: &Target<'_>,
     ) -> Result<(), Error> {
-        if place.path.is_none() {
+        if target.path.is_none() {
             self.retiring = None;
             return Ok(());
         }
 
         let rotates = self.begins_ms <= ctx.now_ms;
-        if self.next_ms() > ctx.now_ms || (rotates && !self.may_begin(ctx, place.meta(ctx)?.as_ref())) {
+        if self.next_ms() > ctx.now_ms || (rotates && !self.may_begin(ctx, target.meta(ctx)?.as_ref())) {
             return Ok(());
         }
 
         let id = if rotates { self.take_token() } else { None };
         let written = self
-            .next_value(ctx, place, rotates)
-            .and_then(|(value, _)| place.put_version(ctx, txn, &value, id));
+            .next_value(ctx, target, rotates)
+            .and_then(|(value, _)| target.put_version(ctx, txn, &value, id));
         let version = match written {
             Ok(version) => version,
             Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
@@ -118,10 +118,10 @@ impl Rotation {
     fn next_value(
         &self,
         ctx: &mut Context<'_>,
-        place: &Target<'_>,
+        target: &Target<'_>,
         rotates: bool,
     ) -> Result<(SecretValue, bool), Error> {
-        let present = place
+        let present = target
             .present(ctx)?
             .ok_or_else(|| Error::invalid("the secret's current version is deleted: write a new one"))?;
 
@@ -138,7 +138,7 @@ impl Rotation {
             patch.0[previous] = before.unwrap_or(&patch.0[field]).clone();
         }
 
-        let merged = webhook::merged(&present.value.json, &patch.0)
+        let merged = webhook::apply_patch(&present.value.json, &patch.0)
             .and_then(|json| present.next(&json, self.aws.is_some()));
         Ok((merged.map_err(Error::invalid)?, lacks_field))
     }

@@ -111,12 +111,12 @@ pub(crate) fn merge(
 
 /// A rotator, as the rotation of a secret names it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Named {
+pub struct NamedRotator {
     pub name: String,
     pub kind: Type,
 }
 
-impl Named {
+impl NamedRotator {
     pub fn find(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Self>, Error> {
         Ok(load(ctx, mount, name)?.map(|found| Self { name: name.to_owned(), kind: found.value.kind }))
     }
@@ -138,7 +138,7 @@ fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Stored<Ro
 }
 
 /// Whether a path below a mount is that of a rotator.
-pub(crate) fn is_about(path: &str) -> bool {
+pub(crate) fn is_rotator_path(path: &str) -> bool {
     path.strip_prefix(AREA).is_some_and(|rest| rest.starts_with('/'))
 }
 

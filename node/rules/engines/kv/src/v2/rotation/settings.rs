@@ -8,7 +8,7 @@ use conclave_schema::{Choice, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::rotators::{Named, Type};
+use super::rotators::{NamedRotator, Type};
 
 /// The default field that gets a new value, unless the webhook makes the value.
 const FIELD_DEFAULT: &str = "password";
@@ -106,7 +106,7 @@ pub struct Settings {
     pub address: Address,
     /// The registered rotator that is used instead of `address`. Since format 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub named: Option<Named>,
+    pub named: Option<NamedRotator>,
     /// Whether the cluster makes random values itself, and so needs no address. Since format 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_random: bool,
@@ -186,7 +186,7 @@ impl Settings {
         let made_key = match &self.named {
             None if self.is_random => None,
             None => self.address.configure(ctx, request.address)?,
-            Some(Named { name, .. }) if request.address.is_given() => {
+            Some(NamedRotator { name, .. }) if request.address.is_given() => {
                 return Err(Error::invalid(format!(
                     "this secret uses rotators/{name}: change that, or delete rotation/PATH first"
                 )));
@@ -282,7 +282,7 @@ impl Settings {
     }
 
     /// Replaces the secret's own rotator with a registered one.
-    pub fn set_named(&mut self, named: Named) {
+    pub fn set_named(&mut self, named: NamedRotator) {
         self.address = Address::default();
         self.named = Some(named);
         self.is_random = false;

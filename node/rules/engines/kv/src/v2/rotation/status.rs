@@ -8,7 +8,7 @@ use conclave_schema::{OneOf, Response};
 
 use super::settings::SettingsResponse;
 use super::webhook::Step;
-use super::{load, name_of};
+use super::{load, record_name};
 use crate::v2::path_to_read;
 
 #[derive(Default, Response)]
@@ -70,7 +70,7 @@ pub fn read(
     request: &Request<'_>,
 ) -> Result<Reply<RotationStatus>, Error> {
     let path = &path_to_read(request)?;
-    let rotation = load(ctx, mount.uuid(), &name_of(path))?.ok_or(Error::NotFound)?.value;
+    let rotation = load(ctx, mount.uuid(), &record_name(path))?.ok_or(Error::NotFound)?.value;
     let time = |at_ms: u64| (at_ms != u64::MAX).then(|| agreed_time_text(ctx, at_ms));
     let mut status = match &rotation.follows {
         Some(source) => source.status(ctx, request.engines)?,
@@ -86,7 +86,7 @@ pub fn read(
     };
 
     status.consumers = rotation.settings.confirmed_by_consumers.then(|| rotation.consumers.versions());
-    status.previous_ends = rotation.retiring.as_ref().map(|retiring| time(rotation.end_of(retiring)));
+    status.previous_ends = rotation.retiring.as_ref().map(|retiring| time(rotation.revocation_ms(retiring)));
     for past in rotation.history {
         status.rotations.push(PastRotation {
             time: time(past.at_ms),

@@ -53,7 +53,7 @@ impl CurrentVersion {
             return Err(NOT_ROTATED.to_owned());
         }
 
-        let next = self.value.rotated(fields.to_vec().into());
+        let next = self.value.with_new_credential(fields.to_vec().into());
         if !is_by_aws && !self.is_used_by_clouds {
             return Ok(next);
         }
@@ -129,16 +129,16 @@ pub fn fall_due(
         return Ok(due::Step::Commit(txn));
     };
 
-    let place = Target::new(mount, name);
+    let target = Target::new(mount, name);
     if found.value.follows.is_some() {
-        return following::fall_due(ctx, engines, entry, &place, found);
+        return following::fall_due(ctx, engines, entry, &target, found);
     }
     let txn = mount.guarded_txn(ctx);
-    advance(ctx, txn, &place, found)
+    advance(ctx, txn, &target, found)
 }
 
 /// Records the response to the request with this ID, and plans the next step.
-pub fn answered(
+pub fn on_response(
     ctx: &mut Context<'_>,
     mount_uuid: &str,
     name: &str,
@@ -151,9 +151,9 @@ pub fn answered(
         return Ok(due::Step::Settled);
     };
 
-    let place = Target::new(mount, name);
+    let target = Target::new(mount, name);
     let rotation = &mut found.value;
-    let present = place.present(ctx)?;
+    let present = target.present(ctx)?;
     let Some(message) = message(rotation, present.as_ref()).filter(|message| message.id() == id) else {
         // The rotation has moved to another step, so this response is out of date.
         return Ok(due::Step::Settled);
@@ -166,48 +166,50 @@ pub fn answered(
     rotation.is_asked = false;
     rotation.retry_ms = 0;
     match (verdict, rotation.settings.is_function()) {
-        (Verdict::Done(answer), false) => rotation.complete(ctx, &mut txn, &place, present, step, &answer)?,
+        (Verdict::Done(answer), false) => {
+            rotation.complete(ctx, &mut txn, &target, present, step, &answer)?
+        }
         (Verdict::Done(_), true) => {
-            if let Some(reason) = rotation.complete_call(ctx, &place)? {
+            if let Some(reason) = rotation.complete_call(ctx, &target)? {
                 rotation.retry_later(ctx.now_ms, reason);
             }
         }
         (Verdict::Refused(reason), false) => rotation.refuse(ctx.now_ms, step, reason),
         (Verdict::Refused(reason) | Verdict::Failed(reason), _) => rotation.retry_later(ctx.now_ms, reason),
     }
-    advance(ctx, txn, &place, found)
+    advance(ctx, txn, &target, found)
 }
 
 /// Stores the rotation's progress, and returns the next request with it if one is due.
 fn advance(
     ctx: &mut Context<'_>,
     mut txn: Txn,
-    place: &Target<'_>,
+    target: &Target<'_>,
     mut found: Stored<Rotation>,
 ) -> Result<due::Step, Error> {
-    let uuid = place.mount.uuid();
+    let uuid = target.mount.uuid();
     let rotation = &mut found.value;
     if rotation.settings.is_random {
-        rotation.advance_random(ctx, &mut txn, place)?;
+        rotation.advance_random(ctx, &mut txn, target)?;
     }
 
     // The record of an ended rotation is deleted once it has nothing left to revoke.
-    if place.path.is_none() && rotation.run.is_none() && rotation.retiring.is_none() {
-        delete_record(ctx, &mut txn, uuid, place.name, &found);
+    if target.path.is_none() && rotation.run.is_none() && rotation.retiring.is_none() {
+        delete_record(ctx, &mut txn, uuid, target.name, &found);
         return Ok(due::Step::Commit(txn));
     }
 
     // A pass can change the state without giving a request, so repeat while something is due.
     let mut request = None;
     while !rotation.settings.is_random && request.is_none() && rotation.next_ms() <= ctx.now_ms {
-        request = rotation.next_request(ctx, place)?;
+        request = rotation.next_request(ctx, target)?;
     }
     if request.is_some() {
         rotation.is_asked = true;
         rotation.retry_ms = ctx.now_ms + REPEAT_MS;
     }
 
-    put(ctx, &mut txn, uuid, place.name, found)?;
+    put(ctx, &mut txn, uuid, target.name, found)?;
     Ok(match request {
         Some(request) => due::Step::Blocked(txn, request.into()),
         None => due::Step::Commit(txn),
@@ -244,16 +246,16 @@ impl Rotation {
     fn next_request(
         &mut self,
         ctx: &mut Context<'_>,
-        place: &Target<'_>,
+        target: &Target<'_>,
     ) -> Result<Option<ExternalRequest>, Error> {
-        let present = place.present(ctx)?;
+        let present = target.present(ctx)?;
         if self.settings.is_function() {
-            self.prepare_call(ctx, place)?;
+            self.prepare_call(ctx, target)?;
         } else if self.run.is_none()
             && self.retiring.is_none()
-            && self.may_begin(ctx, place.meta(ctx)?.as_ref())
+            && self.may_begin(ctx, target.meta(ctx)?.as_ref())
         {
-            self.begin(ctx, place, present.as_ref());
+            self.begin(ctx, target, present.as_ref());
         }
         if self.run.as_ref().is_some_and(|run| run.is_cancelled && run.step != Step::Create) {
             self.give_up(ctx.now_ms);
@@ -273,7 +275,7 @@ impl Rotation {
         let Some(named) = &self.settings.named else {
             return message.request(ctx, &self.settings.address).map(Some);
         };
-        if let Some(address) = named.address(ctx, place.mount)? {
+        if let Some(address) = named.address(ctx, target.mount)? {
             return message.request(ctx, &address).map(Some);
         }
 
@@ -324,8 +326,8 @@ impl Rotation {
     }
 
     /// Begins a webhook's rotation, or records a failure if the current version cannot be rotated.
-    fn begin(&mut self, ctx: &mut Context<'_>, place: &Target<'_>, present: Option<&CurrentVersion>) {
-        let usable = match (present, &place.path) {
+    fn begin(&mut self, ctx: &mut Context<'_>, target: &Target<'_>, present: Option<&CurrentVersion>) {
+        let usable = match (present, &target.path) {
             (Some(present), Some(path)) if present.value.json.len() <= FIELDS_BYTES_MAX => {
                 Ok((present, path))
             }
@@ -337,7 +339,7 @@ impl Rotation {
             Ok((present, path)) => {
                 self.run = Some(Run {
                     token: self.next_token(ctx),
-                    secret_id: format!("{}{}", place.mount.path(), path.as_str()),
+                    secret_id: format!("{}{}", target.mount.path(), path.as_str()),
                     version: present.version,
                     step: Step::Create,
                     pending: None,
@@ -366,7 +368,7 @@ impl Rotation {
         &mut self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        place: &Target<'_>,
+        target: &Target<'_>,
         present: Option<CurrentVersion>,
         step: Step,
         answer: &[u8],
@@ -374,7 +376,7 @@ impl Rotation {
         match (step, self.run.as_mut()) {
             (Step::Create, Some(_)) => self.accept_new_value(ctx, present, answer),
             (Step::Set, Some(run)) => run.step = Step::Test,
-            (Step::Test, Some(_)) => self.publish(ctx, txn, place, present)?,
+            (Step::Test, Some(_)) => self.publish(ctx, txn, target, present)?,
             (Step::Finish, Some(run)) => {
                 let version = run.version;
                 self.run = None;
@@ -418,7 +420,7 @@ impl Rotation {
         &mut self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        place: &Target<'_>,
+        target: &Target<'_>,
         present: Option<CurrentVersion>,
     ) -> Result<(), Error> {
         let (Some(run), Some(present)) = (&mut self.run, present) else {
@@ -430,8 +432,8 @@ impl Rotation {
         let Some(pending) = &run.pending else { return Ok(()) };
 
         let id = self.aws.as_ref().map(|_| run.token.clone());
-        let value = present.value.rotated(pending.as_bytes().to_vec().into());
-        run.version = place.put_version(ctx, txn, &value, id)?;
+        let value = present.value.with_new_credential(pending.as_bytes().to_vec().into());
+        run.version = target.put_version(ctx, txn, &value, id)?;
         run.step = Step::Finish;
 
         self.completed = Some((run.token.clone(), run.version));
@@ -506,7 +508,8 @@ fn new_fields(
             let field = if is_text { "value" } else { &settings.field };
             let fields = webhook::with_field(current, field, &made)?;
 
-            // No service has a generated value yet, so one that cannot be used is refused before it is recorded.
+            // No service has a generated value yet, so one that cannot be used is refused before it is
+            // recorded.
             if let Some(present) = present {
                 present.next(&fields, is_by_aws)?;
             }

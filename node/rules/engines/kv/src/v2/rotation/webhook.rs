@@ -109,7 +109,7 @@ impl Message<'_> {
             ));
         }
 
-        let reason = shortened(&self.without_secrets(&reason(&response.body)));
+        let reason = shorten(&self.without_secrets(&reason(&response.body)));
         let report = format!("the webhook answered {step} with status {status}: {reason}");
         if (400..500).contains(&status) && !RETRY_STATUSES.contains(&status) {
             Verdict::Refused(report)
@@ -152,7 +152,7 @@ fn reason(body: &[u8]) -> String {
 }
 
 /// Puts a reason on one line, and truncates it.
-fn shortened(text: &str) -> String {
+fn shorten(text: &str) -> String {
     let plain = text.chars().map(|sign| if sign.is_control() { ' ' } else { sign });
     plain.take(REASON_CHARACTERS_MAX).collect()
 }
@@ -178,7 +178,7 @@ pub fn new_fields(current: &[u8], answer: &[u8]) -> Result<Option<Zeroizing<Vec<
         Value::Object(object) => object.get("data").filter(|data| data.is_object()).ok_or_else(refuse)?,
         _ => return Err(refuse()),
     };
-    merged(current, data).map(Some)
+    apply_patch(current, data).map(Some)
 }
 
 /// Returns the secret's JSON text with one field set to `value`.
@@ -186,14 +186,14 @@ pub fn new_fields(current: &[u8], answer: &[u8]) -> Result<Option<Zeroizing<Vec<
 /// # Errors
 /// An error message if the secret is damaged.
 pub fn with_field(current: &[u8], field: &str, value: &str) -> Result<Zeroizing<Vec<u8>>, String> {
-    merged(current, &WipedValue(json!({ field: value })).0)
+    apply_patch(current, &WipedValue(json!({ field: value })).0)
 }
 
 /// Returns the secret's JSON text with the merge patch `data` applied.
 ///
 /// # Errors
 /// An error message if the secret is damaged.
-pub fn merged(current: &[u8], data: &Value) -> Result<Zeroizing<Vec<u8>>, String> {
+pub fn apply_patch(current: &[u8], data: &Value) -> Result<Zeroizing<Vec<u8>>, String> {
     let mut merged = WipedValue::parse(current).map_err(|error| error.to_string())?;
     merge(&mut merged.0, data);
     Ok(JsonText::of(&merged.0).into_bytes())
