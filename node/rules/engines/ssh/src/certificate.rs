@@ -18,7 +18,7 @@ use ssh_key::{HashAlg, PublicKey};
 use crate::issuer::{self, Issuer};
 use crate::key::{self, NewKey};
 use crate::records::items;
-use crate::revocation::Issued;
+use crate::revocation::IssuedCertificate;
 use crate::role::{self, CaRole, Role, RsaAlgorithm};
 
 /// OpenSSH's limit for the number of principals in a certificate.
@@ -37,10 +37,11 @@ pub struct IssueRequest {
     key: NewKey,
 }
 
-fn bounded(given: &Options, field: &str) -> Result<Options, Error> {
-    if given.len() > OPTIONS_MAX
-        || given.iter().any(|(name, value)| name.is_empty() || name.len() + value.len() > TEXT_BYTES_MAX)
-    {
+/// Refuses options that are too many, too long or without a name, and returns a copy of them.
+fn check_options(given: &Options, field: &str) -> Result<Options, Error> {
+    let is_malformed =
+        |(name, value): (&String, &String)| name.is_empty() || name.len() + value.len() > TEXT_BYTES_MAX;
+    if given.len() > OPTIONS_MAX || given.iter().any(is_malformed) {
         return Err(Error::invalid(format!(
             "{field} has at most {OPTIONS_MAX} entries of {TEXT_BYTES_MAX} bytes"
         )));
@@ -53,20 +54,20 @@ struct Rules<'a> {
     role: &'a CaRole,
     request: &'a Request<'a>,
     given: &'a SshCertificateFields,
+    /// The caller's identity, from which templates are filled.
     subject: Subject,
 }
 
 impl Rules<'_> {
     /// Splits a comma-separated list, and fills in its templates if `is_template` is set. A filled value
     /// cannot add items or wildcards unless the role allows that.
-    fn list(&self, list: &str, is_template: bool) -> BTreeSet<String> {
-        let CaRole {
-            allow_commas_in_identity_templates: commas,
-            allow_wildcards_in_identity_templates: wildcards,
-            ..
-        } = *self.role;
-        let accepts =
-            |value: &str| (commas || !value.contains(',')) && (wildcards || !value.contains(['*', '?']));
+    fn expand_list(&self, list: &str, is_template: bool) -> BTreeSet<String> {
+        let allows_commas = self.role.allow_commas_in_identity_templates;
+        let allows_wildcards = self.role.allow_wildcards_in_identity_templates;
+        let accepts = |value: &str| {
+            (allows_commas || !value.contains(',')) && (allows_wildcards || !value.contains(['*', '?']))
+        };
+
         let filled = items(list).filter_map(|item| {
             if is_template { template::fill(item, &self.subject, accepts) } else { Some(item.to_owned()) }
         });
@@ -82,46 +83,57 @@ impl Rules<'_> {
         }
     }
 
-    fn principals(&self, cert_type: CertType) -> Result<BTreeSet<String>, Error> {
+    /// Returns the principals that the request asks for, or else the role's default user.
+    fn requested_principals(&self, cert_type: CertType) -> Result<BTreeSet<String>, Error> {
         let role = self.role;
-        let is_host = cert_type == CertType::Host;
-        // An empty list is no choice: hvac sends one by default.
+        // An empty list counts as absent, because hvac sends one by default.
         let given = self.given.valid_principals.get()?.filter(|given| !given.is_empty());
-        let (wanted, has_source) = match given {
-            Some(given) => (self.list(&given.join(","), false), false),
-            None if is_host => (BTreeSet::new(), false),
-            None => {
-                (self.list(&role.default_user, role.default_user_template), !role.default_user.is_empty())
-            }
+        let uses_default = given.is_none() && cert_type != CertType::Host && !role.default_user.is_empty();
+        let principals = match given {
+            Some(given) => self.expand_list(&given.join(","), false),
+            None if uses_default => self.expand_list(&role.default_user, role.default_user_template),
+            None => BTreeSet::new(),
         };
 
         // Older servers accept a certificate without principals for every user. Even if the role allows such
         // certificates, a template whose value is missing must not produce one.
-        if wanted.is_empty() && (has_source || !role.allow_empty_principals) {
+        if principals.is_empty() && (uses_default || !role.allow_empty_principals) {
             return Err(Error::invalid(
                 "refusing to issue unsafe, globally-valid certificate with no principals specified; set valid_principals or default_user",
             ));
         }
+        Ok(principals)
+    }
 
+    /// Returns the certificate's principals, and fails if the role does not allow all of them.
+    fn principals(&self, cert_type: CertType) -> Result<BTreeSet<String>, Error> {
+        let role = self.role;
+        let wanted = self.requested_principals(cert_type)?;
+
+        let is_host = cert_type == CertType::Host;
         let (list, is_template) = if is_host {
             (&role.allowed_domains, role.allowed_domains_template)
         } else {
             (&role.allowed_users, role.allowed_users_template)
         };
-        let allowed = self.list(list, is_template);
-        let is_below = |name: &str| {
+        let allowed = self.expand_list(list, is_template);
+        let is_subdomain = |name: &str| {
             allowed.iter().any(|domain| {
                 name.strip_suffix(domain.as_str())
                     .is_some_and(|front| front.len() > 1 && front.ends_with('.'))
             })
         };
-        let is_allowed = |name: &String| match is_host {
-            _ if name.len() > TEXT_BYTES_MAX || name.chars().any(char::is_control) => false,
-            _ if list == "*" => true,
-            true => {
-                role.allow_bare_domains && allowed.contains(name) || role.allow_subdomains && is_below(name)
+        let is_allowed = |name: &String| {
+            if name.len() > TEXT_BYTES_MAX || name.chars().any(char::is_control) {
+                false
+            } else if list == "*" {
+                true
+            } else if is_host {
+                (role.allow_bare_domains && allowed.contains(name))
+                    || (role.allow_subdomains && is_subdomain(name))
+            } else {
+                allowed.contains(name)
             }
-            false => allowed.contains(name),
         };
 
         if wanted.len() > PRINCIPALS_MAX || !wanted.iter().all(is_allowed) {
@@ -137,10 +149,10 @@ impl Rules<'_> {
     fn critical_options(&self) -> Result<Options, Error> {
         let mut options = self.role.default_critical_options.clone();
         let allowed = &self.role.allowed_critical_options;
-        for (name, value) in bounded(&self.given.critical_options, "critical_options")? {
+        for (name, value) in check_options(&self.given.critical_options, "critical_options")? {
             let is_listed = items(allowed).any(|item| item == name);
             let may_add = allowed.is_empty() || items(allowed).any(|item| item == "*");
-            let is_added = may_add && options.get(&name).is_none_or(|own| *own == value);
+            let is_added = may_add && options.get(&name).is_none_or(|default| *default == value);
             if !is_listed && !is_added {
                 return Err(Error::invalid(
                     "critical_options has one that is not on the role's allowed list",
@@ -154,14 +166,17 @@ impl Rules<'_> {
     /// Returns the requested extensions, or the role's defaults if the request has none.
     fn extensions(&self, warnings: &mut Vec<String>) -> Result<Options, Error> {
         let role = self.role;
-        let given = bounded(&self.given.extensions, "extensions")?;
-        if role.allowed_extensions != "*"
-            && !given.keys().all(|name| items(&role.allowed_extensions).any(|item| item == name))
-        {
+        let given = check_options(&self.given.extensions, "extensions")?;
+        let is_listed = |name: &String| items(&role.allowed_extensions).any(|item| item == name);
+        if role.allowed_extensions != "*" && !given.keys().all(is_listed) {
             return Err(Error::invalid("extensions has one that is not on the role's allowed list"));
         }
-        if !given.is_empty() || !role.default_extensions_template {
-            return Ok(if given.is_empty() { role.default_extensions.clone() } else { given });
+
+        if !given.is_empty() {
+            return Ok(given);
+        }
+        if !role.default_extensions_template {
+            return Ok(role.default_extensions.clone());
         }
 
         let fill = |(name, value): (&String, &String)| {
@@ -176,11 +191,9 @@ impl Rules<'_> {
 
     fn ttl_s(&self, mount: &Mount) -> Result<u64, Error> {
         let max_s = if self.role.max_ttl > 0 { self.role.max_ttl } else { mount.effective_max_lease_s() };
+        let default_s = if self.role.ttl > 0 { self.role.ttl } else { mount.effective_default_lease_s() };
         match self.given.ttl {
-            0 => {
-                Ok(if self.role.ttl > 0 { self.role.ttl } else { mount.effective_default_lease_s() }
-                    .min(max_s))
-            }
+            0 => Ok(default_s.min(max_s)),
             ttl_s if ttl_s <= max_s => Ok(ttl_s),
             _ => Err(Error::invalid(format!("ttl is larger than maximum allowed {max_s}"))),
         }
@@ -189,21 +202,21 @@ impl Rules<'_> {
     /// Returns the key ID that the request chooses, or `None` if the ID is to be built from the role's
     /// format.
     fn given_key_id(&self) -> Result<Option<String>, Error> {
-        match self.given.key_id.clone() {
-            id if id.is_empty() => Ok(None),
-            id if self.role.allow_user_key_ids
-                && id.len() <= TEXT_BYTES_MAX
-                && !id.chars().any(char::is_control) =>
-            {
-                Ok(Some(id))
-            }
-            _ => Err(Error::invalid(
-                "setting key_id is not allowed by role, or it is too long or has control characters",
-            )),
+        let id = &self.given.key_id;
+        if id.is_empty() {
+            return Ok(None);
         }
+
+        if !self.role.allow_user_key_ids || id.len() > TEXT_BYTES_MAX || id.chars().any(char::is_control) {
+            return Err(Error::invalid(
+                "setting key_id is not allowed by role, or it is too long or has control characters",
+            ));
+        }
+        Ok(Some(id.clone()))
     }
 
-    fn key_id(&self, key: &PublicKey) -> Result<String, Error> {
+    /// Builds the key ID from the role's format.
+    fn default_key_id(&self, key: &PublicKey) -> Result<String, Error> {
         let name = self.request.requester.display_name;
         let format = match self.role.key_id_format.as_str() {
             "" if name.is_empty() => "vault-{{public_key_hash}}",
@@ -220,7 +233,9 @@ impl Rules<'_> {
             .replace("{{token_display_name}}", name))
     }
 
+    /// Refuses a key whose type or size the role does not allow.
     fn check_key(&self, key: &PublicKey) -> Result<(), Error> {
+        // Find the names of the key's family, and its size. The size is 0 if the type has only one.
         let (names, bits): (&[&str], i64) = match key.key_data() {
             KeyData::Rsa(key) if RSA_BITS.contains(&i64::from(key.key_size())) => {
                 (&["rsa", "ssh-rsa"], key.key_size().into())
@@ -239,9 +254,12 @@ impl Rules<'_> {
 
         // The role lists a family with its sizes, or the exact name of an algorithm. Such a name implies the
         // size, except for RSA.
-        let fits = |(name, lengths): (&String, &Vec<i64>)| match names.contains(&name.as_str()) {
-            true => bits == 0 || lengths.contains(&bits),
-            false => name == key.algorithm().as_str(),
+        let fits = |(name, lengths): (&String, &Vec<i64>)| {
+            if names.contains(&name.as_str()) {
+                bits == 0 || lengths.contains(&bits)
+            } else {
+                name == key.algorithm().as_str()
+            }
         };
         let allowed = &self.role.allowed_user_key_lengths;
         if allowed.is_empty() || allowed.iter().any(fits) {
@@ -265,7 +283,7 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    fn of(
+    fn new(
         ctx: &Context<'_>,
         mount: &Mount,
         request: &'a Request<'a>,
@@ -299,6 +317,7 @@ impl<'a> Draft<'a> {
         })
     }
 
+    /// Builds the unsigned certificate, with a random nonce and serial number.
     fn content(
         &self,
         ctx: &mut Context<'_>,
@@ -306,9 +325,9 @@ impl<'a> Draft<'a> {
         key_id: String,
     ) -> Result<Builder, ssh_key::Error> {
         let mut nonce = vec![0; 32];
-        let now_s = ctx.agreed_ms / 1_000;
         ctx.rng.fill_bytes(&mut nonce);
 
+        let now_s = ctx.agreed_ms / 1_000;
         let from_s = now_s.saturating_sub(self.rules.role.not_before_duration);
         let until_s = now_s.saturating_add(self.ttl_s);
         let mut content = Builder::new(nonce, key.key_data().clone(), from_s, until_s)?;
@@ -318,24 +337,33 @@ impl<'a> Draft<'a> {
         if self.principals.is_empty() {
             content.all_principals_valid()?;
         }
-        self.principals.iter().try_for_each(|name| content.valid_principal(name).map(drop))?;
-        self.critical_options
-            .iter()
-            .try_for_each(|(name, value)| content.critical_option(name, value).map(drop))?;
-        self.extensions.iter().try_for_each(|(name, value)| content.extension(name, value).map(drop))?;
+        for name in &self.principals {
+            content.valid_principal(name)?;
+        }
+        for (name, value) in &self.critical_options {
+            content.critical_option(name, value)?;
+        }
+        for (name, value) in &self.extensions {
+            content.extension(name, value)?;
+        }
         Ok(content)
     }
 
+    /// Signs and records the certificate for `key`. `private` is the key's private part, if it is returned.
     fn sign(
         self,
         ctx: &mut Context<'_>,
         mut txn: Txn,
-        (mount, issuer): (&Mount, &Issuer),
+        mount: &Mount,
+        issuer: &Issuer,
         key: &PublicKey,
         private: Option<ExportedKey>,
     ) -> Result<Plan<SshSignedKey>, Error> {
         self.rules.check_key(key)?;
-        let key_id = self.key_id.clone().map_or_else(|| self.rules.key_id(key), Ok)?;
+        let key_id = match &self.key_id {
+            Some(given) => given.clone(),
+            None => self.rules.default_key_id(key)?,
+        };
         let content = self
             .content(ctx, key, key_id)
             .map_err(|_| Error::invalid("the certificate would last too long, or is too large"))?;
@@ -348,15 +376,11 @@ impl<'a> Draft<'a> {
 
         // A host's certificate has no holder, because it must not be revoked along with the person who set
         // the host up.
-        let holder =
-            if self.cert_type == CertType::User { self.rules.request.requester.entity_id } else { "" };
-        Issued::of(
-            &certificate,
-            self.rules.request.param("role"),
-            holder,
-            self.rules.request.requester.maker(),
-        )?
-        .put(ctx, &mut txn, mount.uuid())?;
+        let request = self.rules.request;
+        let holder = if self.cert_type == CertType::User { request.requester.entity_id } else { "" };
+        let issued =
+            IssuedCertificate::new(&certificate, request.param("role"), holder, request.requester.maker())?;
+        issued.put(ctx, &mut txn, mount.uuid())?;
 
         let data = SshSignedKey {
             serial_number: format!("{:x}", certificate.serial()),
@@ -383,13 +407,13 @@ pub fn sign(
     payload: Payload<'_, SshSignRequest>,
 ) -> Result<Plan<SshSignedKey>, Error> {
     let (issuers, mut txn) = issuer::load(ctx, mount)?;
-    let role = role::of_request(ctx, &mut txn, mount, request)?;
+    let role = role::load_for_request(ctx, &mut txn, mount, request)?;
     let role = ca_role(&role)?;
     let given = payload.parse()?;
-    let draft = Draft::of(ctx, mount, request, &given.certificate, role)?;
+    let draft = Draft::new(ctx, mount, request, &given.certificate, role)?;
     let issuer = issuers.find(&role.issuer_ref)?;
     let key = key::parse_public(&given.public_key)?;
-    draft.sign(ctx, txn, (mount, issuer), &key, None)
+    draft.sign(ctx, txn, mount, issuer, &key, None)
 }
 
 /// Like `sign`, but also generates the key.
@@ -400,16 +424,18 @@ pub fn issue(
     payload: Payload<'_, IssueRequest>,
 ) -> Result<PlanOutcome<SshSignedKey>, Error> {
     let (issuers, mut txn) = issuer::load(ctx, mount)?;
-    let role = role::of_request(ctx, &mut txn, mount, request)?;
+    let role = role::load_for_request(ctx, &mut txn, mount, request)?;
     let role = ca_role(&role)?;
     let given = payload.parse()?;
-    let draft = Draft::of(ctx, mount, request, &given.certificate, role)?;
+    let draft = Draft::new(ctx, mount, request, &given.certificate, role)?;
     let issuer = issuers.find(&role.issuer_ref)?;
 
-    let private_key_type =
-        Some(given.key.key_type.get()?).filter(|name| !name.is_empty()).unwrap_or_else(|| "rsa".to_owned());
+    let mut private_key_type = given.key.key_type.get()?;
+    if private_key_type.is_empty() {
+        "rsa".clone_into(&mut private_key_type);
+    }
     key::with_new(ctx, request, &given.key, |ctx, key| {
         let private = ExportedKey { private_key: key.export()?, private_key_type };
-        draft.sign(ctx, txn, (mount, issuer), &key.public()?, Some(private))
+        draft.sign(ctx, txn, mount, issuer, &key.public()?, Some(private))
     })
 }

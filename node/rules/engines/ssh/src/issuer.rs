@@ -102,13 +102,13 @@ impl Issuer {
     }
 
     /// Returns the public key for a host's file: as it was given, if that is a whole line.
-    fn line(&self) -> &str {
+    fn public_key_line(&self) -> &str {
         let shown = self.shown_public_key();
         let is_line = shown.starts_with(self.public_key.trim_end()) && shown.ends_with('\n');
         if is_line { shown } else { &self.public_key }
     }
 
-    pub fn described(&self) -> SshIssuer {
+    pub fn describe(&self) -> SshIssuer {
         SshIssuer {
             issuer_id: self.id.clone(),
             issuer_name: self.name.clone(),
@@ -142,22 +142,26 @@ impl Issuers {
     }
 
     /// Returns the issuer that has the same key as `other`, which may come from an earlier or later state.
-    pub fn twin_of(&self, other: &Issuer) -> Option<&Issuer> {
+    pub fn counterpart(&self, other: &Issuer) -> Option<&Issuer> {
         self.all.iter().find(|issuer| issuer.public_key == other.public_key)
     }
 
     /// Adds an issuer from an earlier or later state, and returns whether it was missing. It gets its name
     /// and its place as the default only if no other issuer has them.
     pub fn insert(&mut self, mut issuer: Issuer, is_default: bool) -> bool {
-        let known = self.twin_of(&issuer).map(|twin| twin.id.clone());
+        let known = self.counterpart(&issuer).map(|counterpart| counterpart.id.clone());
         if is_default && self.find(DEFAULT).is_err() {
             self.default.clone_from(known.as_ref().unwrap_or(&issuer.id));
         }
         if self.check_name(&issuer.name, &issuer.id).is_err() {
             issuer.name.clear();
         }
-        self.all.extend(known.is_none().then_some(issuer));
-        known.is_none()
+
+        let is_missing = known.is_none();
+        if is_missing {
+            self.all.push(issuer);
+        }
+        is_missing
     }
 
     /// Adds `new` unless an issuer already has its key. That issuer then only takes the key's new spelling.
@@ -174,9 +178,11 @@ impl Issuers {
         Ok(new)
     }
 
+    /// Checks a name for the issuer `own_id`, which may already have it. `own_id` is empty for a new issuer.
     pub fn check_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
         let is_free = name != DEFAULT && !self.find(name).is_ok_and(|other| other.id != own_id);
-        if name.is_empty() || is_free && fields::is_name(name) && name.len() <= NAME_BYTES_MAX {
+        let is_well_formed = fields::is_name(name) && name.len() <= NAME_BYTES_MAX;
+        if name.is_empty() || (is_free && is_well_formed) {
             return Ok(());
         }
         Err(Error::invalid(
@@ -196,7 +202,8 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<(Arc<Issuers>, Txn), Err
     Ok((issuers, txn))
 }
 
-/// Plans a change of the issuers. `edit` makes the change and returns the response.
+/// Plans a change of the issuers. `edit` makes the change and returns the response. The event of the change
+/// names `path`.
 pub fn change<T>(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -226,7 +233,8 @@ pub fn create(
         name => name.to_owned(),
     };
     let is_default = request.pattern == "config/ca" || given.set_default.get()?;
-    load(ctx, mount)?.0.check_name(&name, "")?;
+    let (issuers, _) = load(ctx, mount)?;
+    issuers.check_name(&name, "")?;
 
     let add = |ctx: &mut Context<'_>, key: PrivateKey| {
         let id = new_uuid(ctx);
@@ -236,35 +244,38 @@ pub fn create(
             if is_default {
                 issuers.default.clone_from(&issuer.id);
             }
-            Ok(Reply::of(&issuer.described()))
+            Ok(Reply::of(&issuer.describe()))
         })
     };
 
-    match (given.generate_signing_key, given.private_key.is_empty(), given.public_key.is_empty()) {
-        (None | Some(true), true, true) => key::with_new(ctx, request, &given.key, add),
-        (None | Some(false), false, false) => {
-            let key = PrivateKey::parse(ctx, &given.private_key)?;
-            if key.public()?.key_data() != key::parse_public(&given.public_key)?.key_data() {
-                return Err(Error::invalid("public_key is not that of private_key"));
-            }
-            add(ctx, key).map(PlanOutcome::Ready)
-        }
-        _ => Err(Error::invalid("give either both public_key and private_key, or generate_signing_key")),
+    let has_private = !given.private_key.is_empty();
+    let has_public = !given.public_key.is_empty();
+    if !has_private && !has_public && given.generate_signing_key != Some(false) {
+        return key::with_new(ctx, request, &given.key, add);
     }
+    if !has_private || !has_public || given.generate_signing_key == Some(true) {
+        return Err(Error::invalid("give either both public_key and private_key, or generate_signing_key"));
+    }
+
+    let key = PrivateKey::parse(ctx, &given.private_key)?;
+    if key.public()?.key_data() != key::parse_public(&given.public_key)?.key_data() {
+        return Err(Error::invalid("public_key is not that of private_key"));
+    }
+    add(ctx, key).map(PlanOutcome::Ready)
 }
 
 /// Responds with the issuer that the path names, or else with the default issuer.
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<SshIssuer>, Error> {
     let (issuers, _) = load(ctx, mount)?;
     let issuer = issuers.find(request.param("issuer_ref"))?;
-    Ok(Reply::of(&issuer.described()))
+    Ok(Reply::of(&issuer.describe()))
 }
 
 /// Like [`read`], but responds with only the public key, as a line of text.
 pub fn read_public_key(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let (issuers, _) = load(ctx, mount)?;
     let issuer = issuers.find(request.param("issuer_ref"))?;
-    Ok(Reply::raw("text/plain", issuer.line().to_owned().into()))
+    Ok(Reply::raw("text/plain", issuer.public_key_line().to_owned().into()))
 }
 
 pub fn read_default(
@@ -309,12 +320,11 @@ pub fn rename(
             ..issuers.find(request.param("issuer_ref"))?.clone()
         };
         issuers.check_name(&renamed.name, &renamed.id)?;
-        issuers
-            .all
-            .iter_mut()
-            .filter(|issuer| issuer.id == renamed.id)
-            .for_each(|issuer| issuer.name.clone_from(&renamed.name));
-        Ok(Reply::of(&renamed.described()))
+
+        for issuer in issuers.all.iter_mut().filter(|issuer| issuer.id == renamed.id) {
+            issuer.name.clone_from(&renamed.name);
+        }
+        Ok(Reply::of(&renamed.describe()))
     })
 }
 

@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 const PUBLIC_BYTES_MAX: usize = 16 * 1024;
 
-/// An issuer whose key is given does not use these.
+/// The type and size of a key to generate. These fields are ignored if a request imports a key.
 #[derive(Request)]
 pub struct NewKey {
     /// `rsa`, `ec`, `ed25519`, or OpenSSH's name of one of them. Default: `rsa`.
@@ -34,16 +34,21 @@ pub struct NewKey {
 
 /// Parses a public key, given as a line of `authorized_keys` or as its base64 part alone.
 pub fn parse_public(text: &str) -> Result<PublicKey, Error> {
-    let text = Some(text.trim_start_matches('\u{feff}').trim())
-        .filter(|text| text.len() <= PUBLIC_BYTES_MAX)
-        .unwrap_or_default();
-    let parsed =
-        PublicKey::from_openssh(text).ok().or_else(|| PublicKey::from_bytes(&BASE64.decode(text).ok()?).ok());
-    parsed.ok_or_else(|| {
+    let malformed = || {
         Error::invalid(
             "failed to parse public_key as SSH key: it must be a line such as those of id_ed25519.pub",
         )
-    })
+    };
+    let text = text.trim_start_matches('\u{feff}').trim();
+    if text.len() > PUBLIC_BYTES_MAX {
+        return Err(malformed());
+    }
+
+    if let Ok(key) = PublicKey::from_openssh(text) {
+        return Ok(key);
+    }
+    let bytes = BASE64.decode(text).map_err(|_| malformed())?;
+    PublicKey::from_bytes(&bytes).map_err(|_| malformed())
 }
 
 /// Encodes an SSH `string`: the bytes, preceded by their length. SSH encodes all data of variable length like
@@ -52,11 +57,14 @@ pub fn string(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
 
+/// Encodes a non-negative big-endian number as an SSH `mpint`.
 fn mpint(digits: &[u8]) -> Vec<u8> {
-    let digits = &digits[digits.iter().take_while(|byte| **byte == 0).count()..];
-    string(
-        &[if digits.first().is_some_and(|first| *first >= 0x80) { &[0][..] } else { &[] }, digits].concat(),
-    )
+    let zeros = digits.iter().take_while(|byte| **byte == 0).count();
+    let digits = &digits[zeros..];
+
+    // Without a zero in front, a number whose highest bit is set would be negative.
+    let sign: &[u8] = if digits.first().is_some_and(|first| *first >= 0x80) { &[0] } else { &[] };
+    string(&[sign, digits].concat())
 }
 
 /// Parses the `mpint` at the start of `bytes`. Returns its magnitude and the remaining bytes.
@@ -89,9 +97,7 @@ pub fn with_new<T>(
     };
 
     match Material::generate_apart(ctx, request.results, key_type)? {
-        Ok(material) => {
-            then(ctx, PrivateKey { key_type, material, prepared: Arc::default() }).map(PlanOutcome::Ready)
-        }
+        Ok(material) => then(ctx, PrivateKey::new(key_type, material)).map(PlanOutcome::Ready),
         Err(effect) => Ok(PlanOutcome::needs(effect)),
     }
 }
@@ -107,6 +113,10 @@ pub struct PrivateKey {
 }
 
 impl PrivateKey {
+    fn new(key_type: KeyType, material: Material) -> Self {
+        Self { key_type, material, prepared: Arc::default() }
+    }
+
     /// Parses an unencrypted key in OpenSSH's format or in PEM.
     pub fn parse(ctx: &Context<'_>, text: &str) -> Result<Self, Error> {
         ctx.view.spend(KeyType::Rsa4096.steps())?;
@@ -115,8 +125,6 @@ impl PrivateKey {
                 "private_key must be an unencrypted key: RSA of 2048, 3072 or 4096 bits, ECDSA or Ed25519",
             )
         };
-        let key_of =
-            |key_type: KeyType, material: Material| Self { key_type, material, prepared: Arc::default() };
 
         // OpenSSH's Ed25519 and ECDSA keys convert directly. Its RSA keys, and all keys in PEM, go through
         // DER.
@@ -125,10 +133,8 @@ impl PrivateKey {
             .map(ssh_key::PrivateKey::key_data)
         {
             Ok(KeypairData::Ed25519(pair)) => {
-                return Ok(key_of(
-                    KeyType::Ed25519,
-                    Material::of_secret(KeyType::Ed25519, pair.private.as_ref().to_vec().into())?,
-                ));
+                let material = Material::of_secret(KeyType::Ed25519, pair.private.as_ref().to_vec().into())?;
+                return Ok(Self::new(KeyType::Ed25519, material));
             }
             Ok(KeypairData::Ecdsa(pair)) => {
                 let key_type = match pair {
@@ -137,7 +143,7 @@ impl PrivateKey {
                     EcdsaKeypair::NistP521 { .. } => KeyType::EcdsaP521,
                 };
                 let material = Material::of_secret(key_type, pair.private_key_bytes().to_vec().into());
-                return Ok(key_of(key_type, material.map_err(|_| refuse())?));
+                return Ok(Self::new(key_type, material.map_err(|_| refuse())?));
             }
             Ok(KeypairData::Rsa(pair)) if pair.key_size() <= 4_096 => {
                 rsa::secret_der(&pair.try_into().map_err(|_| refuse())?)?
@@ -147,7 +153,7 @@ impl PrivateKey {
 
         let mut types = KeyType::ALL.into_iter().filter(|key_type| key_type.signs());
         types
-            .find_map(|key_type| Some(key_of(key_type, Material::imported(key_type, &der)?)))
+            .find_map(|key_type| Some(Self::new(key_type, Material::imported(key_type, &der)?)))
             .ok_or_else(refuse)
     }
 
@@ -228,11 +234,13 @@ impl PrivateKey {
             .map_err(|_| Error::Corrupt("an issuer's key does not sign".to_owned()))
     }
 
+    /// Whether `certificate` names this key as its CA, and has a valid signature by it.
     pub fn has_signed(&self, certificate: &Certificate) -> bool {
         self.public().is_ok_and(|key| key.key_data() == certificate.signature_key())
             && self.verify(certificate) == Some(true)
     }
 
+    /// Verifies the certificate's signature. Returns `None` if it is malformed, or of another algorithm.
     fn verify(&self, certificate: &Certificate) -> Option<bool> {
         let signature = certificate.signature();
         let algorithms =
@@ -242,18 +250,18 @@ impl PrivateKey {
 
         // The signature is the last field, and covers all others.
         let whole = certificate.to_bytes().ok()?;
-        let signed = whole.strip_suffix(&string(&Vec::try_from(signature.clone()).ok()?)[..])?;
+        let signature_field = string(&Vec::try_from(signature.clone()).ok()?);
+        let signed = whole.strip_suffix(&signature_field[..])?;
         let bytes = if self.key_type.family() == Family::Ec {
             let (r, rest) = split_mpint(signature.as_bytes())?;
-            ec::fixed_signature(self.key_type, r, split_mpint(rest)?.0)?
+            let (s, _) = split_mpint(rest)?;
+            ec::fixed_signature(self.key_type, r, s)?
         } else {
             signature.as_bytes().to_vec()
         };
 
-        PreparedKey::of_public(self.key_type, self.material.public())
-            .ok()?
-            .verify(scheme, signed, &bytes)
-            .ok()?
+        let key = PreparedKey::of_public(self.key_type, self.material.public()).ok()?;
+        key.verify(scheme, signed, &bytes).ok()?
     }
 
     /// Returns SSH's name for this key's signatures, and the scheme that makes them (RFC 5656 and 8332).

@@ -17,8 +17,11 @@ use crate::{KRL_RECORDS, REVOCATION_RECORDS, issuer, records};
 
 pub const REVOKED: &str = "revoked";
 pub const KRL: &str = "krl";
+/// The start of a KRL: the magic number, and version 1 of the format.
 const MAGIC: &[u8] = b"SSHKRL\n\0\0\0\0\x01";
+/// The type of a section that revokes the certificates of one CA.
 const CERTIFICATES: u8 = 1;
+/// The type of a subsection that lists serial numbers.
 const SERIAL_LIST: u8 = 0x20;
 
 /// A revoked certificate.
@@ -67,8 +70,10 @@ fn encode(ctx: &Context<'_>, mount_uuid: &str, changed_ms: u64) -> Result<Vec<u8
     let mut krl = [MAGIC, &changed_ms.to_be_bytes(), &(changed_ms / 1_000).to_be_bytes(), &[0; 16]].concat();
     for (authority, serials) in serials {
         let list: Vec<u8> = serials.into_iter().flat_map(u64::to_be_bytes).collect();
+        let reserved = string(&[]);
+        let section = [string(&authority), reserved, vec![SERIAL_LIST], string(&list)].concat();
         krl.push(CERTIFICATES);
-        krl.extend(string(&[string(&authority), string(&[]), vec![SERIAL_LIST], string(&list)].concat()));
+        krl.extend(string(&section));
     }
     Ok(krl)
 }
@@ -88,6 +93,7 @@ fn current(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
         Ok(Some((record.revision, Arc::new(encode(ctx, mount_uuid, changed_ms)?) as _)))
     })?;
 
+    // Without a version record nothing is cached. The mount has then not revoked anything yet.
     let Some((_, cached)) = cached else { return encode(ctx, mount_uuid, 0) };
     let krl: &Vec<u8> = cached.downcast_ref().ok_or_else(stored::unknown)?;
     ctx.view.spend(krl.len() / 1_024)?;

@@ -5,10 +5,10 @@
 //!              [mount, "roles", name]                                                    (role.rs)
 //!              [mount, "zeroaddress"]              roles for any address                 (otp.rs)
 //!              [mount, "certs", serial]            a certificate; it expires             (revocation.rs)
-//!              [mount, "holders", entity, serial]  the same, by who got it
-//!              [mount, "revoked", serial]          the same, once it is revoked
-//!              [mount, "leavers", entity]          their certificates are being revoked
-//!              [mount, "krl"]                      changes with each revocation          (krl.rs)
+//!              [mount, "holders", entity, serial]  an index of certificates by holder
+//!              [mount, "revoked", serial]          a revocation; it expires
+//!              [mount, "leavers", entity]          a job that revokes all certificates of the entity
+//!              [mount, "krl"]                      the version of the KRL                (krl.rs)
 //! EngineMoment [mount, "otp", password]            a password that was not used yet      (otp.rs)
 //! ```
 

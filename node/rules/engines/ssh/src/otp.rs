@@ -49,7 +49,7 @@ pub struct VerifiedOtp {
     role_name: String,
 }
 
-/// For a helper that only tests its connection.
+/// The response to a host's helper that only tests its connection.
 #[derive(Response)]
 pub struct Echo {
     message: String,
@@ -83,6 +83,7 @@ fn unbound_roles(ctx: &Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<Vec<
     Ok(names)
 }
 
+/// Stores the names of the roles that are valid for any address, and completes the plan.
 fn put_unbound_roles(
     ctx: &mut Context<'_>,
     mut txn: Txn,
@@ -139,13 +140,14 @@ pub fn delete_role(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) 
     put_unbound_roles(ctx, txn, mount, &names)
 }
 
-fn address_of(host: &SshHost) -> Result<IpAddr, Error> {
+fn parse_address(host: &SshHost) -> Result<IpAddr, Error> {
     host.ip
         .parse::<IpAddr>()
         .map(|address| address.to_canonical())
         .map_err(|_| Error::invalid("ip must be the IP address of the host"))
 }
 
+/// Whether the role's networks contain `address`. Does not look at `config/zeroaddress`.
 fn covers(role: &OtpRole, address: IpAddr) -> bool {
     let is_in = |ranges: &str| {
         items(ranges).any(|range| range.parse::<IpNet>().is_ok_and(|range| range.contains(&address)))
@@ -153,13 +155,14 @@ fn covers(role: &OtpRole, address: IpAddr) -> bool {
     is_in(&role.cidr_list) && !is_in(&role.exclude_cidr_list)
 }
 
+/// Responds with the roles that are valid for an address.
 pub fn lookup(
     ctx: &mut Context<'_>,
     mount: &Mount,
     _: &Request<'_>,
     payload: Payload<'_, SshHost>,
 ) -> Result<Reply<RoleNames>, Error> {
-    let address = address_of(&payload.parse()?)?;
+    let address = parse_address(&payload.parse()?)?;
     let unbound = unbound_roles(ctx, &mut Txn::default(), mount)?;
     let mut names = Vec::new();
     for name in role::names(ctx, mount)? {
@@ -172,6 +175,7 @@ pub fn lookup(
     Ok(Reply::of(&RoleNames { roles: Some(names).filter(|names| !names.is_empty()) }))
 }
 
+/// Creates a one-time password for one user at one host.
 pub fn create(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -180,19 +184,18 @@ pub fn create(
 ) -> Result<Plan<SshOtp>, Error> {
     let given = payload.parse()?;
     let role_name = request.param("role").to_owned();
-    let ip = address_of(&given.host)?;
+    let ip = parse_address(&given.host)?;
     let mut txn = mount.guarded_txn(ctx);
-    let role = role::of_request(ctx, &mut txn, mount, request)?;
+    let role = role::load_for_request(ctx, &mut txn, mount, request)?;
     let Role::Otp(role) = &*role else {
         return Err(Error::invalid("this role is for certificates: use sign or issue"));
     };
 
-    let username =
-        Some(given.username).filter(|name| !name.is_empty()).unwrap_or_else(|| role.default_user.clone());
-    if username != role.default_user
-        && role.allowed_users != "*"
-        && !items(&role.allowed_users).any(|allowed| allowed == username)
-    {
+    let username = if given.username.is_empty() { role.default_user.clone() } else { given.username };
+    let is_allowed = username == role.default_user
+        || role.allowed_users == "*"
+        || items(&role.allowed_users).any(|allowed| allowed == username);
+    if !is_allowed {
         return Err(Error::invalid(
             "Username has to be either in allowed users list or has to be a default username",
         ));
@@ -252,7 +255,9 @@ pub fn verify(
     Ok(Plan { txn, reply: Reply::of(&Either::Left(verified)) })
 }
 
+/// Deletes the password of a lease.
 pub fn revoke(txn: &mut Txn, lease: &SecretLease) -> Result<(), Error> {
-    txn.delete(lease.data.as_str().and_then(|key| hex::decode(key).ok()).ok_or_else(stored::unknown)?);
+    let key = lease.data.as_str().and_then(|key| hex::decode(key).ok()).ok_or_else(stored::unknown)?;
+    txn.delete(key);
     Ok(())
 }

@@ -21,7 +21,7 @@ pub const ROLE: ObjectType = ObjectType {
     patterns: &["roles/{role}"],
     read: |_, source| {
         let role: Role = source.parse()?;
-        Ok(vec![Object::new("role", format!("roles/{}", source.name()), &role, role.described().to_json())])
+        Ok(vec![Object::new("role", format!("roles/{}", source.name()), &role, role.describe().to_json())])
     },
     put_back: object::put_unchanged,
 };
@@ -30,10 +30,14 @@ pub const UNBOUND_ROLES: ObjectType = ObjectType {
     patterns: &["config/zeroaddress"],
     read: |_, source| {
         let names: Vec<String> = source.parse()?;
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+
         let object =
             Object::new("configuration", "config/zeroaddress".to_owned(), &names, json!({ "roles": names }));
         let object = names.iter().fold(object, |object, name| object.requiring(format!("roles/{name}")));
-        Ok(Vec::from_iter((!names.is_empty()).then_some(object)))
+        Ok(vec![object])
     },
     put_back: |ctx, earlier| {
         let names: Vec<String> = earlier.parse()?;
@@ -54,10 +58,14 @@ fn read_issuers(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Err
             "issuer",
             format!("issuer/{}", issuer.id),
             &(issuer, is_default),
-            issuer.described().to_json(),
+            issuer.describe().to_json(),
         );
-        object.aliases.extend((!issuer.name.is_empty()).then(|| format!("issuer/{}", issuer.name)));
-        object.aliases.extend(is_default.then(|| format!("issuer/{DEFAULT}")));
+        if !issuer.name.is_empty() {
+            object.aliases.push(format!("issuer/{}", issuer.name));
+        }
+        if is_default {
+            object.aliases.push(format!("issuer/{DEFAULT}"));
+        }
         object.with_keys(vec![fingerprint(&issuer.public_key)])
     });
     Ok(objects.collect())
@@ -92,8 +100,11 @@ pub fn role_references(
     source: &Source<'_>,
 ) -> Result<Vec<(String, Reference)>, Error> {
     let mount = table.iter().find(|mount| mount.uuid() == source.mount_uuid);
-    let (Some(mount), Role::Ca(role)) = (mount, source.parse::<Role>()?) else { return Ok(Vec::new()) };
-    let exists = issuer::load(ctx, mount)?.0.find(&role.issuer_ref).is_ok();
+    let Role::Ca(role) = source.parse::<Role>()? else { return Ok(Vec::new()) };
+    let Some(mount) = mount else { return Ok(Vec::new()) };
+
+    let (issuers, _) = issuer::load(ctx, mount)?;
+    let exists = issuers.find(&role.issuer_ref).is_ok();
     let issuer = Reference::object("issuer", format!("{}issuer/{}", mount.path(), role.issuer_ref), exists);
     Ok(vec![(format!("{}roles/{}", mount.path(), source.name()), issuer)])
 }
@@ -115,7 +126,7 @@ pub fn merge_issuers(
     // Remove the backup's issuers that were deleted since.
     issuers.deleted.extend(present.deleted.iter().cloned());
     let is_deleted = |issuer: &Issuer| {
-        present.twin_of(issuer).is_none()
+        present.counterpart(issuer).is_none()
             && (!issuer.is_deletion_recorded || present.deleted.contains(&issuer.id))
     };
     for deleted in issuers.all.extract_if(.., |issuer| is_present_newer && is_deleted(issuer)) {

@@ -57,8 +57,9 @@ pub struct CertificateDetails {
 
 /// The stored record of a certificate.
 #[derive(Serialize, Deserialize)]
-pub struct Issued {
+pub struct IssuedCertificate {
     serial: u64,
+    /// The public key of the certificate's issuer, in SSH's encoding.
     #[serde(with = "hex")]
     authority: Vec<u8>,
     /// Unix seconds.
@@ -75,8 +76,8 @@ pub struct Issued {
     valid_after_s: u64,
 }
 
-impl Issued {
-    pub fn of(certificate: &Certificate, role: &str, entity_id: &str, maker: Maker) -> Result<Self, Error> {
+impl IssuedCertificate {
+    pub fn new(certificate: &Certificate, role: &str, entity_id: &str, maker: Maker) -> Result<Self, Error> {
         Ok(Self {
             serial: certificate.serial(),
             authority: PublicKey::from(certificate.signature_key().clone())
@@ -92,10 +93,11 @@ impl Issued {
         })
     }
 
-    fn name(&self) -> String {
+    fn serial_hex(&self) -> String {
         format!("{:x}", self.serial)
     }
 
+    /// Returns the cluster's time at which the certificate's records expire, or 0 for never.
     fn expiry_ms(&self, ctx: &Context<'_>) -> u64 {
         let left_s = self.valid_before_s.saturating_sub(ctx.confirmed_ms() / 1_000);
         // A certificate from elsewhere may be valid forever. The sum then overflows, and the record never
@@ -106,28 +108,27 @@ impl Issued {
             .unwrap_or(0)
     }
 
+    /// Stores the certificate's record, and indexes it under its holder if it has one.
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
-        let name = self.name();
+        let name = self.serial_hex();
         let expires_at_ms = self.expiry_ms(ctx);
-        let keys = [
-            CERTIFICATE_RECORDS.key(ctx.barrier, mount_uuid, &[&name]),
-            HOLDER_RECORDS.key(ctx.barrier, mount_uuid, &[&self.entity_id, &name]),
-        ];
-        stored::put(ctx, txn, &keys[0], &name, self, expires_at_ms)?;
-        if self.entity_id.is_empty() {
-            Ok(())
-        } else {
-            stored::put(ctx, txn, &keys[1], &name, &(), expires_at_ms)
+        let key = CERTIFICATE_RECORDS.key(ctx.barrier, mount_uuid, &[&name]);
+        stored::put(ctx, txn, &key, &name, self, expires_at_ms)?;
+
+        if !self.entity_id.is_empty() {
+            let holder_key = HOLDER_RECORDS.key(ctx.barrier, mount_uuid, &[&self.entity_id, &name]);
+            stored::put(ctx, txn, &holder_key, &name, &(), expires_at_ms)?;
         }
+        Ok(())
     }
 
     /// Finds a certificate by its serial number: in hex as in the API, or in decimal as sshd logs it. Serial
     /// numbers are random, so in practice the two readings of one text never both match.
     fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &str) -> Result<Option<Self>, Error> {
         let digits = serial.trim();
-        for serial in
-            [u64::from_str_radix(digits.trim_start_matches("0x"), 16), digits.parse()].into_iter().flatten()
-        {
+        let as_hex = u64::from_str_radix(digits.trim_start_matches("0x"), 16);
+        let as_decimal = digits.parse();
+        for serial in [as_hex, as_decimal].into_iter().flatten() {
             let key = CERTIFICATE_RECORDS.key(ctx.barrier, mount_uuid, &[&format!("{serial:x}")]);
             if let Some(found) = stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)? {
                 return Ok(Some(found.value));
@@ -139,11 +140,8 @@ impl Issued {
     /// Returns the key of the revocation's record. It includes the issuer, because other CAs number their
     /// certificates sequentially, so two issuers may have used the same serial number.
     fn revocation_key(&self, ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
-        REVOCATION_RECORDS.key(
-            ctx.barrier,
-            mount_uuid,
-            &[&format!("{}-{}", self.name(), hex::encode(&self.authority))],
-        )
+        let name = format!("{}-{}", self.serial_hex(), hex::encode(&self.authority));
+        REVOCATION_RECORDS.key(ctx.barrier, mount_uuid, &[&name])
     }
 
     fn revoked_ms(&self, ctx: &Context<'_>, mount_uuid: &str) -> Result<Option<u64>, Error> {
@@ -158,25 +156,15 @@ impl Issued {
         let revoked_ms = self.revoked_ms(ctx, mount_uuid)?.unwrap_or(ctx.agreed_ms);
         let key = self.revocation_key(ctx, mount_uuid);
         let expires_at_ms = self.expiry_ms(ctx);
-        stored::put(
-            ctx,
-            txn,
-            &key,
-            REVOKED,
-            &Entry { serial: self.serial, authority: self.authority.clone(), revoked_ms },
-            expires_at_ms,
-        )?;
+        let entry = Entry { serial: self.serial, authority: self.authority.clone(), revoked_ms };
+        stored::put(ctx, txn, &key, REVOKED, &entry, expires_at_ms)?;
         Ok(revoked_ms)
     }
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
-    let names = stored::names_below(
-        ctx.view,
-        ctx.barrier,
-        &CERTIFICATE_RECORDS.key(ctx.barrier, mount.uuid(), &[]),
-        ctx.now_ms,
-    )?;
+    let folder = CERTIFICATE_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
+    let names = stored::names_below(ctx.view, ctx.barrier, &folder, ctx.now_ms)?;
     Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
 }
 
@@ -185,10 +173,11 @@ pub fn read(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<CertificateDetails>, Error> {
-    let issued = Issued::find(ctx, mount.uuid(), request.param("serial"))?.ok_or(Error::NotFound)?;
+    let issued =
+        IssuedCertificate::find(ctx, mount.uuid(), request.param("serial"))?.ok_or(Error::NotFound)?;
     let revoked_ms = issued.revoked_ms(ctx, mount.uuid())?.unwrap_or(0);
     let data = CertificateDetails {
-        serial_number: issued.name(),
+        serial_number: issued.serial_hex(),
         key_id: issued.key_id,
         valid_principals: issued.principals,
         role: issued.role,
@@ -201,22 +190,29 @@ pub fn read(
 
 /// Parses a certificate that a client has sent, and checks that one of the mount's keys has signed it. The
 /// certificate may date from before the key was imported, so it needs no record.
-fn presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<Issued, Error> {
+fn verify_presented(ctx: &Context<'_>, mount: &Mount, text: &str) -> Result<IssuedCertificate, Error> {
     let refuse = || {
         Error::invalid(
             "signed_key must be a certificate of an issuer of this mount, with a serial number other than 0",
         )
     };
-    let certificate = Some(text.trim())
-        .filter(|text| text.len() <= SIGNED_BYTES_MAX)
-        .and_then(|text| Certificate::from_openssh(text).ok());
-    let certificate = certificate.filter(|certificate| certificate.serial() != 0).ok_or_else(refuse)?;
-
-    ctx.view.spend(1_000)?;
-    if !issuer::load(ctx, mount)?.0.all.iter().any(|issuer| issuer.key.has_signed(&certificate)) {
+    let text = text.trim();
+    if text.len() > SIGNED_BYTES_MAX {
         return Err(refuse());
     }
-    Issued::of(&certificate, "", "", Maker::default())
+
+    // A KRL cannot name the serial number 0.
+    let certificate = Certificate::from_openssh(text).map_err(|_| refuse())?;
+    if certificate.serial() == 0 {
+        return Err(refuse());
+    }
+
+    ctx.view.spend(1_000)?;
+    let (issuers, _) = issuer::load(ctx, mount)?;
+    if !issuers.all.iter().any(|issuer| issuer.key.has_signed(&certificate)) {
+        return Err(refuse());
+    }
+    IssuedCertificate::new(&certificate, "", "", Maker::default())
 }
 
 /// Returns all entity IDs under which a person may have certificates. A deleted entity is known only from the
@@ -244,12 +240,12 @@ pub fn revoke(
     let mut txn = mount.guarded_txn(ctx);
     let given = payload.parse()?;
     let issued = match (given.serial_number.as_str(), given.signed_key.as_str(), given.entity_id.as_str()) {
-        (serial, "", "") if !serial.is_empty() => Issued::find(ctx, mount.uuid(), serial)?
+        (serial, "", "") if !serial.is_empty() => IssuedCertificate::find(ctx, mount.uuid(), serial)?
             .ok_or_else(|| Error::invalid("no certificate has this serial_number, in hex or decimal"))?,
-        ("", signed, "") if !signed.is_empty() => presented(ctx, mount, signed)?,
+        ("", signed, "") if !signed.is_empty() => verify_presented(ctx, mount, signed)?,
         ("", "", entity_id) if !entity_id.is_empty() => {
             for id in holders(ctx, mount.uuid(), entity_id)? {
-                revoke_all_of(ctx, &mut txn, mount.uuid(), &id)?;
+                queue_entity_revocation(ctx, &mut txn, mount.uuid(), &id)?;
             }
             return Ok(Plan { txn, reply: Reply::empty(202) });
         }
@@ -266,7 +262,7 @@ pub fn revoke(
 
 /// Records a job for the leader to revoke all user certificates of an entity. There may be too many of them
 /// for one transaction.
-fn revoke_all_of(
+fn queue_entity_revocation(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount_uuid: &str,
@@ -276,15 +272,13 @@ fn revoke_all_of(
     stored::put(ctx, txn, &key, LEAVERS, &entity_id, 0)
 }
 
-/// Plans the next batch of a job that `revoke_all_of` has recorded, if there is one.
+/// Plans the next batch of a job that `queue_entity_revocation` has recorded, if there is one.
 pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, Error> {
     let mut txn = mount.guarded_txn(ctx);
     let uuid = mount.uuid();
-    let Some(job_key) =
-        scan(ctx.view, &LEAVER_RECORDS.key(ctx.barrier, uuid, &[]), None, |_, _| Ok(ControlFlow::Break(())))?
-    else {
-        return Ok(None);
-    };
+    let jobs = LEAVER_RECORDS.key(ctx.barrier, uuid, &[]);
+    let first_key = scan(ctx.view, &jobs, None, |_, _| Ok(ControlFlow::Break(())))?;
+    let Some(job_key) = first_key else { return Ok(None) };
     let job = stored::load::<String>(ctx.view, ctx.barrier, &job_key, 0)?.ok_or_else(stored::unknown)?;
     txn.require(job_key.clone(), job.revision);
 
@@ -297,7 +291,8 @@ pub fn next_batch(ctx: &mut Context<'_>, mount: &Mount) -> Result<Option<Txn>, E
         }
         count += 1;
         txn.delete(key.to_vec());
-        if let Some(issued) = Issued::find(ctx, uuid, &ctx.barrier.open(key, &record.sealed)?.path)? {
+        let serial = ctx.barrier.open(key, &record.sealed)?.path;
+        if let Some(issued) = IssuedCertificate::find(ctx, uuid, &serial)? {
             issued.revoke(ctx, &mut txn, uuid)?;
         }
         Ok(ControlFlow::Continue(()))
@@ -318,9 +313,9 @@ pub const CERTIFICATE: CredentialType = CredentialType {
     tracking: Tracking::Stored { each, find, end },
 };
 
-fn credential(ctx: &Context<'_>, mount: &Mount, issued: Issued) -> Result<Credential, Error> {
+fn credential(ctx: &Context<'_>, mount: &Mount, issued: IssuedCertificate) -> Result<Credential, Error> {
     Ok(Credential {
-        id: issued.name(),
+        id: issued.serial_hex(),
         description: format!("{} (role {})", issued.principals.join(", "), issued.role),
         is_revoked: issued.revoked_ms(ctx, mount.uuid())?.is_some(),
         issued_ms: issued.valid_after_s.saturating_mul(1_000),
@@ -331,10 +326,12 @@ fn credential(ctx: &Context<'_>, mount: &Mount, issued: Issued) -> Result<Creden
     })
 }
 
+/// Visits the selected certificates that are neither expired nor revoked.
 fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     scan(ctx.view, &CERTIFICATE_RECORDS.key(ctx.barrier, mount.uuid(), &[]), None, |key, record| {
-        let issued: Issued = serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
-            .map_err(|_| stored::unknown())?;
+        let issued: IssuedCertificate =
+            serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
+                .map_err(|_| stored::unknown())?;
         let is_valid = issued.valid_before_s > ctx.confirmed_ms() / 1_000
             && !stored::has_expired(record.expires_at_ms, ctx.now_ms);
         if is_valid && selection.wants(&issued.entity_id, &issued.maker) {
@@ -349,7 +346,8 @@ fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_
 }
 
 fn find(ctx: &Context<'_>, mount: &Mount, serial: &str, visit: Visit<'_>) -> Result<(), Error> {
-    Issued::find(ctx, mount.uuid(), serial)?.map_or(Ok(()), |issued| visit(credential(ctx, mount, issued)?))
+    let Some(issued) = IssuedCertificate::find(ctx, mount.uuid(), serial)? else { return Ok(()) };
+    visit(credential(ctx, mount, issued)?)
 }
 
 fn end(
@@ -359,7 +357,7 @@ fn end(
     certificates: &[Credential],
 ) -> Result<(), Error> {
     for certificate in certificates {
-        if let Some(issued) = Issued::find(ctx, mount.uuid(), &certificate.id)? {
+        if let Some(issued) = IssuedCertificate::find(ctx, mount.uuid(), &certificate.id)? {
             issued.revoke(ctx, txn, mount.uuid())?;
         }
     }

@@ -166,7 +166,7 @@ fn port(body: &Object, name: &str) -> Result<u16, Invalid> {
 }
 
 impl Role {
-    pub fn described(&self) -> RoleDetails {
+    pub fn describe(&self) -> RoleDetails {
         let settings = match self {
             Self::Otp(role) => Either::Left(role.clone()),
             Self::Ca(role) => Either::Right(CaRole::clone(role)),
@@ -199,7 +199,7 @@ pub fn find(
 }
 
 /// Loads the role that the request's path names, and makes `txn` require it.
-pub fn of_request(
+pub fn load_for_request(
     ctx: &Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
@@ -222,7 +222,9 @@ pub fn list(
     let keys = paging::page(names(ctx, mount)?, request.query)?;
     let mut key_info = BTreeMap::new();
     for name in &keys {
-        key_info.extend(find(ctx, mount, name)?.map(|found| (name.clone(), found.value.info())));
+        if let Some(found) = find(ctx, mount, name)? {
+            key_info.insert(name.clone(), found.value.info());
+        }
     }
     Ok(Reply::of(&KeysWithInfo { keys, key_info }))
 }
@@ -233,10 +235,10 @@ pub fn read(
     request: &Request<'_>,
 ) -> Result<Reply<RoleDetails>, Error> {
     let role = find(ctx, mount, request.param("role"))?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::of(&role.described()))
+    Ok(Reply::of(&role.describe()))
 }
 
-fn ca_role(payload: Payload<'_, CaRole>) -> Result<CaRole, Error> {
+fn parse_ca_role(payload: Payload<'_, CaRole>) -> Result<CaRole, Error> {
     let mut role = payload.parse()?;
     if role.issuer_ref.is_empty() {
         DEFAULT.clone_into(&mut role.issuer_ref);
@@ -245,32 +247,35 @@ fn ca_role(payload: Payload<'_, CaRole>) -> Result<CaRole, Error> {
         role.algorithm_signer = RsaAlgorithm::Default.into();
     }
 
-    Err(Error::invalid(match &role {
-        CaRole { allow_user_certificates: false, allow_host_certificates: false, .. } => {
-            "Either 'allow_user_certificates' or 'allow_host_certificates' must be set to 'true'"
-        }
-        _ if role.max_ttl > 0 && role.ttl > role.max_ttl => {
-            "\"ttl\" value must be less than \"max_ttl\" when both are specified"
-        }
-        _ if role.algorithm_signer.known().is_none() => {
-            "algorithm_signer must be default, rsa-sha2-256 or rsa-sha2-512: OpenSSH refuses ssh-rsa since 8.2"
-        }
-        _ => return Ok(role),
-    }))
+    if !role.allow_user_certificates && !role.allow_host_certificates {
+        return Err(Error::invalid(
+            "Either 'allow_user_certificates' or 'allow_host_certificates' must be set to 'true'",
+        ));
+    }
+    if role.max_ttl > 0 && role.ttl > role.max_ttl {
+        return Err(Error::invalid("\"ttl\" value must be less than \"max_ttl\" when both are specified"));
+    }
+    if role.algorithm_signer.known().is_none() {
+        return Err(Error::invalid(
+            "algorithm_signer must be default, rsa-sha2-256 or rsa-sha2-512: OpenSSH refuses ssh-rsa since 8.2",
+        ));
+    }
+    Ok(role)
 }
 
-fn otp_role(payload: Payload<'_, OtpRole>) -> Result<OtpRole, Error> {
+fn parse_otp_role(payload: Payload<'_, OtpRole>) -> Result<OtpRole, Error> {
     let mut role = payload.parse()?;
     if role.default_user.is_empty() {
         return Err(Error::invalid("missing default user"));
     }
-    if !items(&role.cidr_list)
-        .chain(items(&role.exclude_cidr_list))
-        .all(|range| range.parse::<IpNet>().is_ok())
-    {
+    let are_networks = |list: &str| items(list).all(|range| range.parse::<IpNet>().is_ok());
+    if !are_networks(&role.cidr_list) || !are_networks(&role.exclude_cidr_list) {
         return Err(Error::invalid("cidr_list and exclude_cidr_list must have networks, such as 10.0.0.0/8"));
     }
-    role.port = if role.port == 0 { 22 } else { role.port };
+
+    if role.port == 0 {
+        role.port = 22;
+    }
     Ok(role)
 }
 
@@ -288,8 +293,8 @@ pub fn write(
 
     let (role_type, otp, ca) = payload.split();
     let role = match role_type.parse()?.key_type.known_ignoring_case() {
-        Some(RoleKind::Ca) => Role::Ca(Box::new(ca_role(ca)?)),
-        Some(RoleKind::Otp) => Role::Otp(otp_role(otp)?),
+        Some(RoleKind::Ca) => Role::Ca(Box::new(parse_ca_role(ca)?)),
+        Some(RoleKind::Otp) => Role::Otp(parse_otp_role(otp)?),
         None => return Err(Error::invalid("missing key type: key_type must be ca or otp")),
     };
 
