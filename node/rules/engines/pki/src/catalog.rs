@@ -26,7 +26,7 @@ pub const DEFAULT: &str = "default";
 const ENTRIES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 128;
 /// The paths that templates read to follow the default issuer.
-const OF_DEFAULT_ISSUER: [&str; 6] =
+const DEFAULT_ISSUER_PATHS: [&str; 6] =
     ["cert/ca", "cert/ca_chain", "cert/crl", "issuer/default", "issuer/default/json", "issuer/default/crl"];
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -58,11 +58,12 @@ pub struct Key {
 }
 
 impl Key {
-    fn is_of(&self, certificate: &Certificate) -> bool {
+    fn belongs_to(&self, certificate: &Certificate) -> bool {
         self.private.public().is_ok_and(|public| public.der == certificate.public_key.der)
     }
 }
 
+/// What an issuer may sign.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Choice)]
 #[serde(rename_all = "kebab-case")]
 pub enum Usage {
@@ -147,6 +148,7 @@ impl Issuer {
         self.scope == self.parent_scope
     }
 
+    /// Marks the issuer as revoked, which stops it from issuing. It can still sign CRLs and OCSP responses.
     pub fn mark_revoked(&mut self, at_ms: u64) {
         self.revoked_ms = at_ms;
         self.usage.retain(|usage| *usage != Usage::IssuingCertificates);
@@ -158,8 +160,8 @@ impl Issuer {
     }
 
     pub fn revocation_algorithm(&self, key: &PrivateKey) -> Algorithm {
-        Algorithm::named(&self.revocation_algorithm, key.key_type.family())
-            .unwrap_or_else(|| Algorithm::of_key(key.key_type, 0, false))
+        Algorithm::from_name(&self.revocation_algorithm, key.key_type.family())
+            .unwrap_or_else(|| Algorithm::for_key(key.key_type, 0, false))
     }
 }
 
@@ -189,6 +191,7 @@ impl Catalog {
         found.ok_or_else(|| Error::Unresolved(problem.to_owned()))
     }
 
+    /// Finds a key by ID or name. An empty reference or `default` means the default key.
     pub fn key(&self, reference: &str) -> Result<&Key, Error> {
         let by_id = |id: &str| self.keys.iter().find(|key| key.id == id);
         let (found, problem) = match reference {
@@ -221,15 +224,16 @@ impl Catalog {
         self.key_for(issuer, Usage::IssuingCertificates).is_ok()
     }
 
-    pub fn has_key_of(&self, scope: &str) -> bool {
+    pub fn has_key_for_scope(&self, scope: &str) -> bool {
         self.issuers.iter().any(|issuer| issuer.scope == scope && !issuer.key_id.is_empty())
     }
 
     /// Returns the issuer that has the same certificate as `other`, an issuer of another catalog.
-    pub fn twin_of(&self, other: &Issuer) -> Option<&Issuer> {
+    pub fn counterpart(&self, other: &Issuer) -> Option<&Issuer> {
         self.issuers.iter().find(|issuer| issuer.certificate.der == other.certificate.der)
     }
 
+    /// Returns every scope that the issuer's lineage has or has had.
     pub fn scopes_of_lineage(&self, issuer: &Issuer) -> BTreeSet<String> {
         let lineage = self.issuers.iter().filter(|other| other.lineage == issuer.lineage);
         lineage.map(|other| &other.scope).chain(&issuer.lineage_scopes).cloned().collect()
@@ -242,12 +246,13 @@ impl Catalog {
     }
 
     /// Returns the newest issuer of a scope that can sign for `usage`, with its key.
-    pub fn signer_of(&self, scope: &str, usage: Usage) -> Option<(&Issuer, &PrivateKey)> {
+    pub fn signer_for_scope(&self, scope: &str, usage: Usage) -> Option<(&Issuer, &PrivateKey)> {
         let mut all = self.issuers.iter().rev().filter(|issuer| issuer.scope == scope);
         all.find_map(|issuer| Some((issuer, self.key_for(issuer, usage).ok()?)))
     }
 
-    pub fn urls_of<'c>(&'c self, issuer: &'c Issuer) -> &'c PkiUrls {
+    /// Returns the issuer's own URLs, or the mount's if it has none.
+    pub fn effective_urls<'c>(&'c self, issuer: &'c Issuer) -> &'c PkiUrls {
         if issuer.urls.is_empty() { &self.urls } else { &issuer.urls }
     }
 
@@ -255,13 +260,19 @@ impl Catalog {
     /// cross-signing has created.
     pub fn ca_chain<'c>(&'c self, issuer: &'c Issuer, now_s: i64) -> Vec<&'c Issuer> {
         let mut all = self.chain(issuer, now_s);
+        if !issuer.manual_chain.is_empty() {
+            return all;
+        }
+
+        // The list grows while it is walked, so that the parents of added issuers are visited too.
         let mut next = 0;
-        while let Some(link) = all.get(next).copied().filter(|_| issuer.manual_chain.is_empty()) {
+        while let Some(link) = all.get(next).copied() {
             next += 1;
             let parents = self.issuers.iter().filter(|parent| parent.scope == link.parent_scope);
             if !parents.clone().any(|parent| parent.is_cross_signed) {
                 continue;
             }
+
             let usable =
                 parents.filter(|parent| parent.revoked_ms == 0 && parent.certificate.not_after_s >= now_s);
             for further in usable.flat_map(|parent| self.chain(parent, now_s)) {
@@ -326,7 +337,7 @@ impl Catalog {
         }
 
         self.check_key_name(name, "")?;
-        has_room("keys", self.keys.len())?;
+        check_room("keys", self.keys.len())?;
 
         // Issuers that were imported before their key can sign from now on.
         for issuer in self.issuers.iter_mut().filter(|issuer| issuer.certificate.public_key.der == public.der)
@@ -366,7 +377,7 @@ impl Catalog {
             return Err(Error::invalid("another issuer has this issuer_id"));
         }
         self.check_issuer_name(name, "")?;
-        has_room("issuers", self.issuers.len())?;
+        check_room("issuers", self.issuers.len())?;
 
         // Certificates arrive in any order, so look both for this one's parent and for its children.
         let scope = certificate.scope();
@@ -381,7 +392,7 @@ impl Catalog {
             }
         }
 
-        let key_id = self.key_id_of(&certificate);
+        let key_id = self.key_id_for(&certificate);
         // A default issuer that is missing or has no key is replaced by an issuer that can sign.
         let lacks_key =
             self.issuer_by_id(&self.default_issuer).is_none_or(|default| default.key_id.is_empty());
@@ -426,12 +437,10 @@ impl Catalog {
         if self.check_key_name(&key.name, &key.id).is_err() {
             key.name.clear();
         }
-        for issuer in self
-            .issuers
-            .iter_mut()
-            .filter(|issuer| issuer.key_id.is_empty() && key.is_of(&issuer.certificate))
-        {
-            issuer.key_id.clone_from(&key.id);
+        for issuer in &mut self.issuers {
+            if issuer.key_id.is_empty() && key.belongs_to(&issuer.certificate) {
+                issuer.key_id.clone_from(&key.id);
+            }
         }
         self.keys.push(key);
     }
@@ -445,23 +454,22 @@ impl Catalog {
         }
 
         let is_ahead = |other: &Issuer| {
-            other.stage == issuer.stage
-                || other.stage == Stage::Current
-                    && other.certificate.not_after_s >= issuer.certificate.not_after_s
+            let lasts_as_long = other.certificate.not_after_s >= issuer.certificate.not_after_s;
+            other.stage == issuer.stage || (other.stage == Stage::Current && lasts_as_long)
         };
         if self.issuers.iter().any(|other| other.lineage == issuer.lineage && is_ahead(other)) {
             issuer.stage = Stage::Replaced;
         }
 
         if self.keys.iter().all(|key| key.id != issuer.key_id) {
-            issuer.key_id = self.key_id_of(&issuer.certificate);
+            issuer.key_id = self.key_id_for(&issuer.certificate);
         }
         self.issuers.push(issuer);
     }
 
     /// Returns the ID of the certificate's key, or an empty string if the mount does not have the key.
-    fn key_id_of(&self, certificate: &Certificate) -> String {
-        self.keys.iter().find(|key| key.is_of(certificate)).map(|key| key.id.clone()).unwrap_or_default()
+    fn key_id_for(&self, certificate: &Certificate) -> String {
+        self.keys.iter().find(|key| key.belongs_to(certificate)).map(|key| key.id.clone()).unwrap_or_default()
     }
 
     pub fn remove_key_if_unused(&mut self, id: &str) {
@@ -472,7 +480,9 @@ impl Catalog {
 
     pub fn remove_issuer(&mut self, id: &str) {
         self.issuers.retain(|issuer| issuer.id != id);
-        self.issuers.iter_mut().for_each(|issuer| issuer.manual_chain.retain(|link| link != id));
+        for issuer in &mut self.issuers {
+            issuer.manual_chain.retain(|link| link != id);
+        }
         if self.default_issuer == id {
             self.default_issuer.clear();
         }
@@ -496,32 +506,37 @@ impl Catalog {
             .collect()
     }
 
+    /// Checks a name for the issuer `own_id`, which may already have it. `own_id` is empty for a new issuer.
     pub fn check_issuer_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
         check_name("issuer", name, self.issuer(name).is_ok_and(|other| other.id != own_id))
     }
 
+    /// Checks a name for the key `own_id`, which may already have it. `own_id` is empty for a new key.
     pub fn check_key_name(&self, name: &str, own_id: &str) -> Result<(), Error> {
         check_name("key", name, self.key(name).is_ok_and(|other| other.id != own_id))
     }
 }
 
 fn check_name(kind: &str, name: &str, is_taken: bool) -> Result<(), Error> {
-    Err(Error::invalid(match name {
-        "" => return Ok(()),
-        _ if name.eq_ignore_ascii_case(DEFAULT) => {
-            format!("reserved keyword 'default' can not be used as {kind} name")
-        }
-        _ if !fields::is_name(name) || name.len() > NAME_BYTES_MAX => {
-            format!(
-                "{kind} name contained invalid characters: it has up to {NAME_BYTES_MAX} letters, digits, '_', '-' and '.'"
-            )
-        }
-        _ if is_taken => format!("{kind} name already in use"),
-        _ => return Ok(()),
-    }))
+    if name.is_empty() {
+        return Ok(());
+    }
+
+    if name.eq_ignore_ascii_case(DEFAULT) {
+        return Err(Error::invalid(format!("reserved keyword 'default' can not be used as {kind} name")));
+    }
+    if !fields::is_name(name) || name.len() > NAME_BYTES_MAX {
+        return Err(Error::invalid(format!(
+            "{kind} name contained invalid characters: it has up to {NAME_BYTES_MAX} letters, digits, '_', '-' and '.'"
+        )));
+    }
+    if is_taken {
+        return Err(Error::invalid(format!("{kind} name already in use")));
+    }
+    Ok(())
 }
 
-fn has_room(kind: &str, count: usize) -> Result<(), Error> {
+fn check_room(kind: &str, count: usize) -> Result<(), Error> {
     if count >= ENTRIES_MAX {
         return Err(Error::invalid(format!(
             "a mount has at most {ENTRIES_MAX} {kind}: delete those that have expired"
@@ -534,7 +549,7 @@ pub fn record_key(ctx: &Context<'_>, mount_uuid: &str) -> Vec<u8> {
     CATALOG_RECORDS.key(ctx.barrier, mount_uuid, &[])
 }
 
-/// The catalog of one mount, as it is stored.
+/// A mount's catalog as it was loaded, with the revision that transactions must require.
 #[derive(Clone)]
 pub struct Authority<'m> {
     pub mount_uuid: &'m str,
@@ -573,7 +588,7 @@ impl<'m> Authority<'m> {
 
         // Remember deleted issuers until they expire, so that a restore does not bring them back.
         for issuer in &self.issuers {
-            if catalog.twin_of(issuer).is_none() {
+            if catalog.counterpart(issuer).is_none() {
                 catalog.deleted.insert(issuer.certificate.fingerprint(), issuer.certificate.not_after_s);
             }
         }
@@ -582,7 +597,7 @@ impl<'m> Authority<'m> {
         self.guard(ctx, txn);
         stored::put(ctx, txn, &record_key(ctx, self.mount_uuid), CATALOG, &catalog, 0)?;
         if catalog.default_issuer != self.default_issuer {
-            for path in OF_DEFAULT_ISSUER {
+            for path in DEFAULT_ISSUER_PATHS {
                 records::announce(ctx, txn, self.mount_uuid, "pki/default-issuer", path)?;
             }
         }

@@ -6,9 +6,10 @@ use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use conclave_proto::log::Txn;
 
 use crate::catalog::{self, Authority};
-use crate::inventory::{self, Issued};
+use crate::inventory::{self, IssuedCertificate};
 use crate::records::{self, confirmed_s};
 use crate::revocation::{self, Publisher};
+use crate::x509::name::GeneralName;
 use crate::x509::serial::Serial;
 use crate::{acme, withdrawal};
 
@@ -52,11 +53,14 @@ pub const TYPES: &[CredentialType] = &[
     acme::record_types::BINDING,
 ];
 
-fn credential(ctx: &Context<'_>, mount: &Mount, issued: Issued) -> Result<Credential, Error> {
-    let Issued { certificate, role, maker, is_held, .. } = issued;
+fn credential(ctx: &Context<'_>, mount: &Mount, issued: IssuedCertificate) -> Result<Credential, Error> {
+    let IssuedCertificate { certificate, role, maker, is_held, .. } = issued;
     let in_ms = |at_s: i64| u64::try_from(at_s).unwrap_or(0).saturating_mul(1_000);
-    let name = Some(certificate.common_name()).filter(|name| !name.is_empty());
-    let name = name.or_else(|| certificate.names().first()?.text()).unwrap_or_default();
+    let mut name = certificate.common_name();
+    if name.is_empty() {
+        name = certificate.names().first().and_then(GeneralName::text).unwrap_or_default();
+    }
+
     Ok(Credential {
         id: certificate.serial.text(),
         description: match role.as_str() {
@@ -79,16 +83,14 @@ fn each(ctx: &Context<'_>, mount: &Mount, selection: &Selection, visit: Visit<'_
     let mounts = records::mounts(&MountTable::load(ctx.view, ctx.barrier)?);
     let all = catalog::load_all(ctx, &mounts)?;
     inventory::each(ctx, mount.uuid(), |issued| {
-        let Issued { certificate, maker, .. } = &issued;
+        let IssuedCertificate { certificate, maker, .. } = &issued;
         let is_own_issuer = || {
             let scope = certificate.scope();
-            scope == issued.scope || all.iter().any(|authority| authority.has_key_of(&scope))
+            scope == issued.scope || all.iter().any(|authority| authority.has_key_for_scope(&scope))
         };
-        let is_wanted = selection.wants(if issued.is_held { &maker.entity_id } else { "" }, maker);
-        if !is_wanted
-            || certificate.not_after_s < confirmed_s(ctx)
-            || certificate.is_authority() && is_own_issuer()
-        {
+        let holder = if issued.is_held { maker.entity_id.as_str() } else { "" };
+        let has_expired = certificate.not_after_s < confirmed_s(ctx);
+        if !selection.wants(holder, maker) || has_expired || (certificate.is_authority() && is_own_issuer()) {
             return Ok(());
         }
 
@@ -111,16 +113,17 @@ fn find(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Resul
     Ok(())
 }
 
+/// Revokes the certificates. A CA among them is withdrawn in all mounts.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, credentials: &[Credential]) -> Result<(), Error> {
     let mut leaves = Vec::new();
     for credential in credentials {
         let serial = Serial::parse(&credential.id).ok_or_else(stored::unknown)?;
-        match inventory::find(ctx, mount.uuid(), &serial)? {
+        let Some(issued) = inventory::find(ctx, mount.uuid(), &serial)? else { continue };
+        if issued.certificate.is_authority() {
             // Leave the CRL to the leader here, because a transaction can sign a CRL only once.
-            Some(issued) if issued.certificate.is_authority() => {
-                drop(withdrawal::revoke(ctx, txn, mount, &issued, Publisher::Leader)?)
-            }
-            found => leaves.extend(found),
+            withdrawal::revoke(ctx, txn, mount, &issued, Publisher::Leader)?;
+        } else {
+            leaves.push(issued);
         }
     }
 

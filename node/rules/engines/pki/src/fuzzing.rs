@@ -17,7 +17,7 @@ use crate::{crl, ocsp};
 /// A parsed name or serial number changes when it is encoded and parsed again.
 pub fn parse(ctx: &Context<'_>, input: &[u8]) {
     let _ = (
-        Csr::verified(ctx, input),
+        Csr::from_der(ctx, input),
         crl::encoding::parse(input),
         ocsp::is_request(input),
         COMMON_NAME.values_in(input),

@@ -15,7 +15,7 @@ use crate::{CERTIFICATE_RECORDS, records};
 
 /// The stored record of a certificate.
 #[derive(Serialize, Deserialize)]
-pub struct Issued {
+pub struct IssuedCertificate {
     pub certificate: Certificate,
     /// The scope of the certificate's issuer.
     pub scope: String,
@@ -33,7 +33,7 @@ pub struct Issued {
     pub is_held: bool,
 }
 
-impl Issued {
+impl IssuedCertificate {
     pub fn new(certificate: Certificate, scope: &str) -> Self {
         Self {
             certificate,
@@ -51,8 +51,8 @@ impl Issued {
     pub fn is_signed_at(&self, authority: &Authority<'_>) -> bool {
         // The issuer may have been deleted since. But `role`, `renewed_by` and `maker` are set only by
         // signing, so any of them proves that this mount has signed.
-        authority.has_key_of(&self.scope)
-            || !(self.role.is_empty() && self.renewed_by.is_empty() && self.maker.is_unknown())
+        let has_signed = !self.role.is_empty() || !self.renewed_by.is_empty() || !self.maker.is_unknown();
+        authority.has_key_for_scope(&self.scope) || has_signed
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, authority: &Authority<'_>) -> Result<(), Error> {
@@ -63,7 +63,11 @@ impl Issued {
     }
 }
 
-pub fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &Serial) -> Result<Option<Issued>, Error> {
+pub fn find(
+    ctx: &Context<'_>,
+    mount_uuid: &str,
+    serial: &Serial,
+) -> Result<Option<IssuedCertificate>, Error> {
     let key = records::serial_key(ctx, mount_uuid, &CERTIFICATE_RECORDS, serial);
     Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
 }
@@ -72,15 +76,13 @@ pub fn find(ctx: &Context<'_>, mount_uuid: &str, serial: &Serial) -> Result<Opti
 pub fn each(
     ctx: &Context<'_>,
     mount_uuid: &str,
-    mut visit: impl FnMut(Issued) -> Result<(), Error>,
+    mut visit: impl FnMut(IssuedCertificate) -> Result<(), Error>,
 ) -> Result<(), Error> {
     scan(ctx.view, &CERTIFICATE_RECORDS.key(ctx.barrier, mount_uuid, &[]), None, |key, record| {
         if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
             ctx.view.spend(5)?;
-            visit(
-                serde_json::from_slice(&ctx.barrier.open(key, &record.sealed)?.payload)
-                    .map_err(|_| stored::unknown())?,
-            )?;
+            let payload = ctx.barrier.open(key, &record.sealed)?.payload;
+            visit(serde_json::from_slice(&payload).map_err(|_| stored::unknown())?)?;
         }
         Ok(ControlFlow::Continue(()))
     })

@@ -1,7 +1,7 @@
 //! Signs certificates with an issuer, for any protocol that asks for them.
 //!
 //! ```text
-//! Issuing::of -> Leaf::checked (role, validity, name constraints) -> the key is there -> Leaf::issue
+//! IssuingCa::resolve -> Leaf::prepare (role, validity, name constraints) -> generate a key, if any -> Leaf::issue
 //! ```
 //!
 //! Issuing only requires the catalog and the role, and writes one record under a random serial number. So
@@ -16,12 +16,12 @@ use conclave_keys::key_type::Family;
 use conclave_proto::log::Txn;
 
 use crate::catalog::{Authority, Issuer, Usage};
-use crate::inventory::Issued;
+use crate::inventory::IssuedCertificate;
 use crate::policy::Policy;
 use crate::records::now_s;
 use crate::role::Role;
 use crate::settings::{filled_urls, url_extensions};
-use crate::validity::Wanted;
+use crate::validity::RequestedValidity;
 use crate::x509::certificate::Certificate;
 use crate::x509::constraints;
 use crate::x509::csr::Csr;
@@ -31,8 +31,8 @@ use crate::x509::name::{COMMON_NAME, GeneralName, USER_ID, host_name};
 use crate::x509::signature::{Algorithm, PrivateKey, PublicKey};
 use crate::x509::template::{Identity, Signer, Template};
 
-/// An issuer that can issue now.
-pub struct Issuing<'a> {
+/// An issuer that can issue now, with its key, its chain and its URLs.
+pub struct IssuingCa<'a> {
     pub authority: &'a Authority<'a>,
     pub issuer: &'a Issuer,
     /// The certificates of the issuer and its ancestors.
@@ -43,8 +43,9 @@ pub struct Issuing<'a> {
     urls: UrlLists,
 }
 
-impl<'a> Issuing<'a> {
-    pub fn of(ctx: &Context<'_>, authority: &'a Authority<'a>, reference: &str) -> Result<Self, Error> {
+impl<'a> IssuingCa<'a> {
+    /// Finds an issuer by ID or name, and fails if it cannot issue.
+    pub fn resolve(ctx: &Context<'_>, authority: &'a Authority<'a>, reference: &str) -> Result<Self, Error> {
         let issuer = authority.issuer(reference);
         let issuer = issuer.map_err(|error| {
             Error::Unresolved(format!("could not fetch the CA certificate (was one set?): {error}"))
@@ -58,18 +59,14 @@ impl<'a> Issuing<'a> {
             )));
         }
 
-        let chain = authority.chain(issuer, now_s(ctx)).into_iter().map(|link| &link.certificate).collect();
+        let certificates = |chain: Vec<&'a Issuer>| chain.into_iter().map(|link| &link.certificate).collect();
         Ok(Self {
             authority,
             issuer,
-            chain,
-            ca_chain: authority
-                .ca_chain(issuer, now_s(ctx))
-                .into_iter()
-                .map(|link| &link.certificate)
-                .collect(),
+            chain: certificates(authority.chain(issuer, now_s(ctx))),
+            ca_chain: certificates(authority.ca_chain(issuer, now_s(ctx))),
             key,
-            urls: filled_urls(authority.urls_of(issuer), &authority.cluster, &issuer.id)?,
+            urls: filled_urls(authority.effective_urls(issuer), &authority.cluster, &issuer.id)?,
         })
     }
 
@@ -79,26 +76,29 @@ impl<'a> Issuing<'a> {
 
     /// Returns the expiry that a certificate gets. If `not_after_s` is after the issuer's expiry, `behavior`
     /// decides whether it is refused, truncated or permitted.
-    pub fn limit(&self, not_after_s: i64, behavior: NotAfterBehavior) -> Result<i64, Error> {
-        let own_s = self.issuer.certificate.not_after_s;
+    pub fn limit_expiry(&self, not_after_s: i64, behavior: NotAfterBehavior) -> Result<i64, Error> {
+        let issuer_end_s = self.issuer.certificate.not_after_s;
         match behavior {
-            NotAfterBehavior::Err | NotAfterBehavior::AlwaysEnforceErr if not_after_s > own_s => {
+            NotAfterBehavior::Err | NotAfterBehavior::AlwaysEnforceErr if not_after_s > issuer_end_s => {
                 Err(Error::invalid(format!(
                     "cannot satisfy request, as TTL would result in notAfter of {} that is beyond the expiration of the CA certificate at {}",
                     time_text(not_after_s),
-                    time_text(own_s)
+                    time_text(issuer_end_s)
                 )))
             }
             NotAfterBehavior::Permit => Ok(not_after_s),
-            _ => Ok(not_after_s.min(own_s)),
+            _ => Ok(not_after_s.min(issuer_end_s)),
         }
     }
 
     /// Refuses names that violate the name constraints of the issuer's chain, because verifiers would refuse
     /// them.
     pub fn check_constraints(&self, ctx: &Context<'_>, identity: &Identity) -> Result<(), Error> {
-        let all = self.chain.iter().filter_map(|link| link.extension(extension::NAME_CONSTRAINTS));
-        for value in all.filter(|_| !self.issuer.skips_name_constraints) {
+        if self.issuer.skips_name_constraints {
+            return Ok(());
+        }
+
+        for value in self.chain.iter().filter_map(|link| link.extension(extension::NAME_CONSTRAINTS)) {
             ctx.view.spend(identity.names().len() * value.len() / 256)?;
             if !constraints::allow(value, identity.names()) {
                 return Err(Error::invalid(
@@ -122,7 +122,7 @@ impl<'a> Issuing<'a> {
     }
 
     pub fn algorithm(&self, hash_bits: u64, use_pss: bool) -> Algorithm {
-        Algorithm::of_key(self.key.key_type, hash_bits, use_pss)
+        Algorithm::for_key(self.key.key_type, hash_bits, use_pss)
     }
 
     /// Adds the issuer's URLs and signs. The caller stores the result.
@@ -133,13 +133,14 @@ impl<'a> Issuing<'a> {
         mut template: Template,
         key: &PublicKey,
         algorithm: Algorithm,
-    ) -> Result<Issued, Error> {
+    ) -> Result<IssuedCertificate, Error> {
         self.authority.guard(ctx, txn);
         template.offer(url_extensions(&self.urls));
         let signer = Signer { key: self.key, algorithm, certificate: Some(&self.issuer.certificate) };
         let maker = template.maker.clone();
         let is_held = template.is_held;
-        Ok(Issued { maker, is_held, ..Issued::new(template.sign(ctx, key, &signer)?, &self.issuer.scope) })
+        let certificate = template.sign(ctx, key, &signer)?;
+        Ok(IssuedCertificate { maker, is_held, ..IssuedCertificate::new(certificate, &self.issuer.scope) })
     }
 }
 
@@ -165,16 +166,16 @@ pub fn requested_extensions(csr: &Csr, is_authority: bool) -> Result<Vec<Extensi
 
 /// An end-entity certificate that has passed all checks and is ready to be signed.
 pub struct Leaf<'a> {
-    pub issuing: &'a Issuing<'a>,
+    pub issuing_ca: &'a IssuingCa<'a>,
     pub role: &'a Role,
     template: Template,
 }
 
 /// The content that a request asks for in a certificate.
-pub struct Order<'a> {
+pub struct LeafRequest<'a> {
     pub identity: Identity,
     pub family: Family,
-    pub validity: Wanted,
+    pub validity: RequestedValidity,
     /// The policy for names. With `None`, any name is signed, as by `sign-verbatim`.
     pub policy: Option<Policy<'a>>,
     /// Extensions that take precedence over the role's.
@@ -182,27 +183,29 @@ pub struct Order<'a> {
 }
 
 impl<'a> Leaf<'a> {
-    pub fn checked(
+    /// Checks a request against the role and the issuer. No key is needed yet.
+    pub fn prepare(
         ctx: &Context<'_>,
         mount: &Mount,
-        issuing: &'a Issuing<'a>,
+        issuing_ca: &'a IssuingCa<'a>,
         role: &'a Role,
-        order: Order<'_>,
+        request: LeafRequest<'_>,
         warnings: &mut Vec<String>,
     ) -> Result<Self, Error> {
-        if let Some(policy) = &order.policy {
-            policy.check(ctx, &order.identity)?;
+        if let Some(policy) = &request.policy {
+            policy.check(ctx, &request.identity)?;
         }
-        issuing.check_constraints(ctx, &order.identity)?;
-        issuing.check_common_name(ctx, &order.identity)?;
+        issuing_ca.check_constraints(ctx, &request.identity)?;
+        issuing_ca.check_common_name(ctx, &request.identity)?;
 
-        let mut validity = order.validity.granted(ctx, mount, role, warnings)?;
-        validity.not_after_s = issuing.limit(validity.not_after_s, issuing.issuer.not_after_behavior)?;
+        let mut validity = request.validity.resolve(ctx, mount, role, warnings)?;
+        validity.not_after_s =
+            issuing_ca.limit_expiry(validity.not_after_s, issuing_ca.issuer.not_after_behavior)?;
 
-        let mut template = Template::new(order.identity, validity);
-        template.offer(order.extensions);
-        template.offer(role.extensions(order.family, false)?);
-        Ok(Self { issuing, role, template })
+        let mut template = Template::new(request.identity, validity);
+        template.offer(request.extensions);
+        template.offer(role.extensions(request.family, false)?);
+        Ok(Self { issuing_ca, role, template })
     }
 
     /// Signs the certificate, and stores it unless the role has `no_store`. `entity_id` is the caller's
@@ -215,23 +218,23 @@ impl<'a> Leaf<'a> {
         key: &PublicKey,
         maker: Maker,
         entity_id: &str,
-    ) -> Result<Issued, Error> {
-        let Self { issuing, role, mut template } = self;
+    ) -> Result<IssuedCertificate, Error> {
+        let Self { issuing_ca, role, mut template } = self;
         // A certificate that is not stored always counts as the caller's own, because offboarding could not
         // list it for an operator to judge.
         template.is_held =
-            !entity_id.is_empty() && (role.no_store || names_entity(ctx, &template.identity, entity_id)?);
+            !entity_id.is_empty() && (role.no_store || is_personal(ctx, &template.identity, entity_id)?);
         template.maker = maker;
 
-        let algorithm = issuing.algorithm(role.usage.signature_bits, role.usage.use_pss);
-        let issued = issuing.sign(ctx, txn, template, key, algorithm)?;
-        let issued = Issued { role: role_name.to_owned(), ..issued };
+        let algorithm = issuing_ca.algorithm(role.usage.signature_bits, role.usage.use_pss);
+        let issued = issuing_ca.sign(ctx, txn, template, key, algorithm)?;
+        let issued = IssuedCertificate { role: role_name.to_owned(), ..issued };
 
         if !role.no_store {
-            issued.put(ctx, txn, issuing.authority)?;
+            issued.put(ctx, txn, issuing_ca.authority)?;
         }
         if planted::is(Bug::IssuingShared) {
-            issuing.authority.replace(ctx, txn, issuing.authority.edit())?;
+            issuing_ca.authority.replace(ctx, txn, issuing_ca.authority.edit())?;
         }
         Ok(issued)
     }
@@ -240,27 +243,29 @@ impl<'a> Leaf<'a> {
 /// Whether a certificate is the entity's personal one, rather than one that it got for a service. That is the
 /// case if the entity's name, its ID or the name of an alias is one of the certificate's names, or is such a
 /// name's first label, its mailbox, or the end of its URI.
-fn names_entity(ctx: &Context<'_>, identity: &Identity, entity_id: &str) -> Result<bool, Error> {
+fn is_personal(ctx: &Context<'_>, identity: &Identity, entity_id: &str) -> Result<bool, Error> {
     let Some(ResolvedEntity { entity, .. }) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else {
         return Ok(false);
     };
-    let own = entity.aliases.iter().map(|alias| &alias.name).chain([&entity.name, &entity.id]);
-    let own: Vec<String> =
-        own.map(|name| name.split('@').next().unwrap_or_default().to_lowercase()).collect();
+    let entity_names = entity.aliases.iter().map(|alias| &alias.name).chain([&entity.name, &entity.id]);
+    let entity_names: Vec<String> =
+        entity_names.map(|name| name.split('@').next().unwrap_or_default().to_lowercase()).collect();
+
+    let names_entity = |name: String| {
+        let last_segment = name.rsplit('/').next().unwrap_or_default().to_lowercase();
+        if let Some((mailbox, _)) = last_segment.split_once('@') {
+            return entity_names.iter().any(|entity_name| entity_name == mailbox);
+        }
+        entity_names
+            .iter()
+            .filter_map(|entity_name| last_segment.strip_prefix(entity_name.as_str()))
+            .any(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
 
     let in_subject = [COMMON_NAME, USER_ID]
         .into_iter()
         .filter_map(|attribute| attribute.values_in(identity.subject()))
         .flatten();
-    let mut names = in_subject.chain(identity.names().iter().filter_map(GeneralName::text));
-    Ok(names.any(|name| {
-        let name = name.rsplit('/').next().unwrap_or_default().to_lowercase();
-        match name.split_once('@') {
-            Some((mailbox, _)) => own.iter().any(|own| own == mailbox),
-            None => own
-                .iter()
-                .filter_map(|own| name.strip_prefix(own.as_str()))
-                .any(|rest| rest.is_empty() || rest.starts_with('.')),
-        }
-    }))
+    let alternative = identity.names().iter().filter_map(GeneralName::text);
+    Ok(in_subject.chain(alternative).any(names_entity))
 }

@@ -7,8 +7,8 @@
 //!              [mount, "revoked", byte, serial]     a revocation; it expires                     (revocation.rs)
 //!              [mount, "crl-queue", scope, serial]  a revocation that no CRL has yet             (crl/)
 //!              [mount, "crl", scope]                the number and signatures of the last CRL    (crl/)
-//!              [mount, "crl-pieces", scope, name]   its entries                                  (crl/pieces.rs)
-//!              [mount, "status"]                    how much of it certificate logins know       (status.rs)
+//!              [mount, "crl-pieces", scope, name]   the entries of the last CRL                  (crl/pieces.rs)
+//!              [mount, "status"]                    what is copied for certificate logins        (status.rs)
 //! ```
 //!
 //! `x509/` has the formats, and `api/` parses Vault's requests and builds their responses. The rules between
@@ -213,7 +213,9 @@ impl Leases for Pki {
     fn revoke_within(&self, ctx: &mut Context<'_>, txn: &mut Txn, lease: &SecretLease) -> Result<(), Error> {
         let serial = lease.data.as_str().and_then(Serial::parse).ok_or_else(stored::unknown)?;
         let has_ended_early = ctx.now_ms.min(lease.due_ms) < lease.expires_ms;
-        if let Some(issued) = inventory::find(ctx, &lease.mount_uuid, &serial)?.filter(|_| has_ended_early) {
+        if let Some(issued) = inventory::find(ctx, &lease.mount_uuid, &serial)?
+            && has_ended_early
+        {
             let authority = Authority::load(ctx, &lease.mount_uuid)?;
             revocation::revoke(ctx, txn, &authority, &[issued], 0, Publisher::Leader)?;
         }
@@ -240,13 +242,15 @@ impl Schedule for Pki {
         _: Engines,
         entry: &Entry,
         mount_uuid: &str,
-        scope: &str,
+        name: &str,
         _: Option<&ChangeResult>,
     ) -> Result<Step, Error> {
-        if scope.starts_with(acme::validation::PREFIX) {
-            return acme::validation::fall_due(ctx, entry, mount_uuid, scope);
+        if name.starts_with(acme::validation::PREFIX) {
+            return acme::validation::fall_due(ctx, entry, mount_uuid, name);
         }
-        upkeep::publish_queue(ctx, entry, mount_uuid, scope)
+
+        // Any other name is the scope of a CRL.
+        upkeep::publish_queue(ctx, entry, mount_uuid, name)
     }
 
     fn on_response(

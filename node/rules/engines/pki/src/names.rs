@@ -37,22 +37,52 @@ fn alternative_name(text: &str) -> Option<GeneralName> {
     }
 }
 
-fn list(texts: &[String], field: &str) -> Result<Vec<String>, Error> {
+/// Returns the trimmed, non-empty items of a request's field, and refuses a field with too many.
+fn trimmed_items(texts: &[String], field: &str) -> Result<Vec<String>, Error> {
     if texts.len() > NAMES_MAX {
         return Err(Error::invalid(format!("{field} has at most {NAMES_MAX} names")));
     }
     Ok(texts.iter().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).collect())
 }
 
-pub fn other_names(given: &OtherNames) -> Result<Vec<GeneralName>, Error> {
+/// Parses the field `other_sans`.
+fn other_names(given: &OtherNames) -> Result<Vec<GeneralName>, Error> {
     let other = |text: &String| {
         GeneralName::parse_other(text).map(|(oid, value)| GeneralName::Other { oid, value: value.to_owned() })
     };
-    list(&given.other_sans, "other_sans")?.iter().map(other).collect()
+    trimmed_items(&given.other_sans, "other_sans")?.iter().map(other).collect()
+}
+
+/// Returns the CSR's subject and alternative names as they are, together with the request's `other_sans`.
+pub fn verbatim_identity(csr: &Csr, given: &OtherNames) -> Result<Identity, Error> {
+    Identity::new(csr.subject.clone(), [csr.names.clone(), other_names(given)?].concat())
+}
+
+/// Parses the alternative names that a request lists: `alt_names`, and the fields `ip_sans` and `uri_sans`.
+fn requested_names(given: &NameFields, alt_names: &[String]) -> Result<Vec<GeneralName>, Error> {
+    let mut names = Vec::new();
+    for (number, name) in (1..).zip(alt_names) {
+        let name = alternative_name(name).ok_or_else(|| {
+            Error::invalid(format!("entry {number} of alt_names is neither a host name nor an email address"))
+        })?;
+        names.push(name);
+    }
+
+    for address in trimmed_items(&given.ip_sans.get()?, "ip_sans")? {
+        let address = address
+            .parse::<IpAddr>()
+            .map_err(|_| Error::invalid("a value of ip_sans is not a valid IP address"))?;
+        names.push(GeneralName::Ip(address.to_canonical()));
+    }
+
+    let uris = trimmed_items(&given.uri_sans.get()?, "uri_sans")?;
+    names.extend(uris.into_iter().map(GeneralName::Uri));
+    Ok(names)
 }
 
 impl Names {
-    pub fn of_request(
+    /// Gathers the names from a request and its CSR. The role decides which of the two is used for each.
+    pub fn from_request(
         role: &Role,
         given: &NameFields,
         UserIds { user_ids }: &UserIds,
@@ -62,10 +92,10 @@ impl Names {
         let mut names = Self {
             common_name: given.common_name.clone(),
             serial_number: given.serial_number.get()?,
-            user_ids: list(user_ids, "user_ids")?,
+            user_ids: trimmed_items(user_ids, "user_ids")?,
             ..Self::default()
         };
-        let alt_names = list(&given.alt_names.get()?, "alt_names")?;
+        let alt_names = trimmed_items(&given.alt_names.get()?, "alt_names")?;
 
         // Complete the subject from the CSR, as far as the role allows.
         if let Some(csr) = csr {
@@ -91,44 +121,32 @@ impl Names {
 
         // The alternative names come from either the CSR or the request. The common name is repeated among
         // them unless the request excludes it.
-        let includes_common_name = !given.exclude_cn_from_sans.get()?;
-        let own =
-            alternative_name(&names.common_name).filter(|name| includes_common_name && name.is_well_formed());
-        if let Some(csr) = csr.filter(|_| role.use_csr_sans) {
+        let repeated_name = if given.exclude_cn_from_sans.get()? {
+            None
+        } else {
+            alternative_name(&names.common_name).filter(GeneralName::is_well_formed)
+        };
+        if role.use_csr_sans
+            && let Some(csr) = csr
+        {
             if !alt_names.is_empty() {
                 warnings.push(
                     "the alt_names field was provided but the role is set with \"use_csr_sans\" set to true"
                         .to_owned(),
                 );
             }
-            names
-                .alternative
-                .extend(csr.names.iter().filter(|name| !matches!(name, GeneralName::Opaque(_))).cloned());
+            let checkable = csr.names.iter().filter(|name| !matches!(name, GeneralName::Opaque(_)));
+            names.alternative.extend(checkable.cloned());
             if names.alternative.len() < csr.names.len() {
                 warnings.push(
                     "alternative names of the CSR that no role can check were left out: sign-verbatim keeps them"
                         .to_owned(),
                 );
             }
-            names.alternative.extend(own);
+            names.alternative.extend(repeated_name);
         } else {
-            names.alternative.extend(own);
-            for (number, name) in (1..).zip(&alt_names) {
-                names.alternative.push(alternative_name(name).ok_or_else(|| {
-                    Error::invalid(format!(
-                        "entry {number} of alt_names is neither a host name nor an email address"
-                    ))
-                })?);
-            }
-            for address in list(&given.ip_sans.get()?, "ip_sans")? {
-                let address = address
-                    .parse::<IpAddr>()
-                    .map_err(|_| Error::invalid("a value of ip_sans is not a valid IP address"))?;
-                names.alternative.push(GeneralName::Ip(address.to_canonical()));
-            }
-            names
-                .alternative
-                .extend(list(&given.uri_sans.get()?, "uri_sans")?.into_iter().map(GeneralName::Uri));
+            names.alternative.extend(repeated_name);
+            names.alternative.extend(requested_names(given, &alt_names)?);
         }
 
         names.alternative.extend(other_names(&given.other)?);
@@ -138,10 +156,14 @@ impl Names {
     /// Removes the common name from the DNS names if it has no dot. This is for CAs, whose common name is
     /// usually a title: a title of one word is not a host name.
     pub fn without_title(mut self) -> Self {
-        self.alternative.retain(|name| !matches!(name, GeneralName::Dns(host) if *host == self.common_name && !host.contains('.')));
+        if !self.common_name.contains('.') {
+            self.alternative
+                .retain(|name| !matches!(name, GeneralName::Dns(host) if *host == self.common_name));
+        }
         self
     }
 
+    /// Encodes the subject, beginning with the attributes that the role adds.
     pub fn into_identity(mut self, role: &Role, warnings: &mut Vec<String>) -> Result<Identity, Error> {
         let is_repeated =
             alternative_name(&self.common_name).is_some_and(|name| self.alternative.contains(&name));

@@ -41,7 +41,7 @@ impl Refusal {
     }
 }
 
-/// A `CertID`.
+/// The question about one certificate in a request, which RFC 6960 calls a `CertID`.
 struct Question<'a> {
     der: &'a [u8],
     hash: HashAlgorithm,
@@ -52,10 +52,12 @@ struct Question<'a> {
 
 impl<'a> Question<'a> {
     fn parse_all(request: &'a [u8]) -> Option<Vec<Self>> {
-        let content = der::sequence_in(request)
-            .filter(|_| request.len() <= REQUEST_BYTES_MAX)?
-            .first()?
-            .children(SEQUENCE)?;
+        if request.len() > REQUEST_BYTES_MAX {
+            return None;
+        }
+
+        // The list of questions is the first sequence in the `TBSRequest`.
+        let content = der::sequence_in(request)?.first()?.children(SEQUENCE)?;
         let list = content.into_iter().find(|part| part.tag == SEQUENCE)?.children(SEQUENCE)?;
         list.into_iter().map(Self::parse).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())
     }
@@ -64,15 +66,19 @@ impl<'a> Question<'a> {
         let id = *request.children(SEQUENCE)?.first()?;
         let [algorithm, name_hash, key_hash, serial] = id.children(SEQUENCE)?[..] else { return None };
         let hash = signature::hash_in(algorithm)?;
-        let (name_hash, key_hash, length) =
-            (name_hash.of(OCTETS)?, key_hash.of(OCTETS)?, hash.digest(&[]).len());
+        let name_hash = name_hash.content_if(OCTETS)?;
+        let key_hash = key_hash.content_if(OCTETS)?;
 
         // The signed response repeats the question, so the question must have no room for bytes that an
         // attacker chooses.
-        let is_plain =
-            algorithm.children(SEQUENCE)?[1..].iter().map(|rest| rest.raw).all(|rest| rest == [5, 0]);
-        (is_plain && name_hash.len() == length && key_hash.len() == length).then_some(())?;
-        Some(Self { der: id.raw, hash, name_hash, key_hash, serial: Serial::of_element(serial)? })
+        let parameters = &algorithm.children(SEQUENCE)?[1..];
+        let has_only_null = parameters.iter().all(|parameter| parameter.raw == der::NULL);
+        let hash_bytes = hash.digest(&[]).len();
+        if !has_only_null || name_hash.len() != hash_bytes || key_hash.len() != hash_bytes {
+            return None;
+        }
+
+        Some(Self { der: id.raw, hash, name_hash, key_hash, serial: Serial::from_element(serial)? })
     }
 
     fn is_about(&self, issuer: &Issuer) -> bool {
@@ -86,6 +92,7 @@ pub fn is_request(request: &[u8]) -> bool {
     Question::parse_all(request).is_some()
 }
 
+/// Answers an OCSP request in DER. The issuer that the first question names signs the response.
 pub fn respond(ctx: &mut Context<'_>, authority: &Authority<'_>, request: &[u8]) -> Result<Reply, Error> {
     if authority.crl.ocsp_disable {
         return Ok(Refusal::Unauthorized.reply());
@@ -100,30 +107,36 @@ pub fn respond(ctx: &mut Context<'_>, authority: &Authority<'_>, request: &[u8])
         .iter()
         .find(|issuer| questions[0].is_about(issuer))
         .or_else(|| authority.issuer(DEFAULT).ok());
-    let Some((issuer, key)) = asked.and_then(|asked| authority.signer_of(&asked.scope, Usage::OcspSigning))
+    let Some((issuer, key)) =
+        asked.and_then(|asked| authority.signer_for_scope(&asked.scope, Usage::OcspSigning))
     else {
         return Ok(Refusal::Unauthorized.reply());
     };
 
     // Look up each status. The tags of `CertStatus` are 0 for good, 1 for revoked and 2 for unknown.
-    let (now_s, expiry_s) = (now_s(ctx), authority.crl.ocsp_expiry_s());
-    let mut this_update_s = now_s - now_s % (expiry_s / 10).clamp(1, ROUNDING_S_MAX).cast_signed();
+    let now_s = now_s(ctx);
+    let expiry_s = authority.crl.ocsp_expiry_s();
+    let rounding_s = (expiry_s / 10).clamp(1, ROUNDING_S_MAX).cast_signed();
+    let mut this_update_s = now_s - now_s % rounding_s;
     let mut statuses = Vec::new();
     for question in &questions {
         let revocation = revocation::find(ctx, authority.mount_uuid, &question.serial)?;
-        statuses.push(match revocation.filter(|revocation| revocation.scope == issuer.scope) {
-            _ if !question.is_about(issuer) => tlv(primitive(2), &[]),
-            Some(revocation) => {
-                this_update_s = this_update_s.max(revocation.revoked_s());
-                let reason =
-                    revocation.reason_der().map(|reason| tlv(constructed(0), &[&reason])).unwrap_or_default();
-                tlv(constructed(1), &[&generalized_time(revocation.revoked_s()), &reason])
-            }
+        let status = if !question.is_about(issuer) {
+            tlv(primitive(2), &[])
+        } else if let Some(revocation) = revocation.filter(|revocation| revocation.scope == issuer.scope) {
+            // Rounding must not date the response before a revocation that it reports.
+            this_update_s = this_update_s.max(revocation.revoked_s());
+            let reason =
+                revocation.reason_der().map(|reason| tlv(constructed(0), &[&reason])).unwrap_or_default();
+            tlv(constructed(1), &[&generalized_time(revocation.revoked_s()), &reason])
+        } else {
             // An unknown serial number counts as good, because roles with `no_store` leave no record.
-            None => tlv(primitive(0), &[]),
-        });
+            tlv(primitive(0), &[])
+        };
+        statuses.push(status);
     }
 
+    // Encode the `ResponseData`, which is the part that is signed.
     let this_update = generalized_time(this_update_s);
     let next_update = match expiry_s {
         0 => Vec::new(),
@@ -137,13 +150,20 @@ pub fn respond(ctx: &mut Context<'_>, authority: &Authority<'_>, request: &[u8])
     let content = sequence(&[&responder, &this_update, &der::list(SEQUENCE, responses)]);
 
     // Go's clients cannot read a response with PSS.
-    let algorithm = Algorithm::of_key(key.key_type, issuer.revocation_algorithm(key).hash_bits(), false);
+    let algorithm = Algorithm::for_key(key.key_type, issuer.revocation_algorithm(key).hash_bits(), false);
     let signatures = authority.ocsp_signatures.get_or_init(|| Cache::new(SIGNATURES_MAX));
-    let name = [algorithm.name.as_bytes(), &HashAlgorithm::Sha2_256.digest(&content)].concat();
-    let seal = match signatures.get(&name) {
-        Some(seal) => seal,
-        None => key.seal(ctx, algorithm, &content).inspect(|seal| signatures.insert(name, seal.clone()))?,
+    let cache_key = [algorithm.name.as_bytes(), &HashAlgorithm::Sha2_256.digest(&content)].concat();
+    let signature = match signatures.get(&cache_key) {
+        Some(signature) => signature,
+        None => {
+            let signature = key.sign_detached(ctx, algorithm, &content)?;
+            signatures.insert(cache_key, signature.clone());
+            signature
+        }
     };
-    let bytes = sequence(&[&tlv(OID, &[BASIC_RESPONSE]), &tlv(OCTETS, &[&sequence(&[&content, &seal])])]);
-    Ok(Reply::raw(CONTENT_TYPE, sequence(&[&[ENUMERATED, 1, 0], &tlv(constructed(0), &[&bytes])])))
+
+    let basic_response = sequence(&[&content, &signature]);
+    let response_bytes = sequence(&[&tlv(OID, &[BASIC_RESPONSE]), &tlv(OCTETS, &[&basic_response])]);
+    let successful = [ENUMERATED, 1, 0];
+    Ok(Reply::raw(CONTENT_TYPE, sequence(&[&successful, &tlv(constructed(0), &[&response_bytes])])))
 }

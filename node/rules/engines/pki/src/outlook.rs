@@ -117,9 +117,15 @@ fn why_default_ends(
 /// Returns the paths and times for the alert: the roles that fail soon, and the default issuer if it expires
 /// soon.
 pub fn deadlines(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<(String, i64)>, Error> {
-    let (authority, horizon_s) = (Authority::load(ctx, mount.uuid())?, now_s(ctx) + WARNING_S);
-    let soon = failures(ctx, table, mount, &authority)?.into_iter().filter(|one| one.from_s <= horizon_s);
-    let mut deadlines: Vec<_> = soon.map(|one| (format!("roles/{}", one.role), one.from_s)).collect();
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let horizon_s = now_s(ctx) + WARNING_S;
+    let mut deadlines = Vec::new();
+    for failure in failures(ctx, table, mount, &authority)? {
+        if failure.from_s <= horizon_s {
+            deadlines.push((format!("roles/{}", failure.role), failure.from_s));
+        }
+    }
+
     if let Ok(issuer) = authority.issuer(DEFAULT)
         && why_default_ends(ctx, table, &authority, issuer)?.is_some()
     {
@@ -150,24 +156,19 @@ fn revoked_by_parent(
                 mount.path(),
                 parent.path()
             );
-            let path = quoted(&format!("{}issuer/{}", mount.path(), issuer.id));
-            return Ok(Some(
-                Finding::new(
-                    "pki-issuer",
-                    problem,
-                    "Make another issuer the default, and stop this one from issuing",
-                )
-                .about(format!("{}issuer/{}", mount.path(), issuer.id))
-                .with_command(format!("conclave patch {path} usage=read-only,crl-signing,ocsp-signing")),
-            ));
+            let remedy = "Make another issuer the default, and stop this one from issuing";
+            let path = format!("{}issuer/{}", mount.path(), issuer.id);
+            let command =
+                format!("conclave patch {} usage=read-only,crl-signing,ocsp-signing", quoted(&path));
+            return Ok(Some(Finding::new("pki-issuer", problem, remedy).about(path).with_command(command)));
         }
     }
     Ok(None)
 }
 
 pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
-    let (authority, horizon_s, path) =
-        (Authority::load(ctx, mount.uuid())?, now_s(ctx) + WARNING_S, mount.path());
+    let authority = Authority::load(ctx, mount.uuid())?;
+    let horizon_s = now_s(ctx) + WARNING_S;
     let failures = failures(ctx, table, mount, &authority)?;
 
     let mut findings = Vec::new();
@@ -179,59 +180,67 @@ pub fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<
             .iter()
             .filter(|failure| failure.issuer.id == issuer.id && failure.from_s <= horizon_s)
             .collect();
-        let end_s = chain_end_s(ctx, &authority, issuer);
         let reason = match roles.first() {
             Some(first) => Some(first.reason.clone()),
             None => why_default_ends(ctx, table, &authority, issuer)?,
         };
-        let Some(reason) = reason else { continue };
-
-        let mut problem = format!(
-            "The issuer {} at {path} is valid until {}, and {reason}",
-            issuer.reference(),
-            time_text(end_s)
-        );
-        let named: Vec<_> = roles
-            .iter()
-            .take(NAMED_MAX)
-            .map(|role| format!("{} from {}", role.role, time_text(role.from_s)))
-            .collect();
-        if !named.is_empty() {
-            let more = if roles.len() > NAMED_MAX {
-                format!(", and {} more", roles.len() - NAMED_MAX)
-            } else {
-                String::new()
-            };
-            problem.push_str(&format!(". These roles will fail: {}{more}", named.join(", ")));
+        if let Some(reason) = reason {
+            let end_s = chain_end_s(ctx, &authority, issuer);
+            findings.push(expiry_finding(mount.path(), issuer, end_s, &reason, &roles));
         }
-
-        let (remedy, endpoint, ttl) = match issuer.is_root() {
-            true => (
-                "Make a new root, give it to all verifiers, and then make it the default and have it sign new intermediates",
-                "root/rotate/internal",
-                format!(" ttl={}h", (issuer.lifetime_s / 3_600).max(1)),
-            ),
-            false => (
-                "Have a new certificate signed with a ttl, and in this cluster with auto_renew=true. Import it with \
-                 intermediate/set-signed, and make it the default",
-                "intermediate/generate/internal",
-                String::new(),
-            ),
-        };
-        let (path, key_type) =
-            (quoted(&format!("{path}{endpoint}")), key_algorithm(issuer.certificate.public_key.family()));
-        let command = format!("conclave write {path} common_name=NAME key_type={key_type}{ttl}");
-        let finding = Finding::new("pki-issuer", problem, remedy).with_command(command).about(format!(
-            "{}issuer/{}",
-            mount.path(),
-            issuer.id
-        ));
-        findings.push(
-            roles
-                .iter()
-                .take(NAMED_MAX)
-                .fold(finding, |finding, role| finding.about(format!("{}roles/{}", mount.path(), role.role))),
-        );
     }
     Ok(findings)
+}
+
+/// Builds the finding for an issuer whose chain expires at `end_s`. `reason` says why no renewal helps, and
+/// `roles` are the issuer's roles that fail soon.
+fn expiry_finding(
+    mount_path: &str,
+    issuer: &Issuer,
+    end_s: i64,
+    reason: &str,
+    roles: &[&Failure<'_>],
+) -> Finding {
+    let named = &roles[..roles.len().min(NAMED_MAX)];
+    let mut problem = format!(
+        "The issuer {} at {mount_path} is valid until {}, and {reason}",
+        issuer.reference(),
+        time_text(end_s)
+    );
+    if !named.is_empty() {
+        let texts: Vec<_> = named
+            .iter()
+            .map(|failure| format!("{} from {}", failure.role, time_text(failure.from_s)))
+            .collect();
+        problem.push_str(&format!(". These roles will fail: {}", texts.join(", ")));
+    }
+    if roles.len() > NAMED_MAX {
+        problem.push_str(&format!(", and {} more", roles.len() - NAMED_MAX));
+    }
+
+    let (remedy, endpoint, ttl) = if issuer.is_root() {
+        (
+            "Make a new root, give it to all verifiers, and then make it the default and have it sign new intermediates",
+            "root/rotate/internal",
+            format!(" ttl={}h", (issuer.lifetime_s / 3_600).max(1)),
+        )
+    } else {
+        (
+            "Have a new certificate signed with a ttl, and in this cluster with auto_renew=true. Import it with \
+             intermediate/set-signed, and make it the default",
+            "intermediate/generate/internal",
+            String::new(),
+        )
+    };
+    let path = quoted(&format!("{mount_path}{endpoint}"));
+    let key_type = key_algorithm(issuer.certificate.public_key.family());
+    let command = format!("conclave write {path} common_name=NAME key_type={key_type}{ttl}");
+
+    let mut finding = Finding::new("pki-issuer", problem, remedy)
+        .with_command(command)
+        .about(format!("{mount_path}issuer/{}", issuer.id));
+    for failure in named {
+        finding = finding.about(format!("{mount_path}roles/{}", failure.role));
+    }
+    finding
 }

@@ -4,11 +4,14 @@
 //! A refusal gives the position of a name and not its text, because no error message repeats a client's
 //! values.
 
+use std::net::IpAddr;
+
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::template;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::glob::matches_glob;
+use ipnet::IpNet;
 
 use crate::role::Role;
 use crate::x509::name::{
@@ -29,11 +32,12 @@ pub struct Policy<'r> {
 
 impl<'r> Policy<'r> {
     /// Fills in the role's templates. `entity_id` is the caller's entity, or empty if they have none.
-    pub fn of(ctx: &Context<'_>, role: &'r Role, entity_id: &str) -> Result<Self, Error> {
-        let entity = match entity_id {
-            _ if !role.allowed_domains_template && !role.allowed_uri_sans_template => None,
-            "" => None,
-            id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?,
+    pub fn for_caller(ctx: &Context<'_>, role: &'r Role, entity_id: &str) -> Result<Self, Error> {
+        let has_templates = role.allowed_domains_template || role.allowed_uri_sans_template;
+        let entity = if has_templates && !entity_id.is_empty() {
+            ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)?
+        } else {
+            None
         };
         let subject = entity.map(|entity| entity.subject).unwrap_or_default();
 
@@ -51,6 +55,7 @@ impl<'r> Policy<'r> {
         Ok(Self { role, domains, uris: filled(&role.allowed_uri_sans, role.allowed_uri_sans_template) })
     }
 
+    /// Refuses a certificate's subject or alternative names if the role does not allow all of them.
     pub fn check(&self, ctx: &Context<'_>, identity: &Identity) -> Result<(), Error> {
         let role = self.role;
         let patterns = self.domains.len()
@@ -59,108 +64,134 @@ impl<'r> Policy<'r> {
             + role.allowed_ip_sans_cidr.len();
         ctx.view.spend((identity.names().len() + 1) * patterns / COMPARISONS_PER_STEP)?;
 
-        // Check the attributes of the subject.
-        let all = |attribute: Attribute, field: &str, allows: &dyn Fn(&str) -> bool| match attribute
-            .values_in(identity.subject())
-            .ok_or_else(stored::unknown)?
-            .iter()
-            .all(|value| allows(value))
-        {
-            true => Ok(()),
-            false => Err(Error::invalid(format!("{field} not allowed by this role"))),
-        };
-        all(COMMON_NAME, "common name", &|name| self.allows_common_name(name))?;
-        if identity.long_common_name.as_ref().is_some_and(|name| !self.allows_common_name(name)) {
-            return Err(Error::invalid("common name not allowed by this role"));
-        }
-        all(SERIAL_NUMBER, "serial_number", &|number| {
-            role.allowed_serial_numbers.iter().any(|pattern| matches_glob(pattern, number))
-        })?;
-        all(USER_ID, "user_id", &|id| {
-            role.allowed_user_ids
-                .iter()
-                .any(|pattern| pattern.eq_ignore_ascii_case(id) || matches_glob(pattern, id))
-        })?;
-
-        // Check the alternative names.
+        self.check_subject(identity)?;
         if planted::is(Bug::RequestedNamesUnchecked) {
             return Ok(());
         }
-        for (name, place) in identity.names().iter().zip(1..) {
+        self.check_alternative_names(identity)
+    }
+
+    fn check_subject(&self, identity: &Identity) -> Result<(), Error> {
+        let role = self.role;
+        let values =
+            |attribute: Attribute| attribute.values_in(identity.subject()).ok_or_else(stored::unknown);
+
+        let common_names = values(COMMON_NAME)?;
+        if !common_names.iter().chain(&identity.long_common_name).all(|name| self.allows_common_name(name)) {
+            return Err(Error::invalid("common name not allowed by this role"));
+        }
+
+        let allows_serial_number =
+            |number: &String| role.allowed_serial_numbers.iter().any(|pattern| matches_glob(pattern, number));
+        if !values(SERIAL_NUMBER)?.iter().all(allows_serial_number) {
+            return Err(Error::invalid("serial_number not allowed by this role"));
+        }
+
+        let allows_user_id = |id: &String| {
+            role.allowed_user_ids
+                .iter()
+                .any(|pattern| pattern.eq_ignore_ascii_case(id) || matches_glob(pattern, id))
+        };
+        if !values(USER_ID)?.iter().all(allows_user_id) {
+            return Err(Error::invalid("user_id not allowed by this role"));
+        }
+        Ok(())
+    }
+
+    fn check_alternative_names(&self, identity: &Identity) -> Result<(), Error> {
+        for (name, number) in identity.names().iter().zip(1..) {
             let (is_allowed, kind) = match name {
                 GeneralName::Dns(host) => (self.allows_host(host), "a DNS name"),
                 GeneralName::Email(address) => (self.allows_host(address), "an email address"),
-                GeneralName::Ip(address) => {
-                    let is_in = |range: &String| {
-                        range.parse::<ipnet::IpNet>().is_ok_and(|range| range.contains(address))
-                    };
-                    let ranges = &role.allowed_ip_sans_cidr;
-                    (role.allow_ip_sans && (ranges.is_empty() || ranges.iter().any(is_in)), "an IP address")
-                }
-                GeneralName::Uri(uri) => {
-                    (self.uris.iter().any(|pattern| matches_glob(pattern, uri)), "a URI")
-                }
-                GeneralName::Other { oid, value } => {
-                    let mut allowed = role
-                        .allowed_other_sans
-                        .iter()
-                        .filter_map(|other| GeneralName::parse_other(other).ok());
-                    (
-                        role.allowed_other_sans == ["*"]
-                            || allowed.any(|(own, pattern)| own == *oid && matches_glob(pattern, value)),
-                        "an other SAN",
-                    )
-                }
+                GeneralName::Ip(address) => (self.allows_address(address), "an IP address"),
+                GeneralName::Uri(uri) => (self.allows_uri(uri), "a URI"),
+                GeneralName::Other { oid, value } => (self.allows_other_name(oid, value), "an other SAN"),
                 GeneralName::Opaque(_) => (false, "of an unknown type"),
             };
             if !is_allowed {
                 return Err(Error::invalid(format!(
-                    "subject alternate name number {place} ({kind}) not allowed by this role"
+                    "subject alternate name number {number} ({kind}) not allowed by this role"
                 )));
             }
         }
         Ok(())
     }
 
+    fn allows_address(&self, address: &IpAddr) -> bool {
+        let ranges = &self.role.allowed_ip_sans_cidr;
+        let contains = |range: &String| range.parse::<IpNet>().is_ok_and(|range| range.contains(address));
+        self.role.allow_ip_sans && (ranges.is_empty() || ranges.iter().any(contains))
+    }
+
+    fn allows_uri(&self, uri: &str) -> bool {
+        self.uris.iter().any(|pattern| matches_glob(pattern, uri))
+    }
+
+    fn allows_other_name(&self, oid: &[u8], value: &str) -> bool {
+        let allowed = &self.role.allowed_other_sans;
+        if *allowed == ["*"] {
+            return true;
+        }
+        allowed
+            .iter()
+            .filter_map(|text| GeneralName::parse_other(text).ok())
+            .any(|(allowed_oid, pattern)| allowed_oid == oid && matches_glob(pattern, value))
+    }
+
     fn allows_common_name(&self, name: &str) -> bool {
         let kind = if name.contains('@') { "email" } else { "hostname" };
         let validations = &self.role.cn_validations;
-        *validations == ["disabled"]
-            || validations.iter().any(|allowed| allowed == kind) && self.allows_host(name)
+        if *validations == ["disabled"] {
+            return true;
+        }
+        validations.iter().any(|allowed| allowed == kind) && self.allows_host(name)
     }
 
     /// Whether the role allows `name`, which is an email address or a host name, possibly with a wildcard.
     fn allows_host(&self, name: &str) -> bool {
         let role = self.role;
         let name = name.to_ascii_lowercase();
-        let (is_email, host) = name.split_once('@').map_or((false, name.as_str()), |(_, host)| (true, host));
+        let (is_email, host) = match name.split_once('@') {
+            Some((_, host)) => (true, host),
+            None => (false, name.as_str()),
+        };
+        if host.contains('@') {
+            return false;
+        }
 
-        // Only a host name may have a wildcard: a single `*` in its first label.
+        // Only a host name may have a wildcard: a single `*` in its first label. Without a wildcard, `rest`
+        // is the whole host.
         let is_wildcard = host.contains('*');
-        let (first, rest) = if is_wildcard { host.split_once('.').unwrap_or((host, "")) } else { ("", host) };
-        let is_misplaced = is_email || first.matches('*').count() != 1 || rest.contains('*');
-        if host.contains('@') || is_wildcard && (is_misplaced || !role.allow_wildcard_certificates) {
+        let (wildcard_label, rest) =
+            if is_wildcard { host.split_once('.').unwrap_or((host, "")) } else { ("", host) };
+        let is_misplaced = is_email || wildcard_label.matches('*').count() != 1 || rest.contains('*');
+        if is_wildcard && (is_misplaced || !role.allow_wildcard_certificates) {
             return false;
         }
 
-        let is_host = || {
-            (is_wildcard && rest.is_empty() || host_name(rest).is_some())
-                && first.split('*').all(|part| part.is_empty() || is_label(part))
-        };
-        if role.enforce_hostnames && !is_host() {
-            return false;
+        if role.enforce_hostnames {
+            let is_rest_valid = (is_wildcard && rest.is_empty()) || host_name(rest).is_some();
+            let is_label_valid = wildcard_label.split('*').all(|part| part.is_empty() || is_label(part));
+            if !is_rest_valid || !is_label_valid {
+                return false;
+            }
+        }
+        if role.allow_any_name {
+            return true;
         }
 
-        let is_subdomain =
-            |domain: &str| role.allow_subdomains && (is_below(rest, domain) || is_wildcard && rest == domain);
-        let is_local = |domain: &str| host == domain || is_subdomain(domain);
-        let matches = |domain: &String| {
-            role.allow_bare_domains && (name == *domain || host == domain)
-                || is_subdomain(domain)
-                || role.allow_glob_domains && domain.contains('*') && matches_glob(domain, &name)
+        let is_allowed_subdomain = |domain: &str| {
+            role.allow_subdomains && (is_below(rest, domain) || (is_wildcard && rest == domain))
         };
-        role.allow_any_name
-            || role.allow_localhost && ["localhost", "localdomain"].into_iter().any(is_local)
-            || self.domains.iter().any(matches)
+        let is_local = |domain: &str| host == domain || is_allowed_subdomain(domain);
+        if role.allow_localhost && (is_local("localhost") || is_local("localdomain")) {
+            return true;
+        }
+
+        self.domains.iter().any(|domain| {
+            let is_allowed_bare = role.allow_bare_domains && (name == *domain || host == domain);
+            let is_glob = role.allow_glob_domains && domain.contains('*');
+            is_allowed_bare || is_allowed_subdomain(domain) || (is_glob && matches_glob(domain, &name))
+        })
     }
 }

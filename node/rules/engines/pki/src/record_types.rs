@@ -7,7 +7,7 @@ use conclave_proto::log::Txn;
 use conclave_schema::Encode;
 use serde_json::json;
 
-use crate::catalog::{Authority, Catalog, Issuer, Key, Stage};
+use crate::catalog::{Authority, Catalog, DEFAULT, Issuer, Key, Stage};
 use crate::records::{self, now_s};
 use crate::role::Role;
 use crate::{api, crl, renewal, withdrawal};
@@ -38,37 +38,30 @@ pub const IN_CATALOG: ObjectType = ObjectType {
 fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let catalog = source.parse::<Catalog>()?;
     let mut objects = Vec::new();
-    let mut add = |mut object: Object, name: &str, is_default: bool, is_protected: bool| {
-        let names =
-            Some(name).filter(|name| !name.is_empty()).into_iter().chain(is_default.then_some("default"));
-        object.aliases = names.map(|name| format!("{}/{name}", object.noun)).collect();
-        let fingerprints = vec![fingerprint(&object.path)];
-        objects.push(if is_protected { object.with_keys(fingerprints) } else { object });
-    };
 
     for key in &catalog.keys {
         let is_default = key.id == catalog.default_key;
-        add(
-            Object::new(
-                "key",
-                format!("key/{}", key.id),
-                &(key, is_default),
-                api::keys::described(key).to_json(),
-            ),
-            &key.name,
-            is_default,
-            true,
-        );
+        let shown = api::keys::describe(key).to_json();
+        let mut object = Object::new("key", format!("key/{}", key.id), &(key, is_default), shown);
+        object.aliases = aliases("key", &key.name, is_default);
+        objects.push(protect(object));
     }
 
     for issuer in &catalog.issuers {
         let is_default = issuer.id == catalog.default_issuer;
-        let shown = api::issuers::described(ctx, &catalog, issuer).to_json();
+        let shown = api::issuers::describe(ctx, &catalog, issuer).to_json();
         let mut object = Object::new("issuer", format!("issuer/{}", issuer.id), &(issuer, is_default), shown);
-        object.requires.extend((!issuer.key_id.is_empty()).then(|| format!("key/{}", issuer.key_id)));
+        object.aliases = aliases("issuer", &issuer.name, is_default);
+        if !issuer.key_id.is_empty() {
+            object.requires.push(format!("key/{}", issuer.key_id));
+        }
+
         // An expired issuer is not protected, because `tidy` deletes expired issuers even in a protected
         // mount.
-        add(object, &issuer.name, is_default, issuer.certificate.not_after_s >= now_s(ctx));
+        if issuer.certificate.not_after_s >= now_s(ctx) {
+            object = protect(object);
+        }
+        objects.push(object);
     }
 
     for (name, settings) in [
@@ -80,6 +73,24 @@ fn read_catalog(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, E
         objects.push(Object::new("configuration", format!("config/{name}"), &settings, &settings));
     }
     Ok(objects)
+}
+
+/// Returns the paths that reach a key or an issuer by its name or as the default, instead of by its ID.
+fn aliases(folder: &str, name: &str, is_default: bool) -> Vec<String> {
+    let mut paths = Vec::new();
+    if !name.is_empty() {
+        paths.push(format!("{folder}/{name}"));
+    }
+    if is_default {
+        paths.push(format!("{folder}/{DEFAULT}"));
+    }
+    paths
+}
+
+/// Marks an object as key material, which must not be deleted from a protected mount.
+fn protect(object: Object) -> Object {
+    let fingerprints = vec![fingerprint(&object.path)];
+    object.with_keys(fingerprints)
 }
 
 /// Writes an earlier version of one object into the present catalog.
@@ -181,7 +192,9 @@ pub fn issuer_references(
     for issuer in source.parse::<Catalog>()?.issuers {
         if issuer.stage == Stage::Current && issuer.revoked_ms == 0 && !issuer.renewing_mount.is_empty() {
             let path = format!("{mount}issuer/{}", issuer.id);
-            references.extend(renewal::parent_reference(ctx, table, &issuer)?.map(|parent| (path, parent)));
+            if let Some(parent) = renewal::parent_reference(ctx, table, &issuer)? {
+                references.push((path, parent));
+            }
         }
     }
     Ok(references)

@@ -63,18 +63,19 @@ pub fn serials(
 
     // Read whole groups in ascending order until the page is full. Within a group the order is arbitrary.
     let mut serials = Vec::new();
-    for first in (0..=u8::MAX).map(|byte| hex::encode([byte])) {
+    for group in (0..=u8::MAX).map(|byte| hex::encode([byte])) {
         if serials.len() >= limit.min(LISTED_MAX + 1) {
             break;
         }
-        if after.get(..2).is_some_and(|start| first.as_str() < start) {
+        if after.get(..2).is_some_and(|start| group.as_str() < start) {
             continue;
         }
-        scan(ctx.view, &row.key(ctx.barrier, mount_uuid, &[&first]), None, |key, record| {
+        scan(ctx.view, &row.key(ctx.barrier, mount_uuid, &[&group]), None, |key, record| {
             if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
-                serials.extend(
-                    Some(ctx.barrier.open(key, &record.sealed)?.path).filter(|serial| *serial > after),
-                );
+                let serial = ctx.barrier.open(key, &record.sealed)?.path;
+                if serial > after {
+                    serials.push(serial);
+                }
             }
             Ok(ControlFlow::Continue(()))
         })?;
@@ -101,6 +102,7 @@ pub fn confirmed_s(ctx: &Context<'_>) -> i64 {
     (ctx.confirmed_ms() / 1_000).cast_signed()
 }
 
+/// Returns the time `duration_s` after `at_s`, without overflowing.
 pub fn after_s(at_s: i64, duration_s: u64) -> i64 {
     at_s.saturating_add_unsigned(duration_s)
 }

@@ -1,7 +1,7 @@
 //! Issuers that renew themselves, with a parent in this cluster.
 //!
 //! ```text
-//! half of its life: the next is signed and published -> a while later it takes over -> the old one is deleted after its end
+//! at half of the lifetime a successor is signed -> later it takes over -> the old issuer expires and is deleted
 //! ```
 //!
 //! The successor has the same subject and key. So verifiers see one issuer with one CRL, and need no update.
@@ -18,13 +18,12 @@ use conclave_kernel::{Context, Error, MountTable};
 use conclave_proto::log::Txn;
 
 use crate::catalog::{Authority, Catalog, Issuer, Stage, Usage};
-use crate::inventory::{self, Issued};
-use crate::issuance::Issuing;
+use crate::issuance::IssuingCa;
 use crate::records::{self, DAY_S, ENGINE, after_s, now_s};
 use crate::role::BACKDATING_S;
 use crate::x509::certificate::Certificate;
 use crate::x509::template::{Template, Validity};
-use crate::{REVOCATION_RECORDS, crl, revocation};
+use crate::{REVOCATION_RECORDS, crl, inventory, revocation};
 
 /// With more issuers or keys than this, a renewal might not fit into the catalog.
 const ENTRIES_MAX: usize = 100;
@@ -72,16 +71,20 @@ fn switch_s(issuer: &Issuer) -> i64 {
     due_s(issuer) + (issuer.lifetime_s / 10).min(DAY_S)
 }
 
-fn in_stage<'c>(catalog: &'c Catalog, lineage: &str, is_meant: impl Fn(Stage) -> bool) -> Option<&'c Issuer> {
-    catalog.issuers.iter().find(|issuer| issuer.lineage == lineage && is_meant(issuer.stage))
+/// Returns the issuer of a lineage that is in the stage `Current`.
+fn current_issuer<'c>(catalog: &'c Catalog, lineage: &str) -> Option<&'c Issuer> {
+    catalog.issuers.iter().find(|issuer| issuer.lineage == lineage && issuer.stage == Stage::Current)
 }
 
-fn next_of<'c>(catalog: &'c Catalog, issuer: &Issuer) -> Option<&'c Issuer> {
-    in_stage(catalog, &issuer.lineage, |stage| matches!(stage, Stage::Next(_)))
+/// Returns the issuer that waits to take over in the lineage of `issuer`.
+fn successor<'c>(catalog: &'c Catalog, issuer: &Issuer) -> Option<&'c Issuer> {
+    let is_next = |other: &&Issuer| other.lineage == issuer.lineage && matches!(other.stage, Stage::Next(_));
+    catalog.issuers.iter().find(is_next)
 }
 
-/// Returns the catalog of the parent's mount, and the lineage in it that renews `issuer`.
-fn parent_of<'i>(
+/// Returns the catalog of the parent's mount, and the lineage in it that renews `issuer`. Fails with
+/// [`Error::Invalid`] if that mount is gone, or no longer agrees to renew the issuer.
+fn load_parent<'i>(
     ctx: &Context<'_>,
     table: &MountTable,
     issuer: &'i Issuer,
@@ -90,13 +93,13 @@ fn parent_of<'i>(
     if !table.iter().any(|mount| mount.uuid() == uuid) {
         return Err(Error::invalid("the mount of its parent is gone"));
     }
-    let lineage = agreed_lineage(ctx, uuid, &issuer.certificate)?.filter(|_| issuer.revoked_ms == 0);
-    Ok((
-        Authority::load(ctx, uuid)?,
-        lineage.ok_or_else(|| {
-            Error::invalid("its certificate or that of its successor is revoked, or has expired")
-        })?,
-    ))
+
+    let lineage = agreed_lineage(ctx, uuid, &issuer.certificate)?;
+    let parent = Authority::load(ctx, uuid)?;
+    match lineage {
+        Some(lineage) if issuer.revoked_ms == 0 => Ok((parent, lineage)),
+        _ => Err(Error::invalid("its certificate or that of its successor is revoked, or has expired")),
+    }
 }
 
 /// Returns a reference to the parent that an issuer needs for its renewals, or `None` if the parent has ended
@@ -114,7 +117,7 @@ pub fn parent_reference(
 
     let Some(lineage) = agreed_lineage(ctx, uuid, &issuer.certificate)? else { return Ok(None) };
     let parent = Authority::load(ctx, uuid)?;
-    let exists = in_stage(&parent, &lineage, |stage| stage == Stage::Current).is_some();
+    let exists = current_issuer(&parent, &lineage).is_some();
     Ok(Some(Reference::object("issuer", format!("{mount}issuer/{lineage}"), exists)))
 }
 
@@ -125,26 +128,26 @@ fn prepare<'p>(
     issuer: &Issuer,
     parent: &'p Authority<'p>,
     lineage: &str,
-) -> Result<(Issuing<'p>, Template), Error> {
+) -> Result<(IssuingCa<'p>, Template), Error> {
     own.key_for(issuer, Usage::IssuingCertificates)?;
     if own.issuers.len().max(own.keys.len()) >= ENTRIES_MAX {
         return Err(Error::invalid("its mount has too many issuers or keys"));
     }
 
-    let signer = in_stage(parent, lineage, |stage| stage == Stage::Current)
-        .ok_or_else(|| Error::invalid("its parent was deleted"))?;
-    let issuing = Issuing::of(ctx, parent, &signer.id)?;
+    let signer = current_issuer(parent, lineage).ok_or_else(|| Error::invalid("its parent was deleted"))?;
+    let issuing_ca = IssuingCa::resolve(ctx, parent, &signer.id)?;
 
     // A successor is useful only if it outlasts the issuer by more than a tenth of the lifetime.
     let not_before_s = now_s(ctx).max(due_s(issuer)).saturating_sub_unsigned(BACKDATING_S);
-    let not_after_s = issuing.limit(not_before_s + issuer.lifetime_s, NotAfterBehavior::Truncate)?;
+    let not_after_s =
+        issuing_ca.limit_expiry(not_before_s + issuer.lifetime_s, NotAfterBehavior::Truncate)?;
     if not_after_s <= issuer.certificate.not_after_s + issuer.lifetime_s / 10 {
         return Err(Error::invalid("its parent expires too soon"));
     }
 
-    let template = Template::like(&issuer.certificate, Validity { not_before_s, not_after_s })?;
-    issuing.check_constraints(ctx, &template.identity)?;
-    Ok((issuing, template))
+    let template = Template::from_certificate(&issuer.certificate, Validity { not_before_s, not_after_s })?;
+    issuing_ca.check_constraints(ctx, &template.identity)?;
+    Ok((issuing_ca, template))
 }
 
 /// Returns when a successor will take the issuer's place, in Unix seconds.
@@ -160,10 +163,16 @@ pub fn takeover_s(
     if issuer.renewing_mount.is_empty() || issuer.stage != Stage::Current {
         return Err(Error::invalid("it does not renew itself"));
     }
-    let (parent, lineage) = parent_of(ctx, table, issuer)?;
-    if let Some(next @ Issuer { stage: Stage::Next(at_s), .. }) = next_of(catalog, issuer) {
-        return parent_of(ctx, table, next).map(|_| *at_s);
+
+    let (parent, lineage) = load_parent(ctx, table, issuer)?;
+    if let Some(next) = successor(catalog, issuer)
+        && let Stage::Next(at_s) = next.stage
+    {
+        load_parent(ctx, table, next)?;
+        return Ok(at_s);
     }
+
+    // No successor is signed yet, so check that one could be.
     prepare(ctx, catalog, issuer, &parent, &lineage)?;
     Ok(switch_s(issuer).max(now_s(ctx)))
 }
@@ -173,13 +182,13 @@ pub fn takeover_s(
 pub fn last_end_s(ctx: &Context<'_>, table: &MountTable, issuer: &Issuer) -> Result<i64, Error> {
     let mut top = issuer.clone();
     for _ in 0..LEVELS_MAX {
-        let above = match parent_of(ctx, table, &top) {
-            Ok((parent, lineage)) => in_stage(&parent, &lineage, |stage| stage == Stage::Current).cloned(),
+        let parent = match load_parent(ctx, table, &top) {
+            Ok((parent, lineage)) => current_issuer(&parent, &lineage).cloned(),
             Err(Error::Invalid(_)) => None,
             Err(error) => return Err(error),
         };
-        let Some(above) = above else { break };
-        top = above;
+        let Some(parent) = parent else { break };
+        top = parent;
     }
     Ok(top.certificate.not_after_s)
 }
@@ -199,14 +208,14 @@ pub fn advance(
             Stage::Current
                 if !issuer.renewing_mount.is_empty()
                     && now_s >= due_s(issuer)
-                    && next_of(authority, issuer).is_none() =>
+                    && successor(authority, issuer).is_none() =>
             {
                 renew(ctx, &mut step, table, authority, issuer)
             }
             // An earlier release has given this successor a new key. Set it aside, so that another successor
             // is made.
             Stage::Next(_)
-                if in_stage(authority, &issuer.lineage, |stage| stage == Stage::Current)
+                if current_issuer(authority, &issuer.lineage)
                     .is_some_and(|old| old.scope != issuer.scope)
                     && issuer.id != authority.default_issuer =>
             {
@@ -251,24 +260,27 @@ fn renew(
     authority: &Authority<'_>,
     old: &Issuer,
 ) -> Result<Catalog, Error> {
-    let (parent, lineage) = parent_of(ctx, table, old)?;
-    let (issuing, mut template) = prepare(ctx, authority, old, &parent, &lineage)?;
-    txn.require(records::serial_key(ctx, parent.mount_uuid, &REVOCATION_RECORDS, &old.certificate.serial), 0);
+    let (parent, lineage) = load_parent(ctx, table, old)?;
+    let (issuing_ca, mut template) = prepare(ctx, authority, old, &parent, &lineage)?;
+
+    // The renewal must not commit if the parent revokes the old certificate meanwhile.
+    let revocation_key =
+        records::serial_key(ctx, parent.mount_uuid, &REVOCATION_RECORDS, &old.certificate.serial);
+    txn.require(revocation_key, 0);
 
     // Sign the same key again, with the same key identifier and, if possible, the same kind of algorithm.
     let mut catalog = authority.edit();
     template.key_id = Some(old.certificate.key_id());
-    let like = old.certificate.algorithm.filter(|algorithm| !algorithm.name.is_empty());
-    let algorithm =
-        like.map_or(issuing.algorithm(0, false), |like| issuing.algorithm(like.hash_bits(), like.is_pss()));
-    let issued = Issued {
-        renewed_by: lineage,
-        ..issuing.sign(ctx, txn, template, &old.certificate.public_key, algorithm)?
+    let algorithm = match old.certificate.algorithm {
+        Some(before) if !before.name.is_empty() => issuing_ca.algorithm(before.hash_bits(), before.is_pss()),
+        _ => issuing_ca.algorithm(0, false),
     };
+    let mut issued = issuing_ca.sign(ctx, txn, template, &old.certificate.public_key, algorithm)?;
+    issued.renewed_by = lineage;
     issued.put(ctx, txn, &parent)?;
 
     // Import the parent's chain and the successor. Neither may become the default issuer yet.
-    for link in &issuing.chain {
+    for link in &issuing_ca.chain {
         let id = new_uuid(ctx);
         catalog.add_issuer(ctx, id, Certificate::clone(link), "")?;
     }
@@ -279,18 +291,15 @@ fn renew(
     // The successor inherits the old issuer's settings, except its name and its manual chain.
     let next = catalog.issuer_mut(&id)?;
     let Issuer { certificate, key_id, scope, parent_scope, .. } = next.clone();
-    let name = String::new();
-    let manual_chain = Vec::new();
-    let stage = Stage::Next(switch_s(old));
     *next = Issuer {
         id: id.clone(),
-        name,
+        name: String::new(),
         certificate,
         key_id,
         scope,
         parent_scope,
-        manual_chain,
-        stage,
+        manual_chain: Vec::new(),
+        stage: Stage::Next(switch_s(old)),
         lineage_scopes: authority.scopes_of_lineage(old),
         ..old.clone()
     };
@@ -308,16 +317,19 @@ fn take_over(
     authority: &Authority<'_>,
     next: &Issuer,
 ) -> Result<Catalog, Error> {
-    parent_of(ctx, table, next)?;
+    // The successor must still have its parent's agreement, and be able to issue.
+    load_parent(ctx, table, next)?;
     authority.key_for(next, Usage::IssuingCertificates)?;
 
     let mut catalog = authority.edit();
-    if let Some(old) = in_stage(authority, &next.lineage, |stage| stage == Stage::Current) {
+    if let Some(old) = current_issuer(authority, &next.lineage) {
         // Do not take over from a revoked issuer: the revocation may be about the key, which both issuers
         // share.
-        parent_of(ctx, table, old)?;
+        load_parent(ctx, table, old)?;
+
         let replaced = catalog.issuer_mut(&old.id)?;
-        (replaced.stage, replaced.name) = (Stage::Replaced, String::new());
+        replaced.stage = Stage::Replaced;
+        replaced.name.clear();
         if !old.name.is_empty() {
             catalog.issuer_mut(&next.id)?.name.clone_from(&old.name);
         }
@@ -334,6 +346,7 @@ fn take_over(
     Ok(catalog)
 }
 
+/// Returns the catalog without the issuer `old`, and without its key if no other issuer has that.
 fn retire(authority: &Authority<'_>, old: &Issuer) -> Catalog {
     let mut catalog = authority.edit();
     catalog.remove_issuer(&old.id);

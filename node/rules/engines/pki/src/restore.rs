@@ -67,7 +67,9 @@ pub fn merge_catalog(
     let mount = difference.mount.map_or("", Mount::path);
     for issuer in catalog.issuers.iter().filter(|issuer| added.contains(&issuer.id)) {
         difference.count(Outcome::Kept, ISSUERS, 1);
-        if !catalog.can_issue(issuer) && present.twin_of(issuer).is_some_and(|twin| present.can_issue(twin)) {
+        if !catalog.can_issue(issuer)
+            && present.counterpart(issuer).is_some_and(|counterpart| present.can_issue(counterpart))
+        {
             difference.warnings.push(format!(
                 "{mount}issuer/{} is newer than the backup. It signs its CRL, and issues again once its usage has issuing-certificates.",
                 issuer.id
@@ -93,12 +95,12 @@ fn keep_revoked(
     difference: &mut Difference<'_>,
 ) -> Result<(), Error> {
     for issuer in catalog.issuers.iter_mut().filter(|issuer| issuer.revoked_ms == 0) {
-        let revoked_ms = match present.twin_of(issuer) {
-            Some(twin) => Some(twin.revoked_ms).filter(|at_ms| *at_ms != 0),
+        let revoked_ms = match present.counterpart(issuer) {
+            Some(counterpart) => Some(counterpart.revoked_ms).filter(|at_ms| *at_ms != 0),
             // The issuer may have been revoked before it was deleted.
             None => {
-                let now = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
-                withdrawal::revoked_ms(&now, &issuer.certificate)?
+                let present_ctx = Context { view: difference.present_view, rng: &mut *ctx.rng, ..*ctx };
+                withdrawal::revoked_ms(&present_ctx, &issuer.certificate)?
             }
         };
         if let Some(at_ms) = revoked_ms {
@@ -120,10 +122,13 @@ fn keep_deleted(
 ) {
     let has_another = present.issuers.iter().any(|issuer| !issuer.key_id.is_empty());
     let is_deleted = |issuer: &&Issuer| {
+        if issuer.key_id.is_empty() || present.counterpart(issuer).is_some() {
+            return false;
+        }
+
+        // If a deletion would have left an entry and there is none, an exact restore has removed the issuer.
         let would_be_recorded = issuer.is_deletion_recorded && issuer.certificate.not_after_s >= now_s(ctx);
-        !issuer.key_id.is_empty()
-            && present.twin_of(issuer).is_none()
-            && (!would_be_recorded || present.deleted.contains_key(&issuer.certificate.fingerprint()))
+        !would_be_recorded || present.deleted.contains_key(&issuer.certificate.fingerprint())
     };
     let deleted: Vec<Issuer> = catalog.issuers.iter().filter(is_deleted).cloned().collect();
 
@@ -152,12 +157,12 @@ fn keep_deleted(
 /// Gives the backup's issuers their present stage and name if a renewal has changed their stage since.
 fn follow_renewals(catalog: &mut Catalog, present: &Catalog) {
     for issuer in &mut catalog.issuers {
-        if let Some(twin) = present
-            .twin_of(issuer)
-            .filter(|twin| twin.lineage == issuer.lineage && twin.stage != issuer.stage)
+        if let Some(counterpart) = present.counterpart(issuer)
+            && counterpart.lineage == issuer.lineage
+            && counterpart.stage != issuer.stage
         {
-            issuer.stage = twin.stage;
-            issuer.name.clone_from(&twin.name);
+            issuer.stage = counterpart.stage;
+            issuer.name.clone_from(&counterpart.name);
         }
     }
 }
@@ -172,18 +177,22 @@ fn add_newer(
     is_present_newer: bool,
 ) -> Vec<String> {
     let lineages: Vec<String> = catalog.issuers.iter().map(|issuer| issuer.lineage.clone()).collect();
-    present.keys.iter().for_each(|key| catalog.insert_key(key.clone()));
+    for key in &present.keys {
+        catalog.insert_key(key.clone());
+    }
 
     let mut added = Vec::new();
     for newer in &present.issuers {
-        if catalog.twin_of(newer).is_some() {
+        if catalog.counterpart(newer).is_some() {
             continue;
         }
+
         let mut issuer = newer.clone();
         if catalog.issuer_by_id(&issuer.id).is_some() {
             issuer.id = new_uuid(ctx);
         }
-        if !(issuer.key_id.is_empty() || is_present_newer && lineages.contains(&issuer.lineage)) {
+        let is_renewal = is_present_newer && lineages.contains(&issuer.lineage);
+        if !issuer.key_id.is_empty() && !is_renewal {
             issuer.usage.retain(|usage| *usage != Usage::IssuingCertificates);
         }
         added.push(issuer.id.clone());
@@ -198,14 +207,15 @@ fn follow_replacements(catalog: &mut Catalog, present: &Catalog, names: &[String
     let has_default =
         catalog.issuer(DEFAULT).is_ok_and(|issuer| issuer.revoked_ms == 0 && issuer.stage != Stage::Replaced);
     for issuer in catalog.issuers.iter_mut().filter(|issuer| issuer.revoked_ms == 0) {
-        let Some(twin) = present.twin_of(issuer) else { continue };
-        let is_default = !has_default && twin.id == present.default_issuer;
+        let Some(counterpart) = present.counterpart(issuer) else { continue };
+        let is_default = !has_default && counterpart.id == present.default_issuer;
         if is_default {
             catalog.default_issuer.clone_from(&issuer.id);
         }
-        if is_default || added.contains(&issuer.id) && !issuer.name.is_empty() && names.contains(&issuer.name)
-        {
-            issuer.usage.clone_from(&twin.usage);
+        let has_taken_name =
+            added.contains(&issuer.id) && !issuer.name.is_empty() && names.contains(&issuer.name);
+        if is_default || has_taken_name {
+            issuer.usage.clone_from(&counterpart.usage);
         }
     }
 

@@ -9,7 +9,7 @@ use conclave_proto::log::Txn;
 
 use crate::catalog::Authority;
 use crate::crl::{self, Crl, Revocation};
-use crate::inventory::{self, Issued};
+use crate::inventory::{self, IssuedCertificate};
 use crate::status;
 use crate::x509::certificate::Certificate;
 use crate::x509::serial::Serial;
@@ -37,7 +37,7 @@ pub fn adopt(
     txn: &mut Txn,
     authority: &Authority<'_>,
     certificate: Certificate,
-) -> Result<Issued, Error> {
+) -> Result<IssuedCertificate, Error> {
     match inventory::find(ctx, authority.mount_uuid, &certificate.serial)? {
         Some(known) if known.certificate.der == certificate.der => return Ok(known),
         Some(_) => {
@@ -50,7 +50,7 @@ pub fn adopt(
 
     for issuer in &authority.issuers {
         if certificate.is_issued_by(ctx, &issuer.certificate)? {
-            let issued = Issued::new(certificate, &issuer.scope);
+            let issued = IssuedCertificate::new(certificate, &issuer.scope);
             issued.put(ctx, txn, authority)?;
             return Ok(issued);
         }
@@ -58,18 +58,19 @@ pub fn adopt(
     Err(Error::invalid("unable to verify signature on presented cert from any present issuer in this mount"))
 }
 
-/// Revokes certificates as of now, skipping those that are already revoked.
+/// Revokes certificates as of now, skipping those that are already revoked. `reason` is a `CRLReason` code,
+/// or 0 for none.
 pub fn revoke(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     authority: &Authority<'_>,
-    all: &[Issued],
+    certificates: &[IssuedCertificate],
     reason: u8,
     publisher: Publisher,
 ) -> Result<(), Error> {
     let mut by_scope = BTreeMap::<&str, Vec<Revocation>>::new();
-    for issued in all {
-        if let Some(revocation) = record(ctx, txn, authority, issued, reason, ctx.agreed_ms)? {
+    for issued in certificates {
+        if let Some(revocation) = store_revocation(ctx, txn, authority, issued, reason, ctx.agreed_ms)? {
             by_scope.entry(&issued.scope).or_default().push(revocation);
         }
     }
@@ -79,7 +80,9 @@ pub fn revoke(
         if publisher == Publisher::Request && !authority.crl.auto_rebuild && crl.is_small() {
             crl.publish(ctx, txn, &added, false)?;
         } else {
-            added.iter().try_for_each(|one| crl::enqueue(ctx, txn, authority.mount_uuid, one))?;
+            for revocation in &added {
+                crl::enqueue(ctx, txn, authority.mount_uuid, revocation)?;
+            }
         }
     }
     Ok(())
@@ -90,23 +93,23 @@ pub fn import(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     authority: &Authority<'_>,
-    issued: &Issued,
+    issued: &IssuedCertificate,
     revoked_ms: u64,
 ) -> Result<(), Error> {
     // A root is on no CRL. An issuer whose parent is elsewhere is on no CRL of this mount.
     let is_listed = !issued.scope.is_empty() && issued.scope != issued.certificate.scope();
-    match record(ctx, txn, authority, issued, 0, revoked_ms)? {
+    match store_revocation(ctx, txn, authority, issued, 0, revoked_ms)? {
         Some(revocation) if is_listed => crl::enqueue(ctx, txn, authority.mount_uuid, &revocation),
         _ => Ok(()),
     }
 }
 
 /// Stores the revocation of one certificate and announces it. Returns `None` if it was already revoked.
-fn record(
+fn store_revocation(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     authority: &Authority<'_>,
-    issued: &Issued,
+    issued: &IssuedCertificate,
     reason: u8,
     revoked_ms: u64,
 ) -> Result<Option<Revocation>, Error> {

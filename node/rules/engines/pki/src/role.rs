@@ -47,9 +47,10 @@ pub enum NotBeforeBound {
     Duration,
 }
 
-/// Its fields have the names and types that the API has. Durations are seconds.
+/// A stored role. Its fields have the names and types that the API has. Durations are seconds.
 ///
-/// Vault reads `null` as false. The flags that restrict a certificate keep their default instead.
+/// As in Vault, `null` turns a flag off. The flags that restrict a certificate return to their default
+/// instead.
 #[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 #[api(settings, ignored = "name backend allow_token_displayname")]
@@ -268,6 +269,8 @@ impl Role {
         if self.serial_number_source.known_or(SerialNumberSource::JsonOrCsr).is_none() {
             return Err(Error::invalid("serial_number_source must be json or json-csr"));
         }
+
+        // The times are parsed here only to refuse malformed ones.
         self.latest_end_s()?;
         der::time_of_field("not_before", &self.not_before)?;
         der::time_of_field("not_after", &self.not_after)?;
@@ -292,20 +295,28 @@ impl Role {
                 .to_string();
         }
         if self.allowed_other_sans != ["*"] {
-            self.allowed_other_sans.iter().try_for_each(|other| GeneralName::parse_other(other).map(drop))?;
+            for other in &self.allowed_other_sans {
+                GeneralName::parse_other(other)?;
+            }
         }
 
         // Encode the subject and the extensions now, so that a mistake fails this write and not a later
         // issuance.
         self.subject_parts()?;
-        self.purposes()?;
+        self.extended_key_usage()?;
         extension::policies(&self.policy_identifiers)?;
         self.check_signature_bits()
     }
 
+    /// Returns a warning if the role's `country` has a value that is not a country code.
     pub fn subject_warning(&self) -> Option<String> {
-        let is_code = |country: &String| country.is_empty() || country.len() == 2 && country.is_ascii();
-        (!self.subject.country.iter().all(is_code)).then(|| "country should be a code of two letters, such as DE: strict verifiers refuse others (RFC 5280)".to_owned())
+        let is_code = |country: &String| country.is_empty() || (country.len() == 2 && country.is_ascii());
+        if self.subject.country.iter().all(is_code) {
+            return None;
+        }
+        let warning =
+            "country should be a code of two letters, such as DE: strict verifiers refuse others (RFC 5280)";
+        Some(warning.to_owned())
     }
 
     /// Returns the relative distinguished names that the role adds to a subject, in Vault's order.
@@ -347,7 +358,7 @@ impl Role {
         }
     }
 
-    /// The lifetime of a certificate whose request names none.
+    /// Returns the lifetime of a certificate whose request names none.
     pub fn default_ttl_s(&self, mount: &Mount) -> u64 {
         if self.ttl > 0 { self.ttl } else { mount.effective_default_lease_s() }
     }
@@ -385,7 +396,7 @@ impl Role {
     }
 
     /// Builds the extended key usage extension from the role's flags and lists.
-    fn purposes(&self) -> Result<Option<Extension>, Error> {
+    fn extended_key_usage(&self) -> Result<Option<Extension>, Error> {
         let flags = [
             (self.server_flag, "ServerAuth"),
             (self.client_flag, "ClientAuth"),
@@ -399,13 +410,14 @@ impl Role {
 
     /// Returns the extensions that say what the role's certificates may be used for.
     pub fn extensions(&self, family: Family, is_authority: bool) -> Result<Vec<Extension>, Error> {
-        let constraints =
-            (self.basic_constraints_valid_for_non_ca && !is_authority).then(extension::leaf_constraints);
-        let usage = KeyUsage::named(&self.usage.key_usage).extension(family, is_authority)?;
-        Ok([usage, self.purposes()?, constraints, extension::policies(&self.policy_identifiers)?]
-            .into_iter()
-            .flatten()
-            .collect())
+        let mut extensions = Vec::new();
+        extensions.extend(KeyUsage::from_names(&self.usage.key_usage).extension(family, is_authority)?);
+        extensions.extend(self.extended_key_usage()?);
+        if self.basic_constraints_valid_for_non_ca && !is_authority {
+            extensions.push(extension::leaf_constraints());
+        }
+        extensions.extend(extension::policies(&self.policy_identifiers)?);
+        Ok(extensions)
     }
 }
 

@@ -32,9 +32,11 @@ pub fn filled_urls(urls: &PkiUrls, cluster: &PkiCluster, issuer_id: &str) -> Res
             ("{{cluster_path}}", &cluster.path),
             ("{{cluster_aia_path}}", &cluster.aia_path),
         ];
-        for url in urls.iter_mut().filter(|_| *enable_templating) {
+        if *enable_templating {
             for (name, value) in values.into_iter().filter(|(_, value)| !value.is_empty()) {
-                *url = url.replace(name, value.trim_end_matches('/'));
+                for url in &mut urls {
+                    *url = url.replace(name, value.trim_end_matches('/'));
+                }
             }
         }
 
@@ -63,6 +65,7 @@ pub fn filled_urls(urls: &PkiUrls, cluster: &PkiCluster, issuer_id: &str) -> Res
     })
 }
 
+/// Returns the extensions that tell verifiers where to find an issuer's certificate, CRLs and OCSP responder.
 pub fn url_extensions(lists: &UrlLists) -> impl Iterator<Item = Extension> + use<> {
     [
         extension::authority_access(&lists.ocsp_servers, &lists.issuing_certificates),
@@ -89,7 +92,8 @@ pub fn check_cluster(cluster: &PkiCluster) -> Result<(), Error> {
     ))
 }
 
-/// Durations are kept as they were written, since Terraform compares the texts.
+/// The settings of `config/crl`. Durations are kept as they were written, because Terraform compares the
+/// texts.
 #[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 #[api(settings)]
@@ -134,24 +138,25 @@ impl Default for CrlSettings {
     }
 }
 
-fn seconds_in(text: &str) -> Option<u64> {
+/// Parses a duration. Returns `None` if it is malformed, negative, or longer than [`DURATION_S_MAX`].
+fn parse_duration_s(text: &str) -> Option<u64> {
     u64::try_from(duration::parse_s(text).ok()?).ok().filter(|seconds| *seconds <= DURATION_S_MAX)
 }
 
 impl CrlSettings {
     pub fn expiry_s(&self) -> u64 {
-        seconds_in(&self.expiry).unwrap_or_default()
+        parse_duration_s(&self.expiry).unwrap_or_default()
     }
 
     /// Returns the lifetime of an OCSP response. With 0, responses have no `nextUpdate`.
     pub fn ocsp_expiry_s(&self) -> u64 {
-        seconds_in(&self.ocsp_expiry).unwrap_or_default()
+        parse_duration_s(&self.ocsp_expiry).unwrap_or_default()
     }
 
     /// Returns the age at which a CRL is renewed. At least a tenth of its lifetime is left for the renewal.
     pub fn renewal_s(&self) -> u64 {
         let expiry_s = self.expiry_s();
-        let grace_s = seconds_in(&self.auto_rebuild_grace_period).unwrap_or_default();
+        let grace_s = parse_duration_s(&self.auto_rebuild_grace_period).unwrap_or_default();
         let grace_s = if self.auto_rebuild { grace_s } else { grace_s.min(expiry_s / 2) };
         expiry_s.saturating_sub(grace_s.max(expiry_s.div_ceil(10))).max(1)
     }
@@ -159,31 +164,39 @@ impl CrlSettings {
     pub fn check(&self) -> Result<(), Error> {
         let durations =
             [&self.expiry, &self.ocsp_expiry, &self.auto_rebuild_grace_period, &self.delta_rebuild_interval];
-        let [Some(expiry_s), Some(_), Some(grace_s), Some(delta_s)] = durations.map(|text| seconds_in(text))
+        let [Some(expiry_s), Some(_), Some(grace_s), Some(delta_s)] =
+            durations.map(|text| parse_duration_s(text))
         else {
             return Err(Error::invalid(
                 "expiry, ocsp_expiry, auto_rebuild_grace_period and delta_rebuild_interval must be durations, such as 72h",
             ));
         };
 
-        Err(Error::invalid(match self {
-            _ if expiry_s < 2 => "expiry must be at least 2s",
-            Self { auto_rebuild: true, .. } if grace_s >= expiry_s => {
-                "CRL auto-rebuilding grace period must be strictly shorter than CRL expiry value when auto-rebuilding of CRLs is enabled"
-            }
-            Self { enable_delta: true, auto_rebuild: false, .. } => {
-                "Delta CRLs cannot be enabled when auto rebuilding is disabled as the complete CRL is always regenerated!"
-            }
-            Self { enable_delta: true, .. } if delta_s >= expiry_s => {
-                "CRL delta rebuild window must be strictly shorter than CRL expiry value when delta CRLs are enabled"
-            }
-            _ => return Ok(()),
-        }))
+        if expiry_s < 2 {
+            return Err(Error::invalid("expiry must be at least 2s"));
+        }
+        if self.auto_rebuild && grace_s >= expiry_s {
+            return Err(Error::invalid(
+                "CRL auto-rebuilding grace period must be strictly shorter than CRL expiry value when auto-rebuilding of CRLs is enabled",
+            ));
+        }
+        if self.enable_delta && !self.auto_rebuild {
+            return Err(Error::invalid(
+                "Delta CRLs cannot be enabled when auto rebuilding is disabled as the complete CRL is always regenerated!",
+            ));
+        }
+        if self.enable_delta && delta_s >= expiry_s {
+            return Err(Error::invalid(
+                "CRL delta rebuild window must be strictly shorter than CRL expiry value when delta CRLs are enabled",
+            ));
+        }
+        Ok(())
     }
 }
 
-/// Records expire by themselves, so only the buffers, `tidy_expired_issuers` and `tidy_acme` have an effect. The rest is kept for
-/// clients that read back what they wrote.
+/// The settings of `config/auto-tidy`. Records expire by themselves, so only `enabled`, the buffers,
+/// `tidy_expired_issuers` and `tidy_acme` have an effect. The other fields are kept for clients that read back
+/// what they wrote.
 #[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 #[api(settings)]
@@ -201,7 +214,7 @@ pub struct TidySettings {
     pub run: TidyRun,
 }
 
-/// The settings that are not about the schedule. `tidy-status` repeats them.
+/// The settings of one run of `tidy`, without the schedule. `tidy-status` repeats them.
 #[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 #[api(settings)]
@@ -236,7 +249,7 @@ pub struct TidyRun {
     pub tidy_move_legacy_ca_bundle: bool,
 }
 
-/// All that has an effect in a request to `tidy`.
+/// The only fields that have an effect in a request to `tidy`.
 #[derive(Clone, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 #[api(settings, ignored = IGNORED_BY_TIDY)]
@@ -302,8 +315,9 @@ impl TidyRun {
                 "each safety buffer must be greater than zero, and at most 100 years",
             ));
         }
-        seconds_in(&self.pause_duration)
-            .map(drop)
-            .ok_or_else(|| Error::invalid("pause_duration must be a duration, such as 0s"))
+        if parse_duration_s(&self.pause_duration).is_none() {
+            return Err(Error::invalid("pause_duration must be a duration, such as 0s"));
+        }
+        Ok(())
     }
 }

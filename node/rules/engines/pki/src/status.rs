@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{self, Authority, Issuer};
 use crate::crl::Revocation;
-use crate::inventory::{self, Issued};
+use crate::inventory::{self, IssuedCertificate};
 use crate::records::{self, now_s};
 use crate::x509::certificate::Certificate;
 use crate::{PROGRESS_RECORDS, REVOCATION_RECORDS};
@@ -38,7 +38,7 @@ pub fn revoke(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     authority: &Authority<'_>,
-    issued: &Issued,
+    issued: &IssuedCertificate,
     revoked_ms: u64,
 ) -> Result<(), Error> {
     if !issued.is_signed_at(authority) {
@@ -49,13 +49,13 @@ pub fn revoke(
     certificate_status::put_revoked(ctx, txn, &issued.certificate.fingerprint(), revoked_ms, expires_at_ms)
 }
 
-/// Records the CA certificates in `ended` as revoked. If that leaves a CA without a valid certificate, the CA
-/// is recorded as withdrawn, and the issuers below it are treated as revoked too.
+/// Records the CA certificates in `revoked` as revoked. If that leaves a CA without a valid certificate, the
+/// CA is recorded as withdrawn, and the issuers below it are treated as revoked too.
 pub fn withdraw<'c>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     all: &'c [Authority<'_>],
-    mut ended: Vec<&'c Certificate>,
+    mut revoked: Vec<&'c Certificate>,
 ) -> Result<(), Error> {
     let now_s = records::confirmed_s(ctx);
     let revoked_ms = ctx.agreed_ms;
@@ -65,7 +65,7 @@ pub fn withdraw<'c>(
     let mut valid: Vec<&Issuer> =
         all.iter().flat_map(|authority| &authority.issuers).filter(is_valid).collect();
 
-    while let Some(certificate) = ended.pop() {
+    while let Some(certificate) = revoked.pop() {
         let scope = certificate.scope();
         let fingerprint = certificate.fingerprint();
         let expires_at_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);
@@ -79,9 +79,9 @@ pub fn withdraw<'c>(
                 renewed_by: Vec::new(),
             };
             certificate_status::put_withdrawn(ctx, txn, &name, &fingerprint, &record, expires_at_ms)?;
-            ended.extend(
-                valid.extract_if(.., |issuer| issuer.parent_scope == scope).map(|issuer| &issuer.certificate),
-            );
+
+            let children = valid.extract_if(.., |issuer| issuer.parent_scope == scope);
+            revoked.extend(children.map(|issuer| &issuer.certificate));
         }
     }
     Ok(())
@@ -104,7 +104,7 @@ pub fn advance(
 
     let mounts = records::mounts(table);
     let all = catalog::load_all(ctx, &mounts)?;
-    let stopped = match &progress {
+    let resume_key = match &progress {
         Some(Progress::Catalog(_)) => None,
         Some(Progress::Revocations(from)) => add_revocations(ctx, txn, &own, &all, Some(from))?,
         None => {
@@ -117,19 +117,13 @@ pub fn advance(
 
     // The issuers come last. Logins ask no OCSP responder about certificates of a recorded issuer, so all
     // revocations must be recorded first.
-    if stopped.is_none() {
+    if resume_key.is_none() {
         add_issuers(ctx, txn, &own, &all)?;
     }
 
     own.guard(ctx, txn);
-    stored::put(
-        ctx,
-        txn,
-        &key,
-        PROGRESS,
-        &stopped.map_or(Progress::Catalog(own.revision), Progress::Revocations),
-        0,
-    )
+    let progress = resume_key.map_or(Progress::Catalog(own.revision), Progress::Revocations);
+    stored::put(ctx, txn, &key, PROGRESS, &progress, 0)
 }
 
 /// Copies a batch of revocations, starting at the key `from`. Returns the key to continue from, or `None`
@@ -169,38 +163,36 @@ fn add_issuers(
     all: &[Authority<'_>],
 ) -> Result<(), Error> {
     let now_s = now_s(ctx);
-    for issuer in own
-        .issuers
-        .iter()
-        .filter(|issuer| !issuer.key_id.is_empty() && issuer.certificate.not_after_s >= now_s)
-    {
+    for issuer in &own.issuers {
         let certificate = &issuer.certificate;
+        if issuer.key_id.is_empty() || certificate.not_after_s < now_s {
+            continue;
+        }
+
         let mut is_made_here = false;
         for parent in all {
             let found = inventory::find(ctx, parent.mount_uuid, &certificate.serial)?;
             is_made_here |= found
                 .is_some_and(|found| found.certificate.der == certificate.der && found.is_signed_at(parent));
         }
-        let parent = own
-            .issuers
-            .iter()
-            .find(|parent| parent.scope == issuer.parent_scope && issuer.lineage != issuer.id);
-        if !is_made_here && parent.is_none() {
+
+        // Only the first issuer of a lineage has the lineage's ID. All others were made by renewal.
+        let is_renewal = issuer.lineage != issuer.id;
+        let renewing_parent = if is_renewal {
+            own.issuers.iter().find(|parent| parent.scope == issuer.parent_scope)
+        } else {
+            None
+        };
+        if !is_made_here && renewing_parent.is_none() {
             continue;
         }
 
-        let renewed_by = parent.map(|parent| parent.certificate.der.clone()).unwrap_or_default();
+        let renewed_by = renewing_parent.map(|parent| parent.certificate.der.clone()).unwrap_or_default();
         let record = certificate_status::Authority { certificate: certificate.der.clone(), renewed_by };
         let expires_at_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);
+        let fingerprint = certificate.fingerprint();
         for scope in own.scopes_of_lineage(issuer) {
-            certificate_status::put_issuer(
-                ctx,
-                txn,
-                &scope,
-                &certificate.fingerprint(),
-                &record,
-                expires_at_ms,
-            )?;
+            certificate_status::put_issuer(ctx, txn, &scope, &fingerprint, &record, expires_at_ms)?;
         }
     }
     Ok(())

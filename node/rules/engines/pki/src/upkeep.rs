@@ -18,7 +18,7 @@ pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> R
 
     for scope in crl::scopes(ctx, &authority)? {
         let crl = Crl::load(ctx, &authority, &scope)?;
-        if crl.needs_renewal(ctx)? || crl.is_forgotten(ctx)? {
+        if crl.needs_renewal(ctx)? || crl.has_overdue_queue(ctx)? {
             crl.publish(ctx, &mut txn, &[], false)?;
             return Ok(Some(txn));
         }
@@ -41,13 +41,14 @@ pub fn next_batch(ctx: &mut Context<'_>, table: &MountTable, mount: &Mount) -> R
     }
 
     renewal::advance(ctx, &mut txn, table, &authority)?;
-    let expired = &authority.tidy.run.issuers;
-    if txn.is_empty() && authority.tidy.enabled && expired.tidy_expired_issuers {
-        remove_expired_issuers(ctx, &mut txn, &authority, expired.issuer_safety_buffer)?;
+    let tidy = &authority.tidy.run.issuers;
+    if txn.is_empty() && authority.tidy.enabled && tidy.tidy_expired_issuers {
+        remove_expired_issuers(ctx, &mut txn, &authority, tidy.issuer_safety_buffer)?;
     }
     Ok(Some(txn).filter(|txn| !txn.is_empty()))
 }
 
+/// Deletes the issuers that expired more than `buffer_s` ago, except the default issuer.
 pub fn remove_expired_issuers(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -60,7 +61,9 @@ pub fn remove_expired_issuers(
     }
 
     let mut catalog = authority.edit();
-    expired.iter().for_each(|id| catalog.remove_issuer(id));
+    for id in &expired {
+        catalog.remove_issuer(id);
+    }
     let changed = authority.replace(ctx, txn, catalog)?;
     crl::refresh(ctx, txn, &changed)
 }
@@ -75,7 +78,8 @@ pub fn publish_queue(
     let mut txn = Txn::default();
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     txn.require(MountTable::record_key(ctx.barrier), table.revision());
-    // A revocation that this view lacks may have written the entry again.
+    // Require the due entry, because a revocation that this view lacks may have written it again. Deleting
+    // it then would leave that revocation in the queue.
     txn.require(entry.key.clone(), ctx.view.stamp(&entry.key)?.map_or(0, |stamp| stamp.revision));
 
     let mut is_done = true;

@@ -8,7 +8,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
 use crate::catalog::{self, Authority, Issuer};
-use crate::inventory::{self, Issued};
+use crate::inventory::{self, IssuedCertificate};
 use crate::records::{self, confirmed_s};
 use crate::revocation::{self, Publisher};
 use crate::status;
@@ -23,13 +23,14 @@ pub struct Withdrawal {
 }
 
 /// Returns the certificate of `issued` and all others that renewal has made for the same key.
-fn family(
+fn find_family(
     ctx: &Context<'_>,
     own: &Authority<'_>,
     all: &[Authority<'_>],
-    issued: &Issued,
-) -> Result<Vec<Issued>, Error> {
-    let (scope, fingerprint) = (issued.certificate.scope(), issued.certificate.fingerprint());
+    issued: &IssuedCertificate,
+) -> Result<Vec<IssuedCertificate>, Error> {
+    let scope = issued.certificate.scope();
+    let fingerprint = issued.certificate.fingerprint();
     let issuers = all
         .iter()
         .flat_map(|authority| &authority.issuers)
@@ -40,12 +41,10 @@ fn family(
         .map(|issuer| &issuer.lineage)
         .collect();
 
-    let mut family = vec![Issued::new(issued.certificate.clone(), &issued.scope)];
-    family.extend(
-        issuers
-            .filter(|issuer| lineages.contains(&&issuer.lineage))
-            .map(|issuer| Issued::new(issuer.certificate.clone(), &issuer.parent_scope)),
-    );
+    let mut family = vec![IssuedCertificate::new(issued.certificate.clone(), &issued.scope)];
+    for issuer in issuers.filter(|issuer| lineages.contains(&&issuer.lineage)) {
+        family.push(IssuedCertificate::new(issuer.certificate.clone(), &issuer.parent_scope));
+    }
 
     // If no mount has the certificate as an issuer with a key, only the parent's records know its renewals.
     if lineages.is_empty() && !issued.renewed_by.is_empty() {
@@ -57,27 +56,29 @@ fn family(
         })?;
     }
 
-    family.sort_by(|one, other| one.certificate.serial.cmp(&other.certificate.serial));
-    family.dedup_by(|one, other| one.certificate.serial == other.certificate.serial);
+    family.sort_by(|left, right| left.certificate.serial.cmp(&right.certificate.serial));
+    family.dedup_by(|left, right| left.certificate.serial == right.certificate.serial);
     Ok(family)
 }
 
 /// Revokes the certificates of `family` that `parent` has signed, and returns whether there are any.
 /// Self-signed certificates are skipped, because a root is on no CRL.
-fn list_at(
+fn revoke_at_parent(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     parent: &Authority<'_>,
-    family: &[Issued],
+    family: &[IssuedCertificate],
     publisher: Publisher,
 ) -> Result<bool, Error> {
     let mut signed = Vec::new();
-    for Issued { certificate, scope, .. } in family.iter().filter(|one| one.scope != one.certificate.scope())
-    {
+    for IssuedCertificate { certificate, scope, .. } in family {
+        if *scope == certificate.scope() {
+            continue;
+        }
         match inventory::find(ctx, parent.mount_uuid, &certificate.serial)? {
             Some(known) if known.certificate.fingerprint() == certificate.fingerprint() => signed.push(known),
-            None if parent.has_key_of(scope) => {
-                let issued = Issued::new(certificate.clone(), scope);
+            None if parent.has_key_for_scope(scope) => {
+                let issued = IssuedCertificate::new(certificate.clone(), scope);
                 issued.put(ctx, txn, parent)?;
                 signed.push(issued);
             }
@@ -95,11 +96,11 @@ pub fn revoke(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     mount: &Mount,
-    issued: &Issued,
+    issued: &IssuedCertificate,
     publisher: Publisher,
 ) -> Result<Withdrawal, Error> {
     let own = Authority::load(ctx, mount.uuid())?;
-    let is_entitled = own.has_key_of(&issued.certificate.scope()) || issued.is_signed_at(&own);
+    let is_entitled = own.has_key_for_scope(&issued.certificate.scope()) || issued.is_signed_at(&own);
     let mounts = if is_entitled {
         records::mounts(&MountTable::load(ctx.view, ctx.barrier)?)
     } else {
@@ -108,16 +109,17 @@ pub fn revoke(
     let mut all = catalog::load_all(ctx, &mounts)?;
 
     // Renewals that have expired need no revocation, but their issuers are still marked as revoked below.
-    let mut family = family(ctx, &own, &all, issued)?;
-    let fingerprints: Vec<String> = family.iter().map(|one| one.certificate.fingerprint()).collect();
-    family.retain(|one| {
-        one.certificate.not_after_s >= confirmed_s(ctx) || one.certificate.serial == issued.certificate.serial
+    let mut family = find_family(ctx, &own, &all, issued)?;
+    let fingerprints: Vec<String> = family.iter().map(|member| member.certificate.fingerprint()).collect();
+    family.retain(|member| {
+        member.certificate.not_after_s >= confirmed_s(ctx)
+            || member.certificate.serial == issued.certificate.serial
     });
 
-    let mut done = Withdrawal::default();
+    let mut withdrawal = Withdrawal::default();
     if family.len() > 1 {
-        let serials: Vec<String> = family.iter().map(|one| one.certificate.serial.text()).collect();
-        done.warnings.push(format!(
+        let serials: Vec<String> = family.iter().map(|member| member.certificate.serial.text()).collect();
+        withdrawal.warnings.push(format!(
             "Renewal has made several certificates for this key. All are revoked: {}.",
             serials.join(", ")
         ));
@@ -127,31 +129,31 @@ pub fn revoke(
     // signed.
     for (other, authority) in mounts.iter().zip(&mut all) {
         let is_own = other.uuid() == mount.uuid();
-        let is_meant = |issuer: &Issuer| {
+        let must_stop = |issuer: &Issuer| {
             issuer.revoked_ms == 0
                 && (is_own || !issuer.key_id.is_empty())
                 && fingerprints.contains(&issuer.certificate.fingerprint())
         };
-        if authority.issuers.iter().any(is_meant) {
+        if authority.issuers.iter().any(must_stop) {
             let mut catalog = authority.edit();
-            catalog
-                .issuers
-                .iter_mut()
-                .filter(|issuer| is_meant(issuer))
-                .for_each(|issuer| issuer.mark_revoked(ctx.agreed_ms));
+            for issuer in catalog.issuers.iter_mut().filter(|issuer| must_stop(issuer)) {
+                issuer.mark_revoked(ctx.agreed_ms);
+            }
             *authority = authority.replace(ctx, txn, catalog)?;
-            done.warnings.extend(
-                (!is_own).then(|| "It is an issuer in another mount, and issues no more there.".to_owned()),
-            );
+            if !is_own {
+                withdrawal
+                    .warnings
+                    .push("It is an issuer in another mount, and issues no more there.".to_owned());
+            }
         }
-        done.is_listed |= list_at(ctx, txn, authority, &family, publisher)?;
+        withdrawal.is_listed |= revoke_at_parent(ctx, txn, authority, &family, publisher)?;
     }
 
     // Certificate logins must refuse the CA too.
     if is_entitled {
-        status::withdraw(ctx, txn, &all, family.iter().map(|one| &one.certificate).collect())?;
+        status::withdraw(ctx, txn, &all, family.iter().map(|member| &member.certificate).collect())?;
     }
-    Ok(done)
+    Ok(withdrawal)
 }
 
 /// Returns when a certificate was revoked by any mount, in Unix milliseconds. The mount may no longer exist.

@@ -26,13 +26,17 @@ const CONTACTS_MAX: usize = 8;
 const CONTACT_BYTES_MAX: usize = 512;
 
 fn reply(exchange: &Exchange<'_>, status: u16, account: &Account) -> Reply {
-    reply_with(exchange, status, account, &Value::Null)
+    reply_with_binding(exchange, status, account, &Value::Null)
 }
 
 /// Builds the response for an account. The response for a new account repeats its `binding` (RFC 8555,
 /// 7.3.4).
-fn reply_with(exchange: &Exchange<'_>, status: u16, account: &Account, binding: &Value) -> Reply {
-    let mut body = json!({ "status": account.status, "contact": account.contact, "orders": exchange.directory.url("orders") });
+fn reply_with_binding(exchange: &Exchange<'_>, status: u16, account: &Account, binding: &Value) -> Reply {
+    let mut body = json!({
+        "status": account.status,
+        "contact": account.contact,
+        "orders": exchange.directory.url("orders"),
+    });
     if !binding.is_null() {
         body[BINDING] = binding.clone();
     }
@@ -40,7 +44,7 @@ fn reply_with(exchange: &Exchange<'_>, status: u16, account: &Account, binding: 
 }
 
 /// Validates and returns the request's contacts, or `None` if it has no field `contact`.
-fn contacts(jws: &Jws) -> Result<Option<Vec<String>>, Refusal> {
+fn parse_contacts(jws: &Jws) -> Result<Option<Vec<String>>, Refusal> {
     let listed = serde_json::from_value::<Option<Vec<String>>>(jws.field("contact").clone());
     let Some(listed) = listed.map_err(|_| MALFORMED.because("contact must be a list of URLs"))? else {
         return Ok(None);
@@ -64,7 +68,7 @@ fn contacts(jws: &Jws) -> Result<Option<Vec<String>>, Refusal> {
 
 /// Verifies and uses up the binding in a request for a new account. Returns the binding with its ID, or
 /// `None` if the request has none and needs none.
-fn bind(
+fn redeem_binding(
     ctx: &Context<'_>,
     exchange: &mut Exchange<'_>,
     outer: &Jws,
@@ -80,6 +84,7 @@ fn bind(
         given => Jws::inner(given.as_object(), &outer.url)?,
     };
 
+    // All of these failures get the same message, which does not reveal which bindings exist.
     let refusal = || {
         UNAUTHORIZED
             .because("the binding is unknown, used up, for another directory, or signed with another key")
@@ -99,26 +104,28 @@ fn bind(
     Ok(Some((id.clone(), binding)))
 }
 
+/// Handles `new-account`: returns the account that has the request's key, or creates one.
 pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let jws = exchange.authenticate(ctx)?.0;
+    let (jws, _) = exchange.authenticate(ctx)?;
     let directory = exchange.directory;
-    let (Signer::Key(key), Some(_)) = (&jws.signer, &jws.payload) else {
-        return Err(MALFORMED.because("a request for an account needs jwk and a payload"));
+    let key = match &jws.signer {
+        Signer::Key(key) if jws.payload.is_some() => key,
+        _ => return Err(MALFORMED.because("a request for an account needs jwk and a payload")),
     };
 
     // A key that is already registered gets its existing account.
     if let Some(id) = exchange.store.get::<String>(ctx, &KEYS, &[&directory.path, &key.thumbprint])?
         && let Some(account) = exchange.store.get(ctx, &ACCOUNTS, &[&id])?
     {
-        exchange.admit(&account)?;
+        exchange.check_account(&account)?;
         return Ok(reply(exchange, 200, &account));
     }
     if jws.field("onlyReturnExisting") == true {
         return Err(ACCOUNT_DOES_NOT_EXIST.because("this directory has no account with this key"));
     }
 
-    let contact = contacts(&jws)?.unwrap_or_default();
-    let bound = bind(ctx, exchange, &jws, key)?;
+    let contact = parse_contacts(&jws)?.unwrap_or_default();
+    let bound = redeem_binding(ctx, exchange, &jws, key)?;
     let mut account = Account {
         id: new_uuid(ctx),
         directory: directory.path.clone(),
@@ -140,29 +147,34 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         account.expires_ms = ctx.now_ms + directory.authority.tidy.run.acme_account_safety_buffer * 1_000;
     }
     account.put(ctx, &mut exchange.store)?;
-    Ok(reply_with(exchange, 201, &account, jws.field(BINDING)))
+    Ok(reply_with_binding(exchange, 201, &account, jws.field(BINDING)))
 }
 
+/// Reads an account, changes its contacts, or deactivates it.
 pub fn update(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let (jws, mut account) = exchange.by_account(ctx)?;
+    let (jws, mut account) = exchange.authenticate_account(ctx)?;
     if account.id != exchange.request.param("kid") {
         return Err(UNAUTHORIZED.because("this is the URL of another account"));
     }
 
-    let contact = contacts(&jws)?;
+    let contact = parse_contacts(&jws)?;
     let deactivates = jws.field("status") == "deactivated";
     if contact.is_some() || deactivates {
         account.contact = contact.unwrap_or(account.contact);
         if deactivates {
-            (account.status, account.revoked_ms) = (Status::Deactivated, ctx.now_ms);
+            account.status = Status::Deactivated;
+            account.revoked_ms = ctx.now_ms;
         }
         account.put(ctx, &mut exchange.store)?;
     }
     Ok(reply(exchange, 200, &account))
 }
 
+/// Replaces the key of an account. The old key signs the request, and the new key signs the JWS inside it.
 pub fn change_key(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let ((outer, mut account), directory) = (exchange.by_account(ctx)?, exchange.directory);
+    let (outer, mut account) = exchange.authenticate_account(ctx)?;
+    let directory = exchange.directory;
+
     let inner = Jws::inner(outer.payload.as_ref(), &outer.url)?;
     let Signer::Key(key) = &inner.signer else { return Err(MALFORMED.because("the inner JWS needs jwk")) };
     inner.verify(ctx, key)?;

@@ -24,7 +24,8 @@ use crate::x509::der::time_text;
 pub const KEY_PREFIX: &str = "vault-eab-0-";
 const KEY_TYPE: &str = "hs";
 
-/// Vault sends an empty list as `null`, so the two that can be empty take the place of those in `settings`.
+/// The response of `config/acme`. Vault sends an empty list as `null`, so the two lists that can be empty are
+/// repeated here as options, which override the members of `settings`.
 #[derive(Response)]
 pub struct AcmeSettings {
     challenge_permitted_ip_ranges: Option<Vec<String>>,
@@ -79,7 +80,7 @@ pub struct AcmeAccount {
     orders: Option<Vec<AcmeOrder>>,
 }
 
-/// Without a binding it is `{}`, not `null`.
+/// The member `eab` of an account. For an account without a binding it is `{}`, not `null`.
 #[derive(Response)]
 struct AcmeAccountBinding {
     #[api(flatten)]
@@ -105,15 +106,11 @@ struct AcmeOrder {
     order_expiry: String,
 }
 
-pub fn store_of<'m>(ctx: &Context<'_>, mount: &'m Mount) -> Store<'m> {
-    Store { mount_uuid: mount.uuid(), txn: mount.guarded_txn(ctx) }
-}
-
 fn describe_settings(settings: &Settings) -> Reply<AcmeSettings> {
-    let listed = |ranges: &[String]| (!ranges.is_empty()).then(|| ranges.to_vec());
+    let null_if_empty = |ranges: &[String]| (!ranges.is_empty()).then(|| ranges.to_vec());
     Reply::of(&AcmeSettings {
-        challenge_permitted_ip_ranges: listed(&settings.challenge_permitted_ip_ranges),
-        challenge_excluded_ip_ranges: listed(&settings.challenge_excluded_ip_ranges),
+        challenge_permitted_ip_ranges: null_if_empty(&settings.challenge_permitted_ip_ranges),
+        challenge_excluded_ip_ranges: null_if_empty(&settings.challenge_excluded_ip_ranges),
         settings: settings.clone(),
     })
 }
@@ -123,7 +120,7 @@ pub fn read_settings(
     mount: &Mount,
     _: &Request<'_>,
 ) -> Result<Reply<AcmeSettings>, Error> {
-    Ok(describe_settings(&*Settings::load(ctx, &mut store_of(ctx, mount))?))
+    Ok(describe_settings(&*Settings::load(ctx, &mut Store::for_mount(ctx, mount))?))
 }
 
 pub fn write_settings(
@@ -132,7 +129,7 @@ pub fn write_settings(
     _: &Request<'_>,
     payload: Payload<'_, Settings>,
 ) -> Result<Plan<AcmeSettings>, Error> {
-    let mut store = store_of(ctx, mount);
+    let mut store = Store::for_mount(ctx, mount);
     let settings = payload.update(Settings::clone(&*Settings::load(ctx, &mut store)?))?;
     settings.check(&Authority::load(ctx, mount.uuid())?)?;
     // A role that was deleted must not keep ACME from being turned off.
@@ -168,27 +165,30 @@ pub fn create_binding(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan<AcmeNewBinding>, Error> {
-    let mut store = store_of(ctx, mount);
+    let mut store = Store::for_mount(ctx, mount);
     let id = new_uuid(ctx);
     let key = [KEY_PREFIX, &random_text(ctx)].concat().into();
     let binding = Binding {
-        directory: directory::path_of(request),
+        directory: directory::directory_path(request),
         created_ms: ctx.now_ms,
         key,
         maker: request.requester.maker(),
     };
     store.put(ctx, &BINDINGS, &[&id], &binding, 0)?;
+
     let data = AcmeNewBinding { id, binding: describe_binding(ctx, &binding), key: binding.key };
     Ok(Plan { txn: store.txn, reply: Reply::of(&data) })
 }
 
-fn listed(
+/// Returns the requested page of the IDs that have a record of type `row`.
+fn list_ids(
     ctx: &Context<'_>,
     store: &Store<'_>,
     row: &RecordType,
     request: &Request<'_>,
 ) -> Result<Vec<String>, Error> {
-    page(stored::names_below(ctx.view, ctx.barrier, &store.key(ctx, row, &[]), ctx.now_ms)?, request.query)
+    let ids = stored::names_below(ctx.view, ctx.barrier, &store.key(ctx, row, &[]), ctx.now_ms)?;
+    page(ids, request.query)
 }
 
 pub fn list_bindings(
@@ -196,9 +196,9 @@ pub fn list_bindings(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<KeysWithInfo<AcmeBinding>>, Error> {
-    let mut store = store_of(ctx, mount);
+    let mut store = Store::for_mount(ctx, mount);
     let mut entries = Vec::new();
-    for id in listed(ctx, &store, &BINDINGS, request)? {
+    for id in list_ids(ctx, &store, &BINDINGS, request)? {
         let binding = store.get(ctx, &BINDINGS, &[&id])?.ok_or_else(stored::unknown)?;
         entries.push((id, describe_binding(ctx, &binding)));
     }
@@ -206,12 +206,13 @@ pub fn list_bindings(
 }
 
 pub fn delete_binding(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
-    let mut store = store_of(ctx, mount);
+    let mut store = Store::for_mount(ctx, mount);
     let path = [request.param("key_id")];
     if store.get::<Binding>(ctx, &BINDINGS, &path)?.is_none() {
         let warning = "No key id found: it was deleted, or an account has used it.".to_owned();
         return Ok(Reply { warnings: vec![warning], ..Reply::empty(200) }.into());
     }
+
     store.delete(ctx, &BINDINGS, &path);
     Ok(Plan { txn: store.txn, reply: Reply::no_content() })
 }
@@ -221,7 +222,7 @@ pub fn list_accounts(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Reply<Keys>, Error> {
-    Ok(Reply::of(&Keys { keys: listed(ctx, &store_of(ctx, mount), &ACCOUNTS, request)? }))
+    Ok(Reply::of(&Keys { keys: list_ids(ctx, &Store::for_mount(ctx, mount), &ACCOUNTS, request)? }))
 }
 
 fn describe_orders(
@@ -253,7 +254,7 @@ pub fn read_account(
     mount: &Mount,
     request: &Request<'_>,
 ) -> Result<Plan<AcmeAccount>, Error> {
-    let mut store = store_of(ctx, mount);
+    let mut store = Store::for_mount(ctx, mount);
     let account = find_account(ctx, &mut store, request)?;
     let orders = describe_orders(ctx, &mut store, &account)?;
     Ok(Plan { txn: store.txn, reply: Reply::of(&describe_account(ctx, account, Some(orders))) })
@@ -266,7 +267,7 @@ pub fn write_account(
     request: &Request<'_>,
     payload: Payload<'_, AccountRequest>,
 ) -> Result<Plan<AcmeAccount>, Error> {
-    let mut store = store_of(ctx, mount);
+    let mut store = Store::for_mount(ctx, mount);
     let mut account = find_account(ctx, &mut store, request)?;
 
     match NewStatus::from_name_ignoring_case(payload.parse()?.status.as_str().trim()) {

@@ -18,6 +18,23 @@ const REFILL_MS: u64 = 24 * 3_600_000;
 /// The cost of a new account. Each name in an order costs 1.
 pub const ACCOUNT_COST: usize = 5;
 
+/// One budget of a payer.
+struct Budget<'a> {
+    name: &'a str,
+    /// The total cost that the budget holds when it is full.
+    size: u64,
+    /// The words that begin the error message when the budget is used up.
+    message_start: &'static str,
+}
+
+impl Budget<'_> {
+    /// Returns how long the budget takes to regain `cost`.
+    fn refill_ms(&self, cost: usize) -> u64 {
+        cost as u64 * (REFILL_MS / self.size)
+    }
+}
+
+/// Whose budgets an account or an order is charged to.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Payer {
@@ -36,41 +53,44 @@ impl Payer {
         })
     }
 
-    /// Returns the name and the size of each of the payer's budgets, and the words that begin the error
-    /// message when the budget is used up.
-    fn budgets(&self) -> Vec<(&str, u64, &'static str)> {
+    fn budgets(&self) -> Vec<Budget<'_>> {
         match self {
-            Self::Account(id) => vec![(id, 5_000, "this account has")],
-            Self::Stranger(network) => {
-                vec![
-                    (network, 2_000, "clients at this address have"),
-                    ("strangers", 20_000, "new clients have"),
-                ]
-            }
+            Self::Account(id) => vec![Budget { name: id, size: 5_000, message_start: "this account has" }],
+            Self::Stranger(network) => vec![
+                Budget { name: network, size: 2_000, message_start: "clients at this address have" },
+                Budget { name: "strangers", size: 20_000, message_start: "new clients have" },
+            ],
         }
     }
 
+    /// Takes `cost` from each of the payer's budgets, or refuses the request if one of them has too little.
     pub fn charge(&self, ctx: &mut Context<'_>, store: &mut Store<'_>, cost: usize) -> Result<(), Refusal> {
-        for (name, size, who) in self.budgets() {
-            let full_ms = store.get::<u64>(ctx, &BUDGETS, &[name])?.unwrap_or(ctx.now_ms);
-            let full_ms = full_ms + cost as u64 * (REFILL_MS / size);
-            if let wait_ms @ 1.. = full_ms.saturating_sub(ctx.now_ms + REFILL_MS) {
+        for budget in self.budgets() {
+            let was_full_ms = store.get::<u64>(ctx, &BUDGETS, &[budget.name])?.unwrap_or(ctx.now_ms);
+            let full_ms = was_full_ms + budget.refill_ms(cost);
+
+            // An empty budget takes `REFILL_MS` to fill, so any time beyond that would be an overdraft.
+            let wait_ms = full_ms.saturating_sub(ctx.now_ms + REFILL_MS);
+            if wait_ms > 0 {
+                let who = budget.message_start;
                 let detail = format!("{who} begun too much that has led to no certificate: try again later");
                 return Err(RATE_LIMITED
                     .because(&detail)
                     .with_header("retry-after", wait_ms.div_ceil(1_000).to_string()));
             }
-            store.put(ctx, &BUDGETS, &[name], &full_ms, full_ms)?;
+            store.put(ctx, &BUDGETS, &[budget.name], &full_ms, full_ms)?;
         }
         Ok(())
     }
 
     pub fn refund(&self, ctx: &mut Context<'_>, store: &mut Store<'_>, cost: usize) -> Result<(), Error> {
-        for (name, size, _) in self.budgets() {
-            let Some(full_ms) = store.get::<u64>(ctx, &BUDGETS, &[name])? else { continue };
-            match full_ms.saturating_sub(cost as u64 * (REFILL_MS / size)) {
-                full_ms if full_ms > ctx.now_ms => store.put(ctx, &BUDGETS, &[name], &full_ms, full_ms)?,
-                _ => store.delete(ctx, &BUDGETS, &[name]),
+        for budget in self.budgets() {
+            let Some(was_full_ms) = store.get::<u64>(ctx, &BUDGETS, &[budget.name])? else { continue };
+            let full_ms = was_full_ms.saturating_sub(budget.refill_ms(cost));
+            if full_ms > ctx.now_ms {
+                store.put(ctx, &BUDGETS, &[budget.name], &full_ms, full_ms)?;
+            } else {
+                store.delete(ctx, &BUDGETS, &[budget.name]);
             }
         }
         Ok(())

@@ -20,14 +20,14 @@ use super::problem::{
 };
 use super::record_types::{AUTHORIZATIONS, HOLDERS, ORDERS, PROVEN};
 use crate::catalog::{Issuer, Stage};
-use crate::inventory::{self, Issued};
-use crate::issuance::{self, Leaf};
+use crate::inventory::{self, IssuedCertificate};
+use crate::issuance::{Leaf, LeafRequest};
 use crate::names::Names;
 use crate::policy::Policy;
 use crate::records::{confirmed_s, expiry_ms, now_s};
 use crate::revocation::{self, Publisher};
 use crate::role::Role;
-use crate::validity::Wanted;
+use crate::validity::RequestedValidity;
 use crate::x509::certificate::Certificate;
 use crate::x509::csr::Csr;
 use crate::x509::der::{time_of_field, time_text};
@@ -46,6 +46,7 @@ fn effective_role(ctx: &Context<'_>, exchange: &Exchange<'_>, issuer: &Issuer) -
     let Directory { role: given, settings, .. } = exchange.directory;
     let left_s = |end_s: i64| (end_s - now_s(ctx)).max(1).cast_unsigned();
     let mut ttl_s = match time_of_field("not_after", &given.not_after)? {
+        // The role's fixed expiry has passed. It is left in place, so that issuing fails because of it.
         Some(end_s) if end_s <= now_s(ctx) => return Ok(Role::clone(given)),
         Some(end_s) => left_s(end_s),
         None => given.default_ttl_s(exchange.mount).min(given.max_ttl_s(exchange.mount)),
@@ -71,28 +72,38 @@ fn effective_role(ctx: &Context<'_>, exchange: &Exchange<'_>, issuer: &Issuer) -
 
 /// Checks that the CSR has exactly the order's identifiers, and returns the certificate's names. Only
 /// validated names get into a certificate: the rest of the CSR's subject and its extensions are ignored.
-fn names(order: &Order, csr: &Csr, role: &Role) -> Result<Names, Error> {
-    let own = (!csr.common_name.is_empty()).then(|| Identifier::of_common_name(&csr.common_name));
-    let asked: Option<BTreeSet<_>> = csr.names.iter().map(Identifier::of_name).chain(own.clone()).collect();
-    if asked != Some(order.identifiers.iter().cloned().collect()) {
-        return Err(Error::invalid(
-            "the CSR must have the identifiers of the order as its names, and no others",
-        ));
+fn validated_names(order: &Order, csr: &Csr, role: &Role) -> Result<Names, Error> {
+    let mismatch =
+        || Error::invalid("the CSR must have the identifiers of the order as its names, and no others");
+    let mut csr_common_name = None;
+    if !csr.common_name.is_empty() {
+        csr_common_name = Some(Identifier::from_common_name(&csr.common_name).ok_or_else(mismatch)?);
+    }
+
+    let requested: Option<BTreeSet<_>> = csr.names.iter().map(Identifier::from_general_name).collect();
+    let mut requested = requested.ok_or_else(mismatch)?;
+    requested.extend(csr_common_name.clone());
+    if requested != order.identifiers.iter().cloned().collect() {
+        return Err(mismatch());
     }
 
     // Use the CSR's common name if it fits into a subject. Otherwise use the first host name that fits, if
     // the role requires a common name.
-    let own = own.flatten();
-    let mut candidates = own.iter().chain(order.identifiers.iter().filter(|_| role.require_cn));
-    let common_name =
-        candidates.find(|name| matches!(name, Identifier::Dns(host) if host.len() <= COMMON_NAME.chars_max));
+    let fits =
+        |name: &&Identifier| matches!(name, Identifier::Dns(host) if host.len() <= COMMON_NAME.chars_max);
+    let mut common_name = csr_common_name.as_ref().filter(fits);
+    if common_name.is_none() && role.require_cn {
+        common_name = order.identifiers.iter().find(fits);
+    }
+
     Ok(Names {
         common_name: common_name.map(Identifier::text).unwrap_or_default(),
-        alternative: order.identifiers.iter().map(Identifier::name).collect(),
+        alternative: order.identifiers.iter().map(Identifier::to_general_name).collect(),
         ..Names::default()
     })
 }
 
+/// Checks the CSR, and signs and stores its certificate. Any rule that refuses it is reported as `badCSR`.
 fn issue(
     ctx: &mut Context<'_>,
     exchange: &mut Exchange<'_>,
@@ -101,24 +112,25 @@ fn issue(
     csr: &[u8],
 ) -> Result<Certificate, Refusal> {
     let directory = exchange.directory;
-    let issuing = directory.issuing(ctx)?;
+    let issuing_ca = directory.issuing_ca(ctx)?;
     let mut sign = || {
-        let role = effective_role(ctx, exchange, issuing.issuer)?;
-        let csr = Csr::verified(ctx, csr)?;
+        let role = effective_role(ctx, exchange, issuing_ca.issuer)?;
+        let csr = Csr::from_der(ctx, csr)?;
         role.check_key(&csr.public_key)?;
         if csr.public_key.der == account.key.der {
             return Err(Error::invalid("a certificate must not have the key of the account"));
         }
 
+        // ACME has no way to send warnings, so they are dropped.
         let warnings = &mut Vec::new();
-        let wanted = issuance::Order {
-            identity: names(order, &csr, &role)?.into_identity(&role, warnings)?,
+        let leaf_request = LeafRequest {
+            identity: validated_names(order, &csr, &role)?.into_identity(&role, warnings)?,
             family: csr.public_key.family(),
-            validity: Wanted::default(),
-            policy: Some(Policy::of(ctx, &role, "")?),
+            validity: RequestedValidity::default(),
+            policy: Some(Policy::for_caller(ctx, &role, "")?),
             extensions: Vec::new(),
         };
-        let leaf = Leaf::checked(ctx, exchange.mount, &issuing, &role, wanted, warnings)?;
+        let leaf = Leaf::prepare(ctx, exchange.mount, &issuing_ca, &role, leaf_request, warnings)?;
         leaf.issue(
             ctx,
             &mut exchange.store.txn,
@@ -128,13 +140,14 @@ fn issue(
             "",
         )
     };
-    Ok(sign().map_err(|error| BAD_CSR.of(error))?.certificate)
+    Ok(sign().map_err(|error| BAD_CSR.wrap(error))?.certificate)
 }
 
 /// Issues the certificate of an order. The order becomes valid in the transaction that stores the
 /// certificate, so it is never `processing`.
 pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let ((jws, mut account), directory) = (exchange.by_account(ctx)?, exchange.directory);
+    let (jws, mut account) = exchange.authenticate_account(ctx)?;
+    let directory = exchange.directory;
     let mut order = orders::find(ctx, exchange, &account)?;
     let csr = jws.bytes("csr");
     let csr_hash = hex::encode(Sha2_256.digest(&csr));
@@ -149,9 +162,9 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     }
 
     let Certificate { serial, not_after_s, .. } = issue(ctx, exchange, &account, &order, &csr)?;
-    if let Some((old, holder)) = orders::replaced(ctx, exchange, &order)? {
+    if let Some((old_serial, holder)) = orders::find_replaced(ctx, exchange, &order)? {
         let holder = Holder { is_replaced: true, ..holder };
-        exchange.store.put(ctx, &HOLDERS, &[&old], &holder, holder.expires_ms)?;
+        exchange.store.put(ctx, &HOLDERS, &[&old_serial], &holder, holder.expires_ms)?;
     }
 
     // The order and the record of the holder are kept at least until the certificate expires.
@@ -165,46 +178,59 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
 
     // The order has led to a certificate, so refund its cost, and with the first certificate also the
     // account's.
-    let is_first = account.is_stranger() && matches!(order.payer, Payer::Stranger(_));
-    order.payer.refund(ctx, store, order.identifiers.len() + if is_first { ACCOUNT_COST } else { 0 })?;
+    let mut cost = order.identifiers.len();
+    if account.is_stranger() && matches!(order.payer, Payer::Stranger(_)) {
+        cost += ACCOUNT_COST;
+    }
+    order.payer.refund(ctx, store, cost)?;
 
-    // Few clients register again by themselves, so an account that has worked stays unless the operator says otherwise.
-    let end_ms = match tidy.run.tidy_acme && account.binding.is_none() {
-        true => expiry_ms(ctx, not_after_s, tidy.run.acme_account_safety_buffer).max(account.expires_ms),
-        false => 0,
+    // Few clients register again by themselves, so an account that has had a certificate never expires,
+    // unless the operator has set `tidy_acme`.
+    let end_ms = if tidy.run.tidy_acme && account.binding.is_none() {
+        expiry_ms(ctx, not_after_s, tidy.run.acme_account_safety_buffer).max(account.expires_ms)
+    } else {
+        0
     };
     if !account.has_certificate || account.expires_ms != end_ms {
-        (account.has_certificate, account.expires_ms) = (true, end_ms);
+        account.has_certificate = true;
+        account.expires_ms = end_ms;
         account.put(ctx, store)?;
     }
     Ok(orders::reply(ctx, directory, &order, Status::Valid))
 }
 
-/// Returns the issuer of a certificate. Several issuers may have the same subject and key, so this prefers
-/// one that is not revoked, then the directory's own, then one in the stage `Current`.
-fn issuer_of<'d>(directory: &'d Directory<'_>, issued: &Issued) -> Option<&'d Issuer> {
-    let fitting = directory.authority.issuers.iter().filter(|issuer| issuer.scope == issued.scope);
-    fitting.max_by_key(|issuer| {
+/// Returns the chain of a certificate's issuer, or no chain if the issuer was deleted. Several issuers may
+/// have the same subject and key, so this prefers one that is not revoked, then the directory's own, then one
+/// in the stage `Current`.
+fn issuer_chain<'d>(
+    ctx: &Context<'_>,
+    directory: &'d Directory<'_>,
+    issued: &IssuedCertificate,
+) -> Vec<&'d Issuer> {
+    let candidates = directory.authority.issuers.iter().filter(|issuer| issuer.scope == issued.scope);
+    let best = candidates.max_by_key(|issuer| {
         (issuer.revoked_ms == 0, issuer.id == directory.issuer_id, issuer.stage == Stage::Current)
-    })
+    });
+    best.map(|issuer| directory.authority.chain(issuer, now_s(ctx))).unwrap_or_default()
 }
 
+/// Responds with the certificate of an order, followed by its chain.
 pub fn download(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let account = exchange.reader(ctx)?;
-    let directory = exchange.directory;
-    let outcome = orders::find(ctx, exchange, &account)?.outcome;
-    let issued =
-        outcome.map(|outcome| inventory::find(ctx, exchange.mount.uuid(), &outcome.serial)).transpose()?;
-    let issued = issued.flatten().ok_or_else(|| NOT_FOUND.because("the order has no certificate"))?;
+    let account = exchange.authenticate_read(ctx)?;
+    let no_certificate = || NOT_FOUND.because("the order has no certificate");
+    let outcome = orders::find(ctx, exchange, &account)?.outcome.ok_or_else(no_certificate)?;
+    let issued = inventory::find(ctx, exchange.mount.uuid(), &outcome.serial)?.ok_or_else(no_certificate)?;
 
-    let above = issuer_of(directory, &issued)
-        .map(|issuer| directory.authority.chain(issuer, now_s(ctx)))
-        .unwrap_or_default();
     // Leave out the root, which verifiers already have. A root that has issued the certificate itself is
     // sent, because certbot refuses a chain of one certificate.
-    let above = above.iter().enumerate().filter(|(place, link)| *place == 0 || !link.is_root());
-    let chain = std::iter::once(&issued.certificate).chain(above.map(|(_, link)| &link.certificate));
-    let text: String = chain.map(|link| link.pem() + "\n").collect();
+    let mut chain = vec![&issued.certificate];
+    for (index, link) in issuer_chain(ctx, exchange.directory, &issued).into_iter().enumerate() {
+        if index == 0 || !link.is_root() {
+            chain.push(&link.certificate);
+        }
+    }
+
+    let text: String = chain.iter().map(|link| link.pem() + "\n").collect();
     Ok(Reply::raw("application/pem-certificate-chain", text.into_bytes()))
 }
 
@@ -224,10 +250,8 @@ fn may_revoke(
     }
 
     for name in certificate.names() {
-        let Some(id) = store.get::<String>(ctx, &PROVEN, &[account, &name.text().unwrap_or_default()])?
-        else {
-            return Ok(false);
-        };
+        let name = name.text().unwrap_or_default();
+        let Some(id) = store.get::<String>(ctx, &PROVEN, &[account, &name])? else { return Ok(false) };
         let found = store.get::<Authorization>(ctx, &AUTHORIZATIONS, &[account, &id])?;
         if found.is_none_or(|found| found.status != Status::Valid) {
             return Ok(false);
@@ -237,14 +261,15 @@ fn may_revoke(
 }
 
 pub fn revoke(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let ((jws, account), authority) = (exchange.authenticate(ctx)?, &exchange.directory.authority);
+    let (jws, account) = exchange.authenticate(ctx)?;
+    let authority = &exchange.directory.authority;
     let reason = match jws.field("reason") {
         Value::Null => Some(0),
         given => REASONS.into_iter().find(|reason| given.as_u64() == Some(u64::from(*reason))),
     };
     let reason = reason.ok_or_else(|| BAD_REVOCATION_REASON.because("reason must be 0, 1, 3, 4 or 5"))?;
 
-    let given = Certificate::given(&jws.bytes("certificate")).map_err(|error| MALFORMED.of(error))?;
+    let given = Certificate::from_der(&jws.bytes("certificate")).map_err(|error| MALFORMED.wrap(error))?;
     // Compare the whole certificate, because anybody can make one with their own key and this serial number.
     let issued = inventory::find(ctx, authority.mount_uuid, &given.serial)?
         .filter(|issued| issued.certificate.der == given.der);
@@ -280,25 +305,26 @@ pub fn renewal_info(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answe
     let id = orders::certificate_id(exchange.request.param("cert_id"));
     let (key_id, serial) =
         id.ok_or_else(|| MALFORMED.because("the identifier of the certificate is malformed"))?;
-    let named = extension::authority_key_id(&key_id).value;
+
+    let expected_key_id = extension::authority_key_id(&key_id).value;
     let issued = inventory::find(ctx, mount_uuid, &serial)?;
-    let issued = issued.filter(|issued| issued.certificate.extension(AUTHORITY_KEY_ID) == Some(&named));
+    let issued =
+        issued.filter(|issued| issued.certificate.extension(AUTHORITY_KEY_ID) == Some(&expected_key_id));
     let issued = issued.ok_or_else(|| NOT_FOUND.because("this mount has no such certificate"))?;
 
-    let above = issuer_of(directory, &issued)
-        .map(|issuer| directory.authority.chain(issuer, now_s(ctx)))
-        .unwrap_or_default();
+    let chain = issuer_chain(ctx, directory, &issued);
+    let is_revoked = revocation::find(ctx, mount_uuid, &serial)?.is_some()
+        || chain.iter().any(|link| link.revoked_ms != 0);
     let Certificate { not_before_s, not_after_s, .. } = issued.certificate;
     let lifetime_s = not_after_s - not_before_s;
-    let [start_s, end_s] = if revocation::find(ctx, mount_uuid, &serial)?.is_some()
-        || above.iter().any(|link| link.revoked_ms != 0)
-    {
-        [2, 1].map(|hours| now_s(ctx) - hours * 3_600)
+    let (start_s, end_s) = if is_revoked {
+        // A window in the past tells the client to renew at once.
+        (now_s(ctx) - 2 * 3_600, now_s(ctx) - 3_600)
     } else {
-        [not_before_s + lifetime_s * 2 / 3, not_before_s + lifetime_s * 3 / 4 + 1]
+        (not_before_s + lifetime_s * 2 / 3, not_before_s + lifetime_s * 3 / 4 + 1)
     };
 
     let body = json!({ "suggestedWindow": { "start": time_text(start_s), "end": time_text(end_s) } });
-    Ok(json_reply(200, &body)
-        .with_header("retry-after", (lifetime_s / 24).clamp(ASK_AGAIN_S_MIN, ASK_AGAIN_S_MAX).to_string()))
+    let ask_again_s = (lifetime_s / 24).clamp(ASK_AGAIN_S_MIN, ASK_AGAIN_S_MAX);
+    Ok(json_reply(200, &body).with_header("retry-after", ask_again_s.to_string()))
 }

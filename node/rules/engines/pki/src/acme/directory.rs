@@ -9,7 +9,7 @@ use super::problem::{MALFORMED, Refusal, SERVER_INTERNAL, UNAUTHORIZED};
 use super::settings::{EabPolicy, FORBID, Settings};
 use super::store::Store;
 use crate::catalog::Authority;
-use crate::issuance::Issuing;
+use crate::issuance::IssuingCa;
 use crate::role::Role;
 
 pub struct Directory<'m> {
@@ -25,7 +25,7 @@ pub struct Directory<'m> {
 }
 
 /// Returns the path of the directory that a request belongs to.
-pub fn path_of(request: &Request<'_>) -> String {
+pub fn directory_path(request: &Request<'_>) -> String {
     let depth = request.pattern.split('/').take_while(|part| *part != "acme").count();
     request.path.split_inclusive('/').take(depth + 1).collect()
 }
@@ -35,7 +35,8 @@ pub fn json_reply(status: u16, body: &Value) -> Reply {
 }
 
 impl<'m> Directory<'m> {
-    pub fn of(ctx: &Context<'_>, store: &mut Store<'m>, request: &Request<'_>) -> Result<Self, Refusal> {
+    /// Finds the role and the issuer of the request's directory, and checks that the settings allow them.
+    pub fn resolve(ctx: &Context<'_>, store: &mut Store<'m>, request: &Request<'_>) -> Result<Self, Refusal> {
         let settings = Settings::load(ctx, store)?;
         if !settings.enabled {
             return Err(Error::NotFound.into());
@@ -53,7 +54,7 @@ impl<'m> Directory<'m> {
             name => Some(name),
         };
         let role = match role_name {
-            Some(name) => settings.role(ctx, store, name).map_err(|error| MALFORMED.of(error))?,
+            Some(name) => settings.role(ctx, store, name).map_err(|error| MALFORMED.wrap(error))?,
             None => Arc::new(Role { allow_any_name: true, server_flag: true, ..Role::unrestricted() }),
         };
 
@@ -61,13 +62,14 @@ impl<'m> Directory<'m> {
             "" => &role.issuer_ref,
             reference => reference,
         };
-        let issuer = authority.issuer(reference).map_err(|error| MALFORMED.of(error))?;
+        let issuer = authority.issuer(reference).map_err(|error| MALFORMED.wrap(error))?;
         if !settings.allows_issuer(&authority, &issuer.lineage) {
             return Err(UNAUTHORIZED.because("the issuer is not among allowed_issuers in config/acme"));
         }
 
-        let (role_name, issuer_id) = (role_name.unwrap_or_default().to_owned(), issuer.id.clone());
-        Ok(Self { authority, settings, path: path_of(request), role_name, role, issuer_id })
+        let role_name = role_name.unwrap_or_default().to_owned();
+        let issuer_id = issuer.id.clone();
+        Ok(Self { authority, settings, path: directory_path(request), role_name, role, issuer_id })
     }
 
     /// Returns the URL of a path below the mount. The base comes from the settings, never from a header that
@@ -76,6 +78,7 @@ impl<'m> Directory<'m> {
         format!("{}/{path}", self.authority.cluster.path.trim_end_matches('/'))
     }
 
+    /// Returns the URL of a path below this directory.
     pub fn url(&self, path: &str) -> String {
         self.url_in_mount(&self.path) + path
     }
@@ -84,14 +87,15 @@ impl<'m> Directory<'m> {
         self.url(&format!("account/{id}"))
     }
 
-    pub fn issuing(&self, ctx: &Context<'_>) -> Result<Issuing<'_>, Refusal> {
-        Issuing::of(ctx, &self.authority, &self.issuer_id).map_err(|error| SERVER_INTERNAL.of(error))
+    pub fn issuing_ca(&self, ctx: &Context<'_>) -> Result<IssuingCa<'_>, Refusal> {
+        IssuingCa::resolve(ctx, &self.authority, &self.issuer_id).map_err(|error| SERVER_INTERNAL.wrap(error))
     }
 
     pub fn requires_binding(&self) -> bool {
         self.settings.eab_policy != EabPolicy::Never
     }
 
+    /// Builds the directory object, from which clients learn all other URLs (RFC 8555, 7.1.1).
     pub fn reply(&self) -> Reply {
         let body = json!({
             "newNonce": self.url("new-nonce"),

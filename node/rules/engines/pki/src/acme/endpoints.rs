@@ -19,6 +19,7 @@ const fn open(pattern: &'static str, summary: &'static str, handlers: &'static [
         .shares_no_record()
 }
 
+/// Declares one endpoint of the directory at `$prefix`.
 macro_rules! row {
     ($prefix:literal $path:literal, $($operation:ident)+, $handle:path, $summary:literal) => {
         open(
@@ -29,6 +30,7 @@ macro_rules! row {
     };
 }
 
+/// Declares all endpoints of the directory at `$prefix`.
 macro_rules! directory {
     ($prefix:literal) => {
         &[

@@ -21,6 +21,7 @@ pub const HEADERS: &[&str] = &[CONTENT_TYPE, HEADER_IDEMPOTENCY_KEY];
 
 pub type Answer = Result<Reply, Refusal>;
 
+/// One request to a directory, with the transaction that is being planned for it.
 pub struct Exchange<'a> {
     pub mount: &'a Mount,
     pub request: &'a Request<'a>,
@@ -38,34 +39,34 @@ pub fn serve(
     request: &Request<'_>,
     handle: fn(&mut Context<'_>, &mut Exchange<'_>) -> Answer,
 ) -> Result<Plan, Error> {
-    let reply_of = |answer: Answer| match answer {
-        Ok(reply) => Ok(reply),
-        Err(Refusal::Problem(reply)) => Ok(*reply),
-        Err(Refusal::Rule(error)) => Err(error),
-    };
-
-    let mut store = Store { mount_uuid: mount.uuid(), txn: mount.guarded_txn(ctx) };
-    let mut plan = match Directory::of(ctx, &mut store, request) {
+    let mut store = Store::for_mount(ctx, mount);
+    let mut plan = match Directory::resolve(ctx, &mut store, request) {
         Ok(directory) => {
             let mut exchange = Exchange { mount, request, directory: &directory, store, kept_writes: 0 };
-            let answer = handle(ctx, &mut exchange);
-            if answer.is_err() {
-                exchange.store.txn.writes.truncate(exchange.kept_writes);
-            }
-            let mut reply = reply_of(answer)?;
-
-            let index = format!("<{}>;rel=\"index\"", directory.url("directory"));
-            match reply.headers.iter_mut().find(|(name, _)| name == "link") {
-                Some((_, links)) => *links = format!("{links}, {index}"),
-                None => reply.headers.push(("link".to_owned(), index)),
-            }
+            let mut reply = match handle(ctx, &mut exchange) {
+                Ok(reply) => reply,
+                Err(refusal) => {
+                    exchange.store.txn.writes.truncate(exchange.kept_writes);
+                    refusal.into_reply()?
+                }
+            };
+            add_index_link(&mut reply, &directory);
             Plan { txn: exchange.store.txn, reply }
         }
-        Err(refusal) => reply_of(Err(refusal))?.into(),
+        Err(refusal) => refusal.into_reply()?.into(),
     };
 
     plan.reply = plan.reply.with_header("replay-nonce", nonce::new(ctx, mount.uuid())?);
     Ok(plan)
+}
+
+/// Adds the directory's URL to the response's `Link` header (RFC 8555, 7.1).
+fn add_index_link(reply: &mut Reply, directory: &Directory<'_>) {
+    let index = format!("<{}>;rel=\"index\"", directory.url("directory"));
+    match reply.headers.iter_mut().find(|(name, _)| name == "link") {
+        Some((_, links)) => *links = format!("{links}, {index}"),
+        None => reply.headers.push(("link".to_owned(), index)),
+    }
 }
 
 impl Exchange<'_> {
@@ -81,7 +82,7 @@ impl Exchange<'_> {
             return Err(MALFORMED.because("ACME has nonces: remove the header X-Conclave-Idempotency-Key"));
         }
 
-        let jws = Jws::of_body(ctx, self.request.raw_body)?;
+        let jws = Jws::from_body(ctx, self.request.raw_body)?;
         if jws.url != self.directory.url_in_mount(self.request.path) {
             return Err(UNAUTHORIZED.because("url is not the URL of this request, by path in config/cluster"));
         }
@@ -95,6 +96,7 @@ impl Exchange<'_> {
             }
             Signer::Id(url) => url,
         };
+
         let id = url.strip_prefix(&self.directory.account_url("")).unwrap_or_default();
         let account = self.store.get::<Account>(ctx, &ACCOUNTS, &[id])?;
         let account = account.filter(|account| account.directory == self.directory.path);
@@ -102,29 +104,31 @@ impl Exchange<'_> {
             ACCOUNT_DOES_NOT_EXIST.because("this directory has no such account: register again")
         })?;
         jws.verify(ctx, &account.key)?;
-        self.admit(&account)?;
+        self.check_account(&account)?;
 
         // From here on, even a refusal uses up the nonce.
         self.kept_writes = self.store.txn.writes.len();
         Ok((jws, Some(account)))
     }
 
-    /// Like `authenticate`, but the request must be signed by an account.
-    pub fn by_account(&mut self, ctx: &mut Context<'_>) -> Result<(Jws, Account), Refusal> {
+    /// Like [`Self::authenticate`], but the request must be signed by an account.
+    pub fn authenticate_account(&mut self, ctx: &mut Context<'_>) -> Result<(Jws, Account), Refusal> {
         let (jws, account) = self.authenticate(ctx)?;
-        Ok((jws, account.ok_or_else(|| MALFORMED.because("this request must name its account by kid"))?))
+        let account =
+            account.ok_or_else(|| MALFORMED.because("this request must name its account by kid"))?;
+        Ok((jws, account))
     }
 
     /// Authenticates a POST-as-GET request, and returns its account.
-    pub fn reader(&mut self, ctx: &mut Context<'_>) -> Result<Account, Refusal> {
-        match self.by_account(ctx)? {
+    pub fn authenticate_read(&mut self, ctx: &mut Context<'_>) -> Result<Account, Refusal> {
+        match self.authenticate_account(ctx)? {
             (Jws { payload: None, .. }, account) => Ok(account),
             _ => Err(MALFORMED.because("this resource is read with an empty payload")),
         }
     }
 
     /// Refuses an account that is no longer valid, or that lacks a binding which the settings now require.
-    pub fn admit(&self, account: &Account) -> Result<(), Refusal> {
+    pub fn check_account(&self, account: &Account) -> Result<(), Refusal> {
         if account.status != Status::Valid {
             return Err(DEACTIVATED.because("the account is deactivated or revoked"));
         }
@@ -139,18 +143,20 @@ impl Exchange<'_> {
 
 pub fn directory(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if exchange.request.operation == Operation::Write {
-        exchange.reader(ctx)?;
+        exchange.authenticate_read(ctx)?;
     }
     Ok(exchange.directory.reply())
 }
 
 pub fn new_nonce(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     if exchange.request.operation == Operation::Write {
-        exchange.reader(ctx)?;
+        exchange.authenticate_read(ctx)?;
     }
-    Ok(if exchange.request.is_head {
-        Reply::raw("application/json", Vec::new())
+
+    // RFC 8555, 7.2 asks for status 200 after HEAD, and 204 after GET. `serve` adds the nonce.
+    if exchange.request.is_head {
+        Ok(Reply::raw("application/json", Vec::new()))
     } else {
-        Reply::no_content()
-    })
+        Ok(Reply::no_content())
+    }
 }

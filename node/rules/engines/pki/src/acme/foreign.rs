@@ -11,10 +11,10 @@ use conclave_schema::{OneOf, Request};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::admin::store_of;
 use super::jwk::Jwk;
 use super::model::{Account, Binding, Holder, Status};
 use super::record_types::{ACCOUNTS, BINDINGS, HOLDERS, KEYS};
+use super::store::Store;
 use crate::catalog::Authority;
 use crate::x509::serial::Serial;
 use crate::{inventory, records};
@@ -27,18 +27,20 @@ pub const ROWS: &[Importable] = &[
         pattern: "acme/mgmt/account/keyid/{name}",
         writes: &["config/acme", "acme/mgmt/account/keyid/{name}"],
         state: None,
-        plan: account,
+        plan: import_account,
     },
     Importable {
         pattern: "eab/{name}",
         writes: &["config/acme"],
-        state: Some(|ctx, mount, id| record_state(ctx, &store_of(ctx, mount).key(ctx, &BINDINGS, &[id]))),
-        plan: binding,
+        state: Some(|ctx, mount, id| {
+            record_state(ctx, &Store::for_mount(ctx, mount).key(ctx, &BINDINGS, &[id]))
+        }),
+        plan: import_binding,
     },
-    Importable { pattern: "acme/cert/{name}", writes: &["revoke"], state: None, plan: holder },
+    Importable { pattern: "acme/cert/{name}", writes: &["revoke"], state: None, plan: import_holder },
 ];
 
-/// What only the first import of an account reads.
+/// The fields of an account that only its first import reads.
 #[derive(Request)]
 struct Registration<'a> {
     #[api(bytes_max = TEXT_BYTES_MAX)]
@@ -57,6 +59,7 @@ struct UsedBinding {
     created_time: u64,
 }
 
+/// The fields of an account that every import updates.
 #[derive(Request)]
 struct AccountState {
     #[api(bytes_max = TEXT_BYTES_MAX)]
@@ -104,17 +107,21 @@ fn new_account(id: &str, given: Registration<'_>) -> Result<Account, Error> {
 
 /// Imports an account. If it already exists here, it keeps its key, because its client may have changed the
 /// key. If it is deactivated or revoked here, it stays so.
-fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let mut store = store_of(ctx, mount);
+fn import_account(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    id: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
+    let mut store = Store::for_mount(ctx, mount);
     let mut account = match store.get::<Account>(ctx, &ACCOUNTS, &[id])? {
         Some(present) if present.status != Status::Valid => return Ok(Txn::default()),
         Some(present) => present,
         None => new_account(id, Registration::parse(body)?)?,
     };
-    if store
-        .get::<String>(ctx, &KEYS, &[&account.directory, &account.key.thumbprint])?
-        .is_some_and(|other| other != id)
-    {
+
+    let key_owner = store.get::<String>(ctx, &KEYS, &[&account.directory, &account.key.thumbprint])?;
+    if key_owner.is_some_and(|owner| owner != id) {
         return Err(Error::invalid("another account has its key here: its client has registered again"));
     }
 
@@ -126,18 +133,23 @@ fn account(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
     account.revoked_ms = given.revoked_time;
     account.contact = given.contacts;
     account.has_certificate |= given.has_certificate;
+
     let buffer_ms = Authority::load(ctx, mount.uuid())?.tidy.run.acme_account_safety_buffer * 1_000;
     account.expires_ms = if account.is_stranger() { ctx.now_ms + buffer_ms } else { 0 };
     account.put(ctx, &mut store)?;
     Ok(store.txn)
 }
 
-fn binding(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
-    let mut store = store_of(ctx, mount);
+fn import_binding(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    id: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
+    let mut store = Store::for_mount(ctx, mount);
     let UnusedBinding { key, directory, created_time: created_ms } = UnusedBinding::parse(body)?;
-    if Zeroizing::new(URL_SAFE_NO_PAD.decode(key.as_bytes()).unwrap_or_default()).len()
-        < BINDING_KEY_BYTES_MIN
-    {
+    let key_bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(key.as_bytes()).unwrap_or_default()).len();
+    if key_bytes < BINDING_KEY_BYTES_MIN {
         return Err(Error::invalid(format!(
             "key must be at least {BINDING_KEY_BYTES_MIN} bytes in base64url"
         )));
@@ -150,18 +162,17 @@ fn binding(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Va
 }
 
 /// Imports which `account` has ordered a certificate, and so may revoke it.
-fn holder(
+fn import_holder(
     ctx: &mut Context<'_>,
     mount: &Mount,
     serial: &str,
     body: &Map<String, Value>,
 ) -> Result<Txn, Error> {
-    let found =
-        Serial::parse(serial).map(|serial| inventory::find(ctx, mount.uuid(), &serial)).transpose()?;
-    let certificate =
-        found.flatten().ok_or_else(|| Error::invalid("its certificate is not here"))?.certificate;
+    let missing = || Error::invalid("its certificate is not here");
+    let serial = Serial::parse(serial).ok_or_else(missing)?;
+    let certificate = inventory::find(ctx, mount.uuid(), &serial)?.ok_or_else(missing)?.certificate;
 
-    let mut store = store_of(ctx, mount);
+    let mut store = Store::for_mount(ctx, mount);
     let serial = certificate.serial.text();
     if store.get::<Holder>(ctx, &HOLDERS, &[&serial])?.is_none() {
         let expires_ms = records::expiry_ms(ctx, certificate.not_after_s, 0);

@@ -21,7 +21,7 @@ pub fn parse(ctx: &Context<'_>, input: &[u8]) {
         [(); 3].map(|()| URL_SAFE_NO_PAD.encode(lines.next().unwrap_or_default()));
     let wrapped = json!({ "protected": protected, "payload": payload, "signature": signature }).to_string();
 
-    for jws in [input, wrapped.as_bytes()].into_iter().filter_map(|body| Jws::of_body(ctx, body).ok()) {
+    for jws in [input, wrapped.as_bytes()].into_iter().filter_map(|body| Jws::from_body(ctx, body).ok()) {
         if let Signer::Key(key) = &jws.signer {
             let _ = jws.verify(ctx, key);
         }
@@ -31,9 +31,10 @@ pub fn parse(ctx: &Context<'_>, input: &[u8]) {
             Jwk::parse(jws.field("oldKey")),
             jws.field("replaces").as_str().map(orders::certificate_id),
         );
+
         for identifier in Identifier::parse_all(jws.field("identifiers")).unwrap_or_default() {
             assert!(
-                Identifier::of_common_name(&identifier.text()).as_ref() == Some(&identifier),
+                Identifier::from_common_name(&identifier.text()).as_ref() == Some(&identifier),
                 "two spellings"
             );
             if let Identifier::Dns(host) = identifier.below_wildcard().unwrap_or(identifier) {

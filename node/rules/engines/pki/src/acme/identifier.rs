@@ -28,17 +28,17 @@ impl Identifier {
             .ok_or_else(|| MALFORMED.because(&format!("an order has 1 to {IDENTIFIERS_MAX} identifiers")))?;
 
         let mut all = Vec::new();
-        for (given, place) in listed.iter().zip(1..) {
+        for (given, number) in listed.iter().zip(1..) {
             let value = given["value"].as_str().unwrap_or_default();
             let parsed = match given["type"].as_str() {
-                Some("dns") => Self::host(value),
-                Some("ip") => Self::address(value),
+                Some("dns") => Self::parse_host(value),
+                Some("ip") => Self::parse_address(value),
                 _ => {
                     return Err(UNSUPPORTED_IDENTIFIER.because("the type of an identifier must be dns or ip"));
                 }
             };
             let parsed = parsed.ok_or_else(|| {
-                REJECTED_IDENTIFIER.because(&format!("identifier number {place} is malformed"))
+                REJECTED_IDENTIFIER.because(&format!("identifier number {number} is malformed"))
             })?;
             if !all.contains(&parsed) {
                 all.push(parsed);
@@ -47,30 +47,31 @@ impl Identifier {
         Ok(all)
     }
 
-    fn host(text: &str) -> Option<Self> {
+    /// Parses a host name, which must be in ASCII and have no trailing dot.
+    fn parse_host(text: &str) -> Option<Self> {
         let name = host_name(text).filter(|name| name == text)?.to_ascii_lowercase();
         // Refuse names such as `0x7f.1`, which are IP addresses when they appear in a URL.
         let host = url::Host::parse(name.strip_prefix("*.").unwrap_or(&name)).ok()?;
         matches!(host, url::Host::Domain(_)).then_some(Self::Dns(name))
     }
 
-    fn address(text: &str) -> Option<Self> {
+    fn parse_address(text: &str) -> Option<Self> {
         text.parse::<IpAddr>().ok().map(|address| Self::Ip(address.to_canonical()))
     }
 
-    pub fn of_common_name(text: &str) -> Option<Self> {
-        Self::address(text).or_else(|| Self::host(text))
+    pub fn from_common_name(text: &str) -> Option<Self> {
+        Self::parse_address(text).or_else(|| Self::parse_host(text))
     }
 
-    pub fn of_name(name: &GeneralName) -> Option<Self> {
+    pub fn from_general_name(name: &GeneralName) -> Option<Self> {
         match name {
-            GeneralName::Dns(host) => Self::host(host),
+            GeneralName::Dns(host) => Self::parse_host(host),
             GeneralName::Ip(address) => Some(Self::Ip(*address)),
             _ => None,
         }
     }
 
-    pub fn name(&self) -> GeneralName {
+    pub fn to_general_name(&self) -> GeneralName {
         match self {
             Self::Dns(host) => GeneralName::Dns(host.clone()),
             Self::Ip(address) => GeneralName::Ip(*address),

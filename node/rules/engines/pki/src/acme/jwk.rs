@@ -8,7 +8,7 @@ use super::problem::{BAD_PUBLIC_KEY, Refusal};
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Jwk {
-    /// `SubjectPublicKeyInfo`.
+    /// The key as a `SubjectPublicKeyInfo`.
     #[serde(with = "hex")]
     pub der: Vec<u8>,
     pub thumbprint: String,
@@ -23,7 +23,11 @@ impl Jwk {
 
     fn read(jwk: &Value) -> Option<Self> {
         // Refuse a key that includes its private part (`d`), because that key is no longer secret.
-        let key = Key::from_jwk(jwk).filter(|_| jwk.get("d").is_none())?;
+        if jwk.get("d").is_some() {
+            return None;
+        }
+
+        let key = Key::from_jwk(jwk)?;
         Some(Self { der: key.to_der().ok()?, thumbprint: key.thumbprint().ok()? })
     }
 }

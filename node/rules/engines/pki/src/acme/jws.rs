@@ -17,9 +17,11 @@ use crate::x509::signature::BYTES_PER_STEP;
 pub const BYTES_MAX: usize = 64 * 1024;
 const MACS: [(&str, HashAlgorithm); 3] = [("HS256", Sha2_256), ("HS384", Sha2_384), ("HS512", Sha2_512)];
 
+/// How the header of a message names the key that has signed it.
 pub enum Signer {
+    /// The header contains the key itself, as `jwk`.
     Key(Jwk),
-    /// The URL of an account, or the id of a binding's key.
+    /// The header's `kid`: the URL of an account, or the ID of a binding.
     Id(String),
 }
 
@@ -31,12 +33,13 @@ pub struct Jws {
     /// `None` if the payload is empty, which makes the request a read (POST-as-GET).
     pub payload: Option<Map<String, Value>>,
     algorithm: String,
-    signed: String,
+    /// The text that the signature covers: the encoded header and payload.
+    signing_input: String,
     signature: Vec<u8>,
 }
 
 impl Jws {
-    pub fn of_body(ctx: &Context<'_>, body: &[u8]) -> Result<Self, Refusal> {
+    pub fn from_body(ctx: &Context<'_>, body: &[u8]) -> Result<Self, Refusal> {
         if body.len() > BYTES_MAX {
             return Err(MALFORMED.because(&format!("a request has at most {BYTES_MAX} bytes")));
         }
@@ -45,13 +48,15 @@ impl Jws {
     }
 
     pub fn parse(message: &Map<String, Value>) -> Result<Self, Refusal> {
-        let parts =
-            ["protected", "payload", "signature"].map(|name| message.get(name).and_then(Value::as_str));
-        let ([Some(protected), Some(payload), Some(signature)], 3) = (parts, message.len()) else {
-            return Err(
-                MALFORMED.because("a JWS has the members protected, payload and signature, and no others")
-            );
-        };
+        let malformed =
+            || MALFORMED.because("a JWS has the members protected, payload and signature, and no others");
+        let member = |name: &str| message.get(name).and_then(Value::as_str).ok_or_else(malformed);
+        let protected = member("protected")?;
+        let payload = member("payload")?;
+        let signature = member("signature")?;
+        if message.len() != 3 {
+            return Err(malformed());
+        }
 
         let decode = |part: &str| {
             URL_SAFE_NO_PAD
@@ -65,11 +70,13 @@ impl Jws {
 
         let header = object(protected)?;
         let text = |name: &str| header.get(name).and_then(Value::as_str).map(str::to_owned);
-        let (Some(algorithm), Some(url), None, None) =
-            (text("alg"), text("url"), header.get("crit"), header.get("b64"))
-        else {
-            return Err(MALFORMED.because("the header needs alg and url, and takes neither crit nor b64"));
-        };
+        let bad_header = || MALFORMED.because("the header needs alg and url, and takes neither crit nor b64");
+        let algorithm = text("alg").ok_or_else(bad_header)?;
+        let url = text("url").ok_or_else(bad_header)?;
+        if header.contains_key("crit") || header.contains_key("b64") {
+            return Err(bad_header());
+        }
+
         let signer = match (header.get("jwk"), header.get("kid")) {
             (Some(jwk), None) => Signer::Key(Jwk::parse(jwk)?),
             (None, Some(Value::String(id))) => Signer::Id(id.clone()),
@@ -80,9 +87,9 @@ impl Jws {
             signer,
             url,
             nonce: text("nonce"),
-            payload: (!payload.is_empty()).then(|| object(payload)).transpose()?,
+            payload: if payload.is_empty() { None } else { Some(object(payload)?) },
             algorithm,
-            signed: format!("{protected}.{payload}"),
+            signing_input: format!("{protected}.{payload}"),
             signature: decode(signature)?,
         })
     }
@@ -116,17 +123,18 @@ impl Jws {
             return Err(BAD_SIGNATURE_ALGORITHM.refuse_with(&document));
         };
 
-        let steps = key.key_type().public_steps() + self.signed.len() / BYTES_PER_STEP;
+        let steps = key.key_type().public_steps() + self.signing_input.len() / BYTES_PER_STEP;
         ctx.view.spend(steps).map_err(conclave_kernel::Error::from)?;
-        match key.verifies(algorithm, self.signed.as_bytes(), &self.signature) {
-            true => Ok(()),
-            false => Err(MALFORMED.because("the signature is not valid")),
+        if !key.verifies(algorithm, self.signing_input.as_bytes(), &self.signature) {
+            return Err(MALFORMED.because("the signature is not valid"));
         }
+        Ok(())
     }
 
+    /// Whether the signature is an HMAC with `key`, as that of a binding is.
     pub fn has_mac_by(&self, key: &[u8]) -> bool {
         let hash = MACS.into_iter().find(|(name, _)| *name == self.algorithm).map(|(_, hash)| hash);
-        let mac = hash.and_then(|hash| hash.hmac(key, self.signed.as_bytes()).ok());
+        let mac = hash.and_then(|hash| hash.hmac(key, self.signing_input.as_bytes()).ok());
         mac.is_some_and(|mac| mac.ct_eq(&self.signature).into())
     }
 }

@@ -33,7 +33,7 @@ pub enum Status {
     Revoked,
 }
 
-/// 32 random bytes in base64url.
+/// Returns 32 random bytes in base64url.
 pub fn random_text(ctx: &mut Context<'_>) -> Zeroizing<String> {
     let mut bytes = Zeroizing::new([0; 32]);
     ctx.rng.fill_bytes(&mut *bytes);
@@ -76,14 +76,17 @@ impl Account {
         self.binding.is_none() && !self.has_certificate
     }
 
+    /// Stores the account, and the record by which its key finds it.
     pub fn put(&self, ctx: &mut Context<'_>, store: &mut Store<'_>) -> Result<(), Error> {
         store.put(ctx, &KEYS, &[&self.directory, &self.key.thumbprint], &self.id, self.expires_ms)?;
         store.put(ctx, &ACCOUNTS, &[&self.id], self, self.expires_ms)
     }
 
+    /// Returns up to [`LISTED_MAX`] of the account's orders, each with its status.
     pub fn orders(&self, ctx: &Context<'_>, store: &mut Store<'_>) -> Result<Vec<(Order, Status)>, Error> {
         let folder = store.key(ctx, &ORDERS, &[&self.id]);
         let mut orders = Vec::new();
+
         // Listing changes nothing, so the transaction need not require the many records that are read here.
         let required = store.txn.preconditions.len();
         for id in stored::first_names_below(ctx.view, ctx.barrier, &folder, ctx.now_ms, LISTED_MAX)? {
@@ -121,7 +124,7 @@ pub struct Outcome {
 impl Order {
     /// Returns the IDs of the order's authorizations, one for each identifier.
     pub fn authorization_ids(&self) -> impl Iterator<Item = String> {
-        (0..self.identifiers.len()).map(|place| format!("{}.{place}", self.id))
+        (0..self.identifiers.len()).map(|index| format!("{}.{index}", self.id))
     }
 
     /// Derives the order's status from its authorizations. The status is not stored, so that concurrent
@@ -133,10 +136,8 @@ impl Order {
 
         let mut status = Status::Ready;
         for id in self.authorization_ids() {
-            match store
-                .get::<Authorization>(ctx, &AUTHORIZATIONS, &[&self.account, &id])?
-                .map(|one| one.status)
-            {
+            let authorization = store.get::<Authorization>(ctx, &AUTHORIZATIONS, &[&self.account, &id])?;
+            match authorization.map(|authorization| authorization.status) {
                 Some(Status::Valid) => {}
                 Some(Status::Pending) => status = Status::Pending,
                 _ => return Ok(Status::Invalid),
@@ -164,6 +165,7 @@ pub struct Challenge {
     pub status: Status,
     /// The token, joined with the thumbprint of the key that the account had when the client responded.
     pub key_authorization: String,
+    /// Whether the account was a stranger when the client responded.
     pub is_of_stranger: bool,
     pub attempts: usize,
     /// When the next attempt is due, or when the validation finished.
@@ -182,6 +184,7 @@ impl Authorization {
 #[derive(Serialize, Deserialize)]
 pub struct Holder {
     pub account: String,
+    /// Whether an order that names this certificate in `replaces` has got its own certificate.
     pub is_replaced: bool,
     pub expires_ms: u64,
 }

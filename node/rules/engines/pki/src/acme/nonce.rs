@@ -30,12 +30,14 @@ struct Bucket {
 /// Returns a hash that ties a nonce to its mount and to the last restore. Backups do not contain the used
 /// nonces, so no nonce from before a restore may be valid after it.
 fn scope(ctx: &Context<'_>, mount_uuid: &str) -> Result<Vec<u8>, Error> {
-    Ok(Sha2_256.digest(format!("{mount_uuid} {}", restore::marker(ctx)?).as_bytes())[..8].to_vec())
+    let text = format!("{mount_uuid} {}", restore::marker(ctx)?);
+    Ok(Sha2_256.digest(text.as_bytes())[..8].to_vec())
 }
 
 pub fn new(ctx: &mut Context<'_>, mount_uuid: &str) -> Result<String, Error> {
-    let numbers = [ctx.now_ms + LIFETIME_MS, ctx.rng.next_u64()].map(u64::to_be_bytes);
-    let payload = [numbers.concat(), scope(ctx, mount_uuid)?].concat();
+    let end_ms = ctx.now_ms + LIFETIME_MS;
+    let number = ctx.rng.next_u64();
+    let payload = [&end_ms.to_be_bytes()[..], &number.to_be_bytes(), &scope(ctx, mount_uuid)?].concat();
     Ok(URL_SAFE_NO_PAD.encode(ctx.barrier.seal_carried(Carried::AcmeNonce, &payload, ctx.rng)))
 }
 
@@ -46,7 +48,8 @@ pub fn redeem(ctx: &mut Context<'_>, store: &mut Store<'_>, text: &str) -> Resul
     let sealed = URL_SAFE_NO_PAD.decode(text).map_err(|_| refusal())?;
     let payload = ctx.barrier.open_carried(Carried::AcmeNonce, &sealed).ok_or_else(refusal)?;
     let ([end, number, own_scope], []) = payload.as_chunks::<8>() else { return Err(refusal()) };
-    let (end_ms, number) = (u64::from_be_bytes(*end), u64::from_be_bytes(*number));
+    let end_ms = u64::from_be_bytes(*end);
+    let number = u64::from_be_bytes(*number);
     if end_ms <= ctx.now_ms || own_scope[..] != scope(ctx, store.mount_uuid)? {
         return Err(refusal());
     }
@@ -55,13 +58,14 @@ pub fn redeem(ctx: &mut Context<'_>, store: &mut Store<'_>, text: &str) -> Resul
     let name = (number % BUCKETS).to_string();
     let key = ctx.barrier.key(Kind::EngineMoment, [store.mount_uuid, FOLDER, "nonces", &name]);
     let mut bucket = store.load_at::<Bucket>(ctx, &key)?.map(|found| found.value).unwrap_or_default();
-    let Err(place) = bucket.used.binary_search(&(end_ms, number)) else { return Err(refusal()) };
+    let Err(index) = bucket.used.binary_search(&(end_ms, number)) else { return Err(refusal()) };
     if end_ms <= bucket.floor_ms {
         return Err(refusal());
     }
 
-    // Record the nonce. The bucket expires together with its newest nonce.
-    bucket.used.insert(place, (end_ms, number));
+    // Record the nonce, and forget the oldest one if the bucket is too full or that nonce has expired. The
+    // bucket expires together with its newest nonce.
+    bucket.used.insert(index, (end_ms, number));
     if bucket.used.len() > IN_BUCKET_MAX || bucket.used[0].0 <= ctx.now_ms {
         bucket.floor_ms = bucket.used.remove(0).0;
     }

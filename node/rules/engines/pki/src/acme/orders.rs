@@ -27,16 +27,20 @@ const CERTIFICATE_ID_BYTES_MAX: usize = 128;
 
 /// Parses a certificate's RFC 9773 identifier into the issuer's key identifier and the serial number.
 pub fn certificate_id(text: &str) -> Option<(Vec<u8>, Serial)> {
+    if text.len() > CERTIFICATE_ID_BYTES_MAX {
+        return None;
+    }
+
     let decode = |part: &str| URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).ok();
-    let (key_id, serial) = text.split_once('.').filter(|_| text.len() <= CERTIFICATE_ID_BYTES_MAX)?;
-    Some((decode(key_id)?, Serial::of_digits(&decode(serial)?)?))
+    let (key_id, serial) = text.split_once('.')?;
+    Some((decode(key_id)?, Serial::from_bytes(&decode(serial)?)?))
 }
 
 /// Returns the serial number and the holder record of the certificate that an order replaces, if the same
 /// account has ordered it. Any other certificate is ignored instead of refused: clients also name
 /// certificates of an account that they have lost, or of another CA, and not all of them retry after a
 /// refusal.
-pub fn replaced(
+pub fn find_replaced(
     ctx: &Context<'_>,
     exchange: &mut Exchange<'_>,
     order: &Order,
@@ -67,10 +71,11 @@ pub fn reply(ctx: &Context<'_>, directory: &Directory<'_>, order: &Order, status
 }
 
 pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let ((jws, account), directory) = (exchange.by_account(ctx)?, exchange.directory);
+    let (jws, account) = exchange.authenticate_account(ctx)?;
+    let directory = exchange.directory;
     let identifiers = Identifier::parse_all(jws.field("identifiers"))?;
     let given = |name: &str| jws.field(name).as_str().filter(|text| !text.is_empty());
-    if given("notBefore").or(given("notAfter")).is_some() {
+    if given("notBefore").is_some() || given("notAfter").is_some() {
         return Err(
             MALFORMED.because("notBefore and notAfter are not supported: the role decides the lifetime")
         );
@@ -78,28 +83,29 @@ pub fn create(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
 
     // Check the names early, only to spare the client challenges that would be in vain. The final certificate
     // is checked again.
-    let issuing = directory.issuing(ctx)?;
-    let checked = Identity::new(name::EMPTY.to_vec(), identifiers.iter().map(Identifier::name).collect())
-        .and_then(|identity| {
-            Policy::of(ctx, &directory.role, "")?.check(ctx, &identity)?;
-            issuing.check_constraints(ctx, &identity)
-        });
-    checked.map_err(|error| REJECTED_IDENTIFIER.of(error))?;
+    let issuing_ca = directory.issuing_ca(ctx)?;
+    let names = identifiers.iter().map(Identifier::to_general_name).collect();
+    let checked = Identity::new(name::EMPTY.to_vec(), names).and_then(|identity| {
+        Policy::for_caller(ctx, &directory.role, "")?.check(ctx, &identity)?;
+        issuing_ca.check_constraints(ctx, &identity)
+    });
+    checked.map_err(|error| REJECTED_IDENTIFIER.wrap(error))?;
 
+    let payer = if account.is_stranger() {
+        Payer::stranger(exchange.request.from)
+    } else {
+        Payer::Account(account.id.clone())
+    };
     let order = Order {
         id: new_uuid(ctx),
-        payer: if account.is_stranger() {
-            Payer::stranger(exchange.request.from)
-        } else {
-            Payer::Account(account.id.clone())
-        },
+        payer,
         account: account.id,
         identifiers,
         expires_ms: ctx.now_ms + LIFETIME_MS,
         replaces: given("replaces").map(str::to_owned),
         outcome: None,
     };
-    if replaced(ctx, exchange, &order)?.is_some_and(|(_, holder)| holder.is_replaced) {
+    if find_replaced(ctx, exchange, &order)?.is_some_and(|(_, holder)| holder.is_replaced) {
         return Err(ALREADY_REPLACED.because("another order has replaced this certificate"));
     }
 
@@ -128,13 +134,14 @@ pub fn find(ctx: &Context<'_>, exchange: &mut Exchange<'_>, account: &Account) -
 }
 
 pub fn read(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let account = exchange.reader(ctx)?;
+    let account = exchange.authenticate_read(ctx)?;
     let order = find(ctx, exchange, &account)?;
     Ok(reply(ctx, exchange.directory, &order, order.status(ctx, &mut exchange.store)?))
 }
 
 pub fn list(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let orders = exchange.reader(ctx)?.orders(ctx, &mut exchange.store)?;
+    let account = exchange.authenticate_read(ctx)?;
+    let orders = account.orders(ctx, &mut exchange.store)?;
     let usable = orders.iter().filter(|(_, status)| *status != Status::Invalid);
     let urls: Vec<_> =
         usable.map(|(order, _)| exchange.directory.url(&format!("order/{}", order.id))).collect();
@@ -152,7 +159,11 @@ fn find_authorization(
 }
 
 /// Describes the challenges of an authorization. Once the client has chosen one, only that one is listed.
-fn challenges(ctx: &Context<'_>, directory: &Directory<'_>, authorization: &Authorization) -> Vec<Value> {
+fn describe_challenges(
+    ctx: &Context<'_>,
+    directory: &Directory<'_>,
+    authorization: &Authorization,
+) -> Vec<Value> {
     let describe = |challenge_type: ChallengeType, status: Status| {
         let name = json!(challenge_type);
         let url =
@@ -160,12 +171,8 @@ fn challenges(ctx: &Context<'_>, directory: &Directory<'_>, authorization: &Auth
         json!({ "type": name, "url": url, "status": status, "token": authorization.token })
     };
     let Some(chosen) = &authorization.challenge else {
-        return authorization
-            .identifier
-            .challenges()
-            .iter()
-            .map(|offered| describe(*offered, Status::Pending))
-            .collect();
+        let offered = authorization.identifier.challenges();
+        return offered.iter().map(|offered| describe(*offered, Status::Pending)).collect();
     };
 
     let mut body = describe(chosen.challenge_type, chosen.status);
@@ -180,44 +187,50 @@ fn challenges(ctx: &Context<'_>, directory: &Directory<'_>, authorization: &Auth
 
 /// Builds the response for a resource that clients poll. While the authorization is pending it has
 /// `Retry-After`, because without that hint clients wait for seconds before they ask again.
-fn polled(authorization: &Authorization, body: &Value) -> Reply {
+fn polling_reply(authorization: &Authorization, body: &Value) -> Reply {
     let reply = json_reply(200, body);
     if authorization.status == Status::Pending { reply.with_header("retry-after", "1") } else { reply }
 }
 
+/// Reads an authorization, or deactivates it if the request has a payload.
 pub fn authorization(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let (jws, account) = exchange.by_account(ctx)?;
+    let (jws, account) = exchange.authenticate_account(ctx)?;
     let mut authorization = find_authorization(ctx, exchange, &account)?;
 
-    if jws.payload.is_some() && jws.field("status") != "deactivated" {
-        return Err(MALFORMED.because("an authorization can only be read or deactivated"));
-    }
-    if jws.payload.is_some() && matches!(authorization.status, Status::Pending | Status::Valid) {
-        authorization.status = Status::Deactivated;
-        authorization.put(ctx, &mut exchange.store)?;
+    if jws.payload.is_some() {
+        if jws.field("status") != "deactivated" {
+            return Err(MALFORMED.because("an authorization can only be read or deactivated"));
+        }
+        if matches!(authorization.status, Status::Pending | Status::Valid) {
+            authorization.status = Status::Deactivated;
+            authorization.put(ctx, &mut exchange.store)?;
+        }
     }
 
     let mut body = json!({
         "status": authorization.status,
         "expires": agreed_time_text(ctx, authorization.expires_ms),
         "identifier": authorization.identifier,
-        "challenges": challenges(ctx, exchange.directory, &authorization),
+        "challenges": describe_challenges(ctx, exchange.directory, &authorization),
     });
     if let Some(domain) = authorization.identifier.below_wildcard() {
-        (body["identifier"], body["wildcard"]) = (json!(domain), true.into());
+        body["identifier"] = json!(domain);
+        body["wildcard"] = true.into();
     }
-    Ok(polled(&authorization, &body))
+    Ok(polling_reply(&authorization, &body))
 }
 
 pub fn challenge(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
-    let (jws, account) = exchange.by_account(ctx)?;
+    let (jws, account) = exchange.authenticate_account(ctx)?;
     let mut authorization = find_authorization(ctx, exchange, &account)?;
 
     // The first request with a payload chooses the challenge and starts its validation. Any other only reads.
     let name = exchange.request.param("challenge_type");
     let offered = authorization.identifier.challenges().iter().find(|offered| json!(offered) == name);
-    if let (Some(offered), Some(_), None, Status::Pending) =
-        (offered, &jws.payload, &authorization.challenge, authorization.status)
+    let is_unanswered = authorization.challenge.is_none() && authorization.status == Status::Pending;
+    if let Some(offered) = offered
+        && is_unanswered
+        && jws.payload.is_some()
     {
         authorization.challenge = Some(Challenge {
             challenge_type: *offered,
@@ -231,11 +244,12 @@ pub fn challenge(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
         validation::schedule(ctx, &mut exchange.store, &mut authorization, 0)?;
     }
 
-    let body =
-        challenges(ctx, exchange.directory, &authorization).into_iter().find(|body| body["type"] == name);
+    let body = describe_challenges(ctx, exchange.directory, &authorization)
+        .into_iter()
+        .find(|body| body["type"] == name);
     let body = body.ok_or_else(|| {
         NOT_FOUND.because("the authorization has no such challenge, or another one was chosen")
     })?;
-    let above = exchange.directory.url(&format!("authorization/{}", authorization.id));
-    Ok(polled(&authorization, &body).with_header("link", format!("<{above}>;rel=\"up\"")))
+    let authorization_url = exchange.directory.url(&format!("authorization/{}", authorization.id));
+    Ok(polling_reply(&authorization, &body).with_header("link", format!("<{authorization_url}>;rel=\"up\"")))
 }

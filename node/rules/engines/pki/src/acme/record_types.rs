@@ -9,7 +9,7 @@ use conclave_kernel::object::{self, Object, ObjectType, Source};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::scan::scan;
-use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::de::DeserializeOwned;
 use subtle::ConstantTimeEq as _;
@@ -69,9 +69,10 @@ const CONFIG: ObjectType = ObjectType {
 /// Merges an account in a restore. An account ends by a change of its status, and one that has ended stays
 /// ended. Accounts that are newer than the backup are kept, because few clients register again by themselves.
 fn merge_account(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
-    let [restored, present] = [difference.load_restored::<Account>(ctx)?, difference.load_present(ctx)?]
-        .map(|found| found.map(|found| found.value.status == Status::Valid));
-    match (restored, present) {
+    let is_valid = |found: Stored<Account>| found.value.status == Status::Valid;
+    let is_valid_in_backup = difference.load_restored(ctx)?.map(is_valid);
+    let is_valid_now = difference.load_present(ctx)?.map(is_valid);
+    match (is_valid_in_backup, is_valid_now) {
         (None, Some(true)) => difference.count(Outcome::Kept, ACCOUNTS_NAME, 1),
         (Some(true), Some(false)) => difference.count(Outcome::StaysEnded, ACCOUNTS_NAME, 1),
         (Some(_), _) if !difference.is_present_newer => return Ok(()),
@@ -89,6 +90,7 @@ fn merge_key(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>
     Ok(())
 }
 
+/// Returns the issuers and the roles that the settings depend on while ACME is enabled.
 fn references(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -106,18 +108,10 @@ fn references(
     let issuers = settings.allowed_issuers.iter().filter(|name| *name != ALL && !is_lineage(name));
     all.extend(issuers.map(|name| authority.reference(mount, name)));
 
-    for name in settings
-        .allowed_roles
-        .iter()
-        .map(String::as_str)
-        .filter(|name| *name != ALL)
-        .chain(settings.default_role())
-    {
-        all.push(Reference::object(
-            "role",
-            format!("{mount}roles/{name}"),
-            Role::load(ctx, source.mount_uuid, name)?.is_some(),
-        ));
+    let allowed_roles = settings.allowed_roles.iter().map(String::as_str).filter(|name| *name != ALL);
+    for name in allowed_roles.chain(settings.default_role()) {
+        let exists = Role::load(ctx, source.mount_uuid, name)?.is_some();
+        all.push(Reference::object("role", format!("{mount}roles/{name}"), exists));
     }
     Ok(all.into_iter().map(|reference| (format!("{mount}{CONFIG_PATH}"), reference)).collect())
 }
@@ -129,9 +123,9 @@ pub const ACCOUNT: CredentialType = CredentialType {
     issued_at: &[],
     tracking: Tracking::Stored {
         each: |ctx, mount, _, visit| {
-            each(ctx, mount, &ACCOUNTS, &[], |_, account: Account| {
+            visit_records(ctx, mount, &ACCOUNTS, &[], |_, account: Account| {
                 if account.status == Status::Valid && account.binding.is_some() {
-                    visit(of_account(account))
+                    visit(account_credential(account))
                 } else {
                     Ok(())
                 }
@@ -140,7 +134,7 @@ pub const ACCOUNT: CredentialType = CredentialType {
         // Clients know an account by its URL, which ends in the ID.
         find: |ctx, mount, text, visit| {
             let id = text.rsplit('/').next().unwrap_or_default();
-            each(ctx, mount, &ACCOUNTS, &[id], |_, account| visit(of_account(account)))
+            visit_records(ctx, mount, &ACCOUNTS, &[id], |_, account| visit(account_credential(account)))
         },
         end: end_accounts,
     },
@@ -156,15 +150,15 @@ pub const BINDING: CredentialType = CredentialType {
     ],
     tracking: Tracking::Stored {
         each: |ctx, mount, _, visit| {
-            each(ctx, mount, &BINDINGS, &[], |id, binding| visit(of_binding(id, binding)))
+            visit_records(ctx, mount, &BINDINGS, &[], |id, binding| visit(binding_credential(id, binding)))
         },
         find: find_binding,
         end: end_bindings,
     },
 };
 
-/// Visits the records at or below a path, each with its id.
-fn each<T: DeserializeOwned>(
+/// Visits the records at or below a path, each with its ID.
+fn visit_records<T: DeserializeOwned>(
     ctx: &Context<'_>,
     mount: &Mount,
     row: &RecordType,
@@ -180,7 +174,7 @@ fn each<T: DeserializeOwned>(
     .map(drop)
 }
 
-fn of_account(account: Account) -> Credential {
+fn account_credential(account: Account) -> Credential {
     Credential {
         id: account.id,
         description: format!("at {}directory", account.directory),
@@ -208,7 +202,7 @@ fn end_accounts(
     Ok(())
 }
 
-fn of_binding(id: String, binding: Binding) -> Credential {
+fn binding_credential(id: String, binding: Binding) -> Credential {
     let description = format!("for {}directory", binding.directory);
     Credential {
         id,
@@ -222,11 +216,14 @@ fn of_binding(id: String, binding: Binding) -> Credential {
 /// Finds a binding by its ID, or by the key itself.
 fn find_binding(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
     if !text.starts_with(KEY_PREFIX) {
-        return each(ctx, mount, &BINDINGS, &[text], |id, binding| visit(of_binding(id, binding)));
+        return visit_records(ctx, mount, &BINDINGS, &[text], |id, binding| {
+            visit(binding_credential(id, binding))
+        });
     }
-    each(ctx, mount, &BINDINGS, &[], |id, binding: Binding| {
+
+    visit_records(ctx, mount, &BINDINGS, &[], |id, binding: Binding| {
         if bool::from(binding.key.as_bytes().ct_eq(text.as_bytes())) {
-            visit(of_binding(id, binding))
+            visit(binding_credential(id, binding))
         } else {
             Ok(())
         }

@@ -77,7 +77,8 @@ impl Default for Settings {
     }
 }
 
-fn networks(texts: &[String]) -> Result<Vec<IpNet>, Error> {
+/// Parses a list of networks, in which a single address counts as a network too.
+fn parse_networks(texts: &[String]) -> Result<Vec<IpNet>, Error> {
     let network = |text: &str| text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
     texts.iter().map(|text| network(text.trim())).collect::<Option<_>>().ok_or_else(|| {
         Error::invalid(
@@ -103,9 +104,15 @@ impl Settings {
     /// Loads a role, and fails if ACME may not issue with it.
     pub fn role(&self, ctx: &Context<'_>, store: &mut Store<'_>, name: &str) -> Result<Arc<Role>, Error> {
         let is_allowed = self.allowed_roles.iter().any(|allowed| allowed == ALL || allowed == name);
-        let found = Role::load(ctx, store.mount_uuid, name)?.filter(|_| is_allowed).ok_or_else(|| {
-            Error::invalid("the role does not exist, or is not among allowed_roles in config/acme")
-        })?;
+        let found = match Role::load(ctx, store.mount_uuid, name)? {
+            Some(found) if is_allowed => found,
+            _ => {
+                return Err(Error::invalid(
+                    "the role does not exist, or is not among allowed_roles in config/acme",
+                ));
+            }
+        };
+
         store.txn.require(role::record_key(ctx, store.mount_uuid, name), found.revision);
         if found.value.no_store {
             return Err(Error::invalid("a role with no_store cannot be used for ACME"));
@@ -121,45 +128,56 @@ impl Settings {
         })
     }
 
+    /// Builds the description of how a challenge is fetched: with which resolver, and from which networks.
     pub fn probe(&self, challenge_type: ChallengeType, is_for_stranger: bool) -> Result<Probe, Error> {
-        let resolver = (!self.dns_resolver.is_empty()).then(|| self.dns_resolver.parse::<SocketAddr>());
+        let resolver = match self.dns_resolver.as_str() {
+            "" => None,
+            address => Some(address.parse::<SocketAddr>().map_err(|_| {
+                Error::invalid("dns_resolver must be an IP address with a port, such as 10.0.0.2:53")
+            })?),
+        };
         Ok(Probe {
             challenge_type,
-            resolver: resolver.transpose().map_err(|_| {
-                Error::invalid("dns_resolver must be an IP address with a port, such as 10.0.0.2:53")
-            })?,
-            permitted: networks(&self.challenge_permitted_ip_ranges)?,
-            excluded: networks(&self.challenge_excluded_ip_ranges)?,
+            resolver,
+            permitted: parse_networks(&self.challenge_permitted_ip_ranges)?,
+            excluded: parse_networks(&self.challenge_excluded_ip_ranges)?,
             is_for_stranger,
         })
     }
 
     pub fn check(&self, authority: &Authority<'_>) -> Result<(), Error> {
-        let names = [&self.allowed_roles, &self.allowed_issuers];
-        let mut lists = names
-            .into_iter()
-            .chain([&self.challenge_permitted_ip_ranges, &self.challenge_excluded_ip_ranges]);
-        let is_mixed =
-            |list: &&Vec<String>| list.len() != 1 && (list.is_empty() || list.iter().any(|name| name == ALL));
-        let is_policy = [SIGN_VERBATIM, FORBID].contains(&self.default_directory_policy.as_str());
+        let name_lists = [&self.allowed_roles, &self.allowed_issuers];
+        let range_lists = [&self.challenge_permitted_ip_ranges, &self.challenge_excluded_ip_ranges];
+        if name_lists.iter().chain(&range_lists).any(|list| list.len() > LISTED_MAX) {
+            return Err(Error::invalid(format!("each list has at most {LISTED_MAX} entries")));
+        }
+        for names in name_lists {
+            let mixes_wildcard = names.len() > 1 && names.iter().any(|name| name == ALL);
+            if names.is_empty() || mixes_wildcard {
+                return Err(Error::invalid(
+                    "allowed_roles and allowed_issuers must have names, or '*' alone",
+                ));
+            }
+        }
 
-        let problem = if lists.any(|list| list.len() > LISTED_MAX) {
-            &format!("each list has at most {LISTED_MAX} entries")
-        } else if names.iter().any(is_mixed) {
-            "allowed_roles and allowed_issuers must have names, or '*' alone"
-        } else if !is_policy && self.default_role().is_none() {
-            "default_directory_policy must be sign-verbatim, forbid or role:NAME"
-        } else if self.eab_policy.known().is_none() {
-            "eab_policy must be not-required, new-account-required or always-required"
-        } else if self.max_ttl == 0 {
-            "max_ttl must be greater than 0"
-        } else if self.enabled && authority.cluster.path.is_empty() {
-            "ACME needs the URL at which clients reach this mount: set path in config/cluster first"
-        } else {
-            ""
-        };
-        if !problem.is_empty() {
-            return Err(Error::invalid(problem));
+        let is_keyword = [SIGN_VERBATIM, FORBID].contains(&self.default_directory_policy.as_str());
+        if !is_keyword && self.default_role().is_none() {
+            return Err(Error::invalid(
+                "default_directory_policy must be sign-verbatim, forbid or role:NAME",
+            ));
+        }
+        if self.eab_policy.known().is_none() {
+            return Err(Error::invalid(
+                "eab_policy must be not-required, new-account-required or always-required",
+            ));
+        }
+        if self.max_ttl == 0 {
+            return Err(Error::invalid("max_ttl must be greater than 0"));
+        }
+        if self.enabled && authority.cluster.path.is_empty() {
+            return Err(Error::invalid(
+                "ACME needs the URL at which clients reach this mount: set path in config/cluster first",
+            ));
         }
 
         // Building a probe validates the resolver and the networks.
@@ -173,6 +191,9 @@ impl Settings {
             return Err(Error::invalid("allowed_issuers names an issuer that does not exist"));
         }
         let roles = self.allowed_roles.iter().map(String::as_str).filter(|name| *name != ALL);
-        roles.chain(self.default_role()).try_for_each(|name| self.role(ctx, store, name).map(drop))
+        for name in roles.chain(self.default_role()) {
+            self.role(ctx, store, name)?;
+        }
+        Ok(())
     }
 }

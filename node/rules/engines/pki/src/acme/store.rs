@@ -2,7 +2,7 @@
 //! missing (I7).
 
 use conclave_kernel::backend::RecordType;
-use conclave_kernel::{Context, Error, Stored, stored};
+use conclave_kernel::{Context, Error, Mount, Stored, stored};
 use conclave_proto::log::Txn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,11 +14,17 @@ pub struct Store<'m> {
     pub txn: Txn,
 }
 
-impl Store<'_> {
+impl<'m> Store<'m> {
+    /// Starts a transaction that commits only if the mount is unchanged.
+    pub fn for_mount(ctx: &Context<'_>, mount: &'m Mount) -> Self {
+        Self { mount_uuid: mount.uuid(), txn: mount.guarded_txn(ctx) }
+    }
+
     pub fn key(&self, ctx: &Context<'_>, row: &RecordType, path: &[&str]) -> Vec<u8> {
         row.key(ctx.barrier, self.mount_uuid, path)
     }
 
+    /// Loads the record at `key`, and makes the transaction require it to be unchanged, or still missing.
     pub fn load_at<T: DeserializeOwned>(
         &mut self,
         ctx: &Context<'_>,

@@ -33,9 +33,10 @@ const DNS_PAUSES_MS: &[u64] = &[1_000, 2_000, 4_000, 8_000, 15_000];
 const LOST_MS: u64 = ANSWER_MS_MAX + 1_000;
 /// Maximum number of attempts, including the lost ones.
 const ATTEMPTS_MAX: usize = 8;
+/// The OID of the extension `acmeIdentifier` (RFC 8737).
 const ACME_IDENTIFIER: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x01\x1f";
 
-fn item(store: &Store<'_>, authorization: &Authorization) -> Item {
+fn due_item(store: &Store<'_>, authorization: &Authorization) -> Item {
     let name = format!("{PREFIX}{}/{}", authorization.account, authorization.id);
     Item::Record { engine: ENGINE.to_owned(), mount_uuid: store.mount_uuid.to_owned(), name }
 }
@@ -47,11 +48,12 @@ pub(super) fn schedule(
     authorization: &mut Authorization,
     pause_ms: u64,
 ) -> Result<(), Error> {
-    let item = item(store, authorization);
+    let item = due_item(store, authorization);
     let challenge = authorization.challenge.as_mut().ok_or_else(stored::unknown)?;
     if challenge.at_ms != 0 {
         store.txn.delete(due::key(ctx.barrier, challenge.at_ms, &item));
     }
+
     challenge.at_ms = ctx.now_ms + pause_ms;
     due::put(ctx, &mut store.txn, challenge.at_ms, &item)?;
     authorization.put(ctx, store)
@@ -64,12 +66,15 @@ fn finish(
     mut authorization: Authorization,
     error: Option<Value>,
 ) -> Result<Step, Error> {
-    let item = item(&store, &authorization);
+    let item = due_item(&store, &authorization);
     let status = if error.is_none() { Status::Valid } else { Status::Invalid };
     let challenge = authorization.challenge.as_mut().ok_or_else(stored::unknown)?;
     store.txn.delete(due::key(ctx.barrier, challenge.at_ms, &item));
-    (challenge.status, challenge.error, challenge.at_ms, authorization.status) =
-        (status, error, ctx.now_ms, status);
+
+    challenge.status = status;
+    challenge.error = error;
+    challenge.at_ms = ctx.now_ms;
+    authorization.status = status;
 
     if status == Status::Valid {
         let path = [authorization.account.as_str(), &authorization.identifier.text()];
@@ -80,7 +85,11 @@ fn finish(
 }
 
 /// Loads the authorization of a due item, if it still waits for its validation.
-fn waiting(ctx: &Context<'_>, store: &mut Store<'_>, name: &str) -> Result<Option<Authorization>, Error> {
+fn load_pending(
+    ctx: &Context<'_>,
+    store: &mut Store<'_>,
+    name: &str,
+) -> Result<Option<Authorization>, Error> {
     let (account, id) =
         name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('/')).ok_or_else(stored::unknown)?;
     let found = store.get::<Authorization>(ctx, &AUTHORIZATIONS, &[account, id])?;
@@ -88,7 +97,7 @@ fn waiting(ctx: &Context<'_>, store: &mut Store<'_>, name: &str) -> Result<Optio
 }
 
 /// Returns the URL, DNS name or host at which the proof is expected.
-fn target(authorization: &Authorization, challenge_type: ChallengeType) -> String {
+fn proof_location(authorization: &Authorization, challenge_type: ChallengeType) -> String {
     let Authorization { identifier, token, .. } = authorization;
     let host = identifier.below_wildcard().as_ref().unwrap_or(identifier).text();
     match challenge_type {
@@ -104,10 +113,11 @@ fn target(authorization: &Authorization, challenge_type: ChallengeType) -> Strin
 /// Starts the next attempt to validate a challenge.
 pub fn fall_due(ctx: &mut Context<'_>, entry: &Entry, mount_uuid: &str, name: &str) -> Result<Step, Error> {
     let mut store = Store { mount_uuid, txn: Txn::default() };
+    // Drop an entry whose validation has ended, or has been scheduled for another time.
     let is_due = |found: &Authorization| {
         found.challenge.as_ref().is_some_and(|challenge| challenge.at_ms == entry.due_ms)
     };
-    let Some(mut authorization) = waiting(ctx, &mut store, name)?.filter(is_due) else {
+    let Some(mut authorization) = load_pending(ctx, &mut store, name)?.filter(is_due) else {
         store.txn.delete(entry.key.clone());
         return Ok(Step::Commit(store.txn));
     };
@@ -121,7 +131,7 @@ pub fn fall_due(ctx: &mut Context<'_>, entry: &Entry, mount_uuid: &str, name: &s
 
     challenge.attempts += 1;
     let probe = settings.probe(challenge.challenge_type, challenge.is_of_stranger)?;
-    let url = target(&authorization, probe.challenge_type);
+    let url = proof_location(&authorization, probe.challenge_type);
     let request = ExternalRequest {
         url,
         authorities: String::new(),
@@ -142,16 +152,18 @@ pub fn on_response(
     outcome: &ExternalResult,
 ) -> Result<Step, Error> {
     let mut store = Store { mount_uuid, txn: Txn::default() };
-    let Some(mut authorization) = waiting(ctx, &mut store, name)? else { return Ok(Step::Settled) };
+    let Some(mut authorization) = load_pending(ctx, &mut store, name)? else { return Ok(Step::Settled) };
     let challenge = authorization.challenge.as_mut().ok_or_else(stored::unknown)?;
+
     let error = match outcome {
-        Ok(response) => judge(&authorization.identifier, challenge, response)
+        Ok(response) => check_proof(&authorization.identifier, challenge, response)
             .err()
             .map(|detail| INCORRECT_RESPONSE.document(&detail)),
         Err(detail) if challenge.challenge_type == ChallengeType::Dns => Some(DNS.document(detail)),
         Err(detail) => Some(CONNECTION.document(detail)),
     };
 
+    // A failed attempt is repeated until the list of pauses is used up.
     let pauses_ms = if challenge.challenge_type == ChallengeType::Dns { DNS_PAUSES_MS } else { PAUSES_MS };
     match pauses_ms.get(challenge.attempts.saturating_sub(1)) {
         Some(pause_ms) if error.is_some() => {
@@ -164,10 +176,15 @@ pub fn on_response(
 }
 
 /// Checks that `response` proves the challenge. The error is the detail for the problem document.
-fn judge(identifier: &Identifier, challenge: &Challenge, response: &ExternalResponse) -> Result<(), String> {
+fn check_proof(
+    identifier: &Identifier,
+    challenge: &Challenge,
+    response: &ExternalResponse,
+) -> Result<(), String> {
     let expected = challenge.key_authorization.as_bytes();
     let body = response.body.as_slice();
     let digest = Sha2_256.digest(expected);
+
     let (is_proof, problem) = match challenge.challenge_type {
         ChallengeType::Http if response.status != 200 => {
             return Err(format!("the server answered with status {}", response.status));
@@ -186,9 +203,13 @@ fn judge(identifier: &Identifier, challenge: &Challenge, response: &ExternalResp
     if is_proof { Ok(()) } else { Err(problem.to_owned()) }
 }
 
+/// Whether a certificate proves a TLS-ALPN-01 challenge: its only name is `identifier`, and it has `digest`
+/// in a critical extension.
 pub(super) fn is_alpn_proof(der: &[u8], identifier: &Identifier, digest: &[u8]) -> bool {
     let Some(certificate) = Certificate::parse(der) else { return false };
+    let [name] = &certificate.names()[..] else { return false };
+
     let proof = certificate.extensions.iter().find(|extension| extension.oid == ACME_IDENTIFIER);
-    matches!(&certificate.names()[..], [name] if Identifier::of_name(name).as_ref() == Some(identifier))
-        && proof.is_some_and(|proof| proof.is_critical && proof.value == tlv(OCTETS, &[digest]))
+    let has_digest = proof.is_some_and(|proof| proof.is_critical && proof.value == tlv(OCTETS, &[digest]));
+    has_digest && Identifier::from_general_name(name).as_ref() == Some(identifier)
 }

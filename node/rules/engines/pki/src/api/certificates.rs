@@ -12,7 +12,7 @@ use x509_parser::prelude::{FromDer as _, X509Name};
 
 use super::request::as_invalid;
 use crate::catalog::{Authority, DEFAULT};
-use crate::inventory::Issued;
+use crate::inventory::IssuedCertificate;
 use crate::records::{self, now_s};
 use crate::role::Role;
 use crate::x509::certificate::Certificate;
@@ -43,7 +43,7 @@ pub struct CertificateInfo {
 
 /// Builds a raw response, with status 204 if there is no content. Consul relies on that status to tell a
 /// mount without a CA from a missing mount.
-pub fn raw(content_type: &str, bytes: Option<Vec<u8>>) -> Reply {
+pub fn file_reply(content_type: &str, bytes: Option<Vec<u8>>) -> Reply {
     Reply {
         status: if bytes.is_some() { 200 } else { 204 },
         ..Reply::raw(content_type, bytes.unwrap_or_default())
@@ -51,7 +51,7 @@ pub fn raw(content_type: &str, bytes: Option<Vec<u8>>) -> Reply {
 }
 
 /// Builds the response of a `cert/` path, without a revocation time.
-pub fn unrevoked(certificate: String) -> PkiCertificate {
+pub fn pem_response(certificate: String) -> PkiCertificate {
     PkiCertificate { certificate, ..PkiCertificate::default() }
 }
 
@@ -63,19 +63,19 @@ pub fn read_ca(
 ) -> Result<Reply<PkiCertificate>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(DEFAULT).map_err(as_invalid)?;
-    Ok(Reply::of(&unrevoked(issuer.certificate.pem())))
+    Ok(Reply::of(&pem_response(issuer.certificate.pem())))
 }
 
 pub fn read_ca_der(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(DEFAULT).ok();
-    Ok(raw(DER, issuer.map(|issuer| issuer.certificate.der.clone())))
+    Ok(file_reply(DER, issuer.map(|issuer| issuer.certificate.der.clone())))
 }
 
 pub fn read_ca_pem(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(DEFAULT).ok();
-    Ok(raw(PEM, issuer.map(|issuer| issuer.certificate.pem().into())))
+    Ok(file_reply(PEM, issuer.map(|issuer| issuer.certificate.pem().into())))
 }
 
 /// Returns the default issuer's chain in PEM, or an error if the mount has no default issuer.
@@ -93,18 +93,18 @@ pub fn read_ca_chain(
 ) -> Result<Reply<PkiCertificate>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let chain = default_chain(ctx, &authority)?;
-    Ok(Reply::of(&PkiCertificate { ca_chain: Some(chain.clone()), ..unrevoked(chain) }))
+    Ok(Reply::of(&PkiCertificate { ca_chain: Some(chain.clone()), ..pem_response(chain) }))
 }
 
 /// Responds with the default issuer's chain in PEM. The content type is nevertheless the one for DER.
 pub fn read_ca_chain_pem(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let chain = default_chain(ctx, &authority).ok();
-    Ok(raw(DER, chain.map(String::into_bytes)))
+    Ok(file_reply(DER, chain.map(String::into_bytes)))
 }
 
 /// Loads the certificate whose serial number the path names. A malformed number is an error.
-fn find(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<Issued>, Error> {
+fn find(ctx: &Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Option<IssuedCertificate>, Error> {
     let serial = Serial::parse(request.param("serial")).ok_or(Error::NotFound)?;
     inventory::find(ctx, mount.uuid(), &serial)
 }
@@ -115,7 +115,7 @@ pub fn read(
     request: &Request<'_>,
 ) -> Result<Reply<PkiCertificate>, Error> {
     let issued = find(ctx, mount, request)?.ok_or(Error::NotFound)?;
-    let mut data = unrevoked(issued.certificate.pem());
+    let mut data = pem_response(issued.certificate.pem());
     if !issued.role.is_empty() {
         let role = Role::load(ctx, mount.uuid(), &issued.role)?;
         data.leased = role.is_some_and(|role| role.value.generate_lease);
@@ -133,12 +133,12 @@ pub fn read(
 
 pub fn read_der(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let issued = find(ctx, mount, request)?;
-    Ok(raw(DER, issued.map(|issued| issued.certificate.der)))
+    Ok(file_reply(DER, issued.map(|issued| issued.certificate.der)))
 }
 
 pub fn read_pem(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let issued = find(ctx, mount, request)?;
-    Ok(raw(PEM, issued.map(|issued| issued.certificate.pem().into())))
+    Ok(file_reply(PEM, issued.map(|issued| issued.certificate.pem().into())))
 }
 
 pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
@@ -161,25 +161,27 @@ pub fn list_detailed(
     request: &Request<'_>,
 ) -> Result<Reply<KeysWithInfo<CertificateInfo>>, Error> {
     let page = Page::of(request.query)?;
+    // Ask for one more than the maximum, to find out whether there are too many.
     let page = Page { limit: Some(page.limit.unwrap_or(usize::MAX).min(DETAILED_MAX + 1)), ..page };
     let serials = records::serials(ctx, mount.uuid(), &CERTIFICATE_RECORDS, &page)?;
-    let mut info = BTreeMap::new();
     if serials.len() > DETAILED_MAX {
         return Err(Error::TooLarge(format!(
             "there are more than {DETAILED_MAX} certificates: list them with limit and after"
         )));
     }
 
-    for (text, serial) in serials.iter().filter_map(|text| Some((text, Serial::parse(text)?))) {
-        info.extend(
-            inventory::find(ctx, mount.uuid(), &serial)?
-                .map(|issued| (text.clone(), detailed(&issued.certificate))),
-        );
+    let mut info = BTreeMap::new();
+    for text in &serials {
+        if let Some(serial) = Serial::parse(text)
+            && let Some(issued) = inventory::find(ctx, mount.uuid(), &serial)?
+        {
+            info.insert(text.clone(), describe(&issued.certificate));
+        }
     }
     Ok(Reply::of(&KeysWithInfo { keys: serials, key_info: info }))
 }
 
-fn detailed(certificate: &Certificate) -> CertificateInfo {
+fn describe(certificate: &Certificate) -> CertificateInfo {
     let hosts = certificate.names().into_iter().filter(|name| matches!(name, GeneralName::Dns(_)));
     let hosts: Vec<String> = hosts.filter_map(|name| name.text()).take(LISTED_NAMES_MAX).collect();
     let issuer =

@@ -6,7 +6,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_schema::{Payload, Request, Response};
 
-use super::request::{answer, as_invalid, save, warning};
+use super::request::{as_invalid, reply_with_warnings, save, warning_reply};
 use crate::catalog::{Authority, Catalog, DEFAULT};
 use crate::settings::{
     CrlSettings, TidyIssuers, TidyRun, TidySettings, check_cluster, check_urls, filled_urls,
@@ -38,7 +38,7 @@ pub struct DefaultKey {
     default: String,
 }
 
-/// Vault's members. Nothing is counted here.
+/// The response of `tidy-status`. It has the members that Vault's has, but this engine counts nothing.
 #[derive(Default, Response)]
 pub struct TidyStatus {
     #[api(flatten)]
@@ -93,7 +93,7 @@ pub fn write_urls(
                 "Issuance will fail until config/cluster has the paths that these templates name.".to_owned(),
             );
         }
-        Ok(answer(&catalog.urls, warnings))
+        Ok(reply_with_warnings(&catalog.urls, warnings))
     })
 }
 
@@ -248,9 +248,10 @@ fn set_default_issuer(
     if let Some(follows) = follows_latest.parse()?.default_follows_latest_issuer {
         catalog.default_follows_latest_issuer = follows;
     }
-    Ok(answer(&describe_default_issuer(catalog), warnings))
+    Ok(reply_with_warnings(&describe_default_issuer(catalog), warnings))
 }
 
+/// Deletes the expired issuers if the request asks for that. All other records expire by themselves.
 pub fn tidy(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -261,16 +262,18 @@ pub fn tidy(
     // Even the settings that have no effect must be well-formed.
     let wanted = TidySettings::parse(payload.json())?.run;
     wanted.check()?;
+
     if wanted.issuers.tidy_expired_issuers {
         let authority = Authority::load(ctx, mount.uuid())?;
         upkeep::remove_expired_issuers(ctx, &mut txn, &authority, wanted.issuers.issuer_safety_buffer)?;
     }
+
     let text = "Tidy operation has finished. Expired certificates and revocations are deleted without it, by the buffers in config/auto-tidy.";
-    Ok(Plan { txn, reply: warning(202, text) })
+    Ok(Plan { txn, reply: warning_reply(202, text) })
 }
 
 pub fn cancel_tidy(_: &mut Context<'_>, _: &Mount, _: &Request<'_>) -> Result<Reply, Error> {
-    Ok(warning(200, "Tidy operation cannot be cancelled as none is currently running."))
+    Ok(warning_reply(200, "Tidy operation cannot be cancelled as none is currently running."))
 }
 
 /// Reports that a run has just finished, because records expire continuously.

@@ -10,9 +10,9 @@ use conclave_keys::pem;
 use conclave_schema::{Choice, Invalid, Object, OneOf, Payload, Request, Response, Value, lenient};
 use jiff::fmt::rfc2822::DateTimeParser;
 
-use super::certificates::{raw, unrevoked};
+use super::certificates::{file_reply, pem_response};
 use super::output::Output;
-use super::request::{answer, as_invalid};
+use super::request::{as_invalid, reply_with_warnings};
 use crate::catalog::{Authority, DEFAULT, Issuer, Usage};
 use crate::crl::encoding::{self, Header, LABEL};
 use crate::crl::{self, Extent};
@@ -114,7 +114,7 @@ pub fn read_default(
     let issuer = authority.issuer(DEFAULT)?;
     serve(ctx, mount, request, issuer, |der| {
         let der = der.ok_or(Error::NotFound)?;
-        Ok(Reply::of(&unrevoked(trimmed_pem(LABEL, der))))
+        Ok(Reply::of(&pem_response(trimmed_pem(LABEL, der))))
     })
 }
 
@@ -123,11 +123,11 @@ pub fn read_default(
 pub fn read_default_raw(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let content_type = content_type(request);
-    let Ok(issuer) = authority.issuer(DEFAULT) else { return Ok(raw(content_type, None)) };
+    let Ok(issuer) = authority.issuer(DEFAULT) else { return Ok(file_reply(content_type, None)) };
 
     let encode =
         |der: &[u8]| if content_type == PEM { trimmed_pem(LABEL, der).into_bytes() } else { der.to_vec() };
-    serve(ctx, mount, request, issuer, |der| Ok(raw(content_type, der.map(encode))))
+    serve(ctx, mount, request, issuer, |der| Ok(file_reply(content_type, der.map(encode))))
 }
 
 /// Responds in JSON with the CRL of the issuer that the path names.
@@ -250,7 +250,8 @@ pub fn rotate(
 fn sign(
     ctx: &mut Context<'_>,
     given: &HeaderFields,
-    (authority, issuer): (&Authority<'_>, &Issuer),
+    authority: &Authority<'_>,
+    issuer: &Issuer,
     entries: &[u8],
     extensions: Vec<Extension>,
 ) -> Result<EncodedCrl, Error> {
@@ -289,40 +290,46 @@ pub fn resign(
     let issuer = authority.issuer(request.param("issuer_ref")).map_err(as_invalid)?;
     let given = payload.parse()?;
 
+    // Collect the revocation time and the encoded entry of each serial number. The earliest revocation wins.
     let mut entries = BTreeMap::<Serial, (i64, Vec<u8>)>::new();
     let mut warnings = Vec::new();
     for text in given.crls {
         let malformed = || Error::invalid("crls must have CRLs in PEM");
         let der = pem::crl(&text).ok_or_else(malformed)?;
-        let (signed, listed) = encoding::parse(&der).ok_or_else(malformed)?;
-        if !signed.is_by(ctx, &issuer.certificate.public_key)? {
+        let (envelope, listed) = encoding::parse(&der).ok_or_else(malformed)?;
+        if !envelope.is_signed_by(ctx, &issuer.certificate.public_key)? {
             return Err(Error::invalid("a CRL in crls was not signed by requested issuer"));
         }
+
         for entry in listed {
-            let known = entries.entry(entry.serial).or_insert_with(|| (entry.revoked_s, entry.der.to_vec()));
-            if known.0 != entry.revoked_s && warnings.is_empty() {
+            let (known_s, known_der) =
+                entries.entry(entry.serial).or_insert_with(|| (entry.revoked_s, entry.der.to_vec()));
+            if *known_s != entry.revoked_s && warnings.is_empty() {
                 warnings
                     .push("A serial number has different revocation times: the oldest is used.".to_owned());
             }
-            if entry.revoked_s < known.0 {
-                *known = (entry.revoked_s, entry.der.to_vec());
+            if entry.revoked_s < *known_s {
+                *known_s = entry.revoked_s;
+                *known_der = entry.der.to_vec();
             }
         }
     }
 
     let entries: Vec<u8> = entries.into_values().flat_map(|(_, der)| der).collect();
-    Ok(answer(&sign(ctx, &given.header, (&authority, issuer), &entries, Vec::new())?, warnings))
+    let crl = sign(ctx, &given.header, &authority, issuer, &entries, Vec::new())?;
+    Ok(reply_with_warnings(&crl, warnings))
 }
 
+/// Reads a field that is a list of objects. An absent field is an empty list.
 fn objects<'b>(body: &'b Object, field: &str) -> Result<Vec<&'b Object>, Invalid> {
-    match body.get(field) {
+    let objects = match body.get(field) {
         None | Some(Value::Null) => Some(Vec::new()),
         Some(value) => value.as_array().and_then(|items| items.iter().map(Value::as_object).collect()),
-    }
-    .ok_or_else(|| Invalid::new(format!("{field} must be a list of objects")))
+    };
+    objects.ok_or_else(|| Invalid::new(format!("{field} must be a list of objects")))
 }
 
-fn extensions_in(objects: &[&Object]) -> Result<Vec<Extension>, Error> {
+fn parse_extensions(objects: &[&Object]) -> Result<Vec<Extension>, Error> {
     const EXTENSIONS_MAX: usize = 32;
     let mut extensions = Vec::new();
     for object in objects {
@@ -335,6 +342,7 @@ fn extensions_in(objects: &[&Object]) -> Result<Vec<Extension>, Error> {
                 "extensions has too many, or one twice, or one that is reserved: the key identifier and the numbers",
             ));
         }
+
         let value = BASE64.decode(given.value).ok().filter(|value| !value.is_empty());
         let value = value.ok_or_else(|| Error::invalid("the value of an extension must be DER in base64"))?;
         extensions.push(Extension { oid, is_critical: given.critical, value });
@@ -344,13 +352,18 @@ fn extensions_in(objects: &[&Object]) -> Result<Vec<Extension>, Error> {
 
 /// Parses a serial number in `revoked_certs`. Unlike in other requests it is decimal, unless it has colons,
 /// hyphens or the prefix `0x`.
-fn serial_in(text: &str) -> Option<Serial> {
+fn parse_serial(text: &str) -> Option<Serial> {
+    // A leading hyphen is a minus sign, not a separator.
+    if text.starts_with('-') {
+        return None;
+    }
     if text.contains([':', '-']) || text.starts_with("0x") {
-        return Serial::parse(text.trim_start_matches("0x")).filter(|_| !text.starts_with('-'));
+        return Serial::parse(text.trim_start_matches("0x"));
     }
     Serial::parse_decimal(text)
 }
 
+/// Signs a CRL whose entries and extensions the request lists.
 pub fn sign_list(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -365,18 +378,19 @@ pub fn sign_list(
     ctx.view.spend(given.revoked_certs.len())?;
     for object in given.revoked_certs {
         let revoked = EntryFields::parse(object)?;
-        let serial = serial_in(&revoked.serial_number);
+        let serial = parse_serial(&revoked.serial_number);
         let revoked_s = der::time_of_field("revocation_time", &revoked.revocation_time)?;
         let (serial, revoked_s) = serial.zip(revoked_s).ok_or_else(|| {
             Error::invalid("each of revoked_certs needs a serial_number and a revocation_time")
         })?;
-        let entry = encoding::entry(&serial, revoked_s, &extensions_in(&revoked.extensions)?)?;
+
+        let entry = encoding::entry(&serial, revoked_s, &parse_extensions(&revoked.extensions)?)?;
         if entries.insert(serial, entry).is_some() {
             return Err(Error::invalid("revoked_certs has a duplicate serial number"));
         }
     }
 
     let entries: Vec<u8> = entries.into_values().flatten().collect();
-    let extensions = extensions_in(&given.extensions)?;
-    Ok(Reply::of(&sign(ctx, &given.header, (&authority, issuer), &entries, extensions)?))
+    let extensions = parse_extensions(&given.extensions)?;
+    Ok(Reply::of(&sign(ctx, &given.header, &authority, issuer, &entries, extensions)?))
 }

@@ -11,7 +11,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Reply, Request};
 use conclave_keys::hash::HashAlgorithm;
 
 use crate::catalog::{Authority, Stage};
-use crate::inventory::{self, Issued};
+use crate::inventory::{self, IssuedCertificate};
 use crate::records::{DAY_S, after_s, now_s};
 use crate::x509::certificate::Certificate;
 use crate::x509::der::time_text;
@@ -25,14 +25,15 @@ const HOLDERS_MAX: usize = 1_000_000;
 
 /// Returns a hash of the certificate's names. Certificates with the same names are assumed to have the same
 /// holder.
-fn holder(certificate: &Certificate) -> [u8; 16] {
+fn holder_hash(certificate: &Certificate) -> [u8; 16] {
     let mut names: Vec<Vec<u8>> = certificate.names().iter().map(GeneralName::der).collect();
     names.sort_unstable();
     let hash = HashAlgorithm::Sha2_256.digest(&[certificate.subject.clone(), names.concat()].concat());
     hash.first_chunk().copied().unwrap_or_default()
 }
 
-fn row(Issued { certificate, role, .. }: &Issued) -> PkiExpiringCertificate {
+fn describe(issued: &IssuedCertificate) -> PkiExpiringCertificate {
+    let IssuedCertificate { certificate, role, .. } = issued;
     PkiExpiringCertificate {
         serial_number: certificate.serial.text(),
         common_name: certificate.common_name(),
@@ -56,10 +57,8 @@ pub fn read(
     let now_s = now_s(ctx);
     let uuid = mount.uuid();
     let horizon_s = after_s(now_s, given.within.get()?.unwrap_or(WITHIN_S));
-    let is_valid = |certificate: &Certificate| {
-        Ok::<_, Error>(
-            certificate.not_after_s >= now_s && revocation::find(ctx, uuid, &certificate.serial)?.is_none(),
-        )
+    let is_valid = |certificate: &Certificate| -> Result<bool, Error> {
+        Ok(certificate.not_after_s >= now_s && revocation::find(ctx, uuid, &certificate.serial)?.is_none())
     };
     let mut page = SortedPage::parse(&query)?;
 
@@ -67,9 +66,9 @@ pub fn read(
     // replaced.
     let mut latest = HashMap::new();
     if given.include_replaced != Some(true) {
-        inventory::each(ctx, uuid, |Issued { certificate, .. }| {
+        inventory::each(ctx, uuid, |IssuedCertificate { certificate, .. }| {
             if latest.len() < HOLDERS_MAX && is_valid(&certificate)? {
-                let end_s = latest.entry(holder(&certificate)).or_insert(0);
+                let end_s = latest.entry(holder_hash(&certificate)).or_insert(0);
                 *end_s = certificate.not_after_s.max(*end_s);
             }
             Ok(())
@@ -79,12 +78,10 @@ pub fn read(
     // The second pass collects the valid certificates that expire soon.
     inventory::each(ctx, uuid, |issued| {
         let certificate = &issued.certificate;
-        let end_s = issued.certificate.not_after_s;
-        if end_s <= horizon_s
-            && latest.get(&holder(certificate)).is_none_or(|latest_s| *latest_s <= end_s)
-            && is_valid(certificate)?
-        {
-            page.add(format!("{}/{}", time_text(end_s), certificate.serial.text()), || row(&issued));
+        let end_s = certificate.not_after_s;
+        let is_replaced = || latest.get(&holder_hash(certificate)).is_some_and(|latest_s| *latest_s > end_s);
+        if end_s <= horizon_s && !is_replaced() && is_valid(certificate)? {
+            page.add(format!("{}/{}", time_text(end_s), certificate.serial.text()), || describe(&issued));
         }
         Ok(())
     })?;
@@ -92,10 +89,9 @@ pub fn read(
     let authority = Authority::load(ctx, uuid)?;
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mut issuers = Vec::new();
-    for issuer in
-        authority.issuers.iter().filter(|issuer| issuer.stage == Stage::Current && issuer.revoked_ms == 0)
-    {
-        if issuer.certificate.not_after_s <= horizon_s {
+    for issuer in &authority.issuers {
+        let is_in_use = issuer.stage == Stage::Current && issuer.revoked_ms == 0;
+        if is_in_use && issuer.certificate.not_after_s <= horizon_s {
             issuers.push(PkiExpiringIssuer {
                 issuer_id: issuer.id.clone(),
                 issuer_name: issuer.name.clone(),

@@ -14,7 +14,7 @@ use super::issuers;
 use super::request::save;
 use crate::catalog::{Authority, Catalog};
 use crate::crl::{self, Crl};
-use crate::inventory::{self, Issued};
+use crate::inventory::{self, IssuedCertificate};
 use crate::revocation;
 use crate::x509::certificate::Certificate;
 use crate::x509::signature::PrivateKey;
@@ -28,7 +28,7 @@ pub const ROWS: &[Importable] = &[
         state: Some(|ctx, mount, id| {
             Ok(Authority::load(ctx, mount.uuid())?.key(id).ok().map(|key| json!(key.id)))
         }),
-        plan: key,
+        plan: import_key,
     },
     Importable {
         pattern: "issuer/{name}",
@@ -36,22 +36,27 @@ pub const ROWS: &[Importable] = &[
         state: Some(|ctx, mount, id| {
             Ok(Authority::load(ctx, mount.uuid())?.issuer_by_id(id).map(issuers::own_settings))
         }),
-        plan: issuer,
+        plan: import_issuer,
     },
     Importable {
         pattern: "issuers",
         writes: &[BUNDLE, "config/issuers", "config/keys"],
         state: None,
-        plan: names,
+        plan: import_names,
     },
-    Importable { pattern: "cert/{name}", writes: &["revoke"], state: None, plan: certificate },
+    Importable { pattern: "cert/{name}", writes: &["revoke"], state: None, plan: import_certificate },
     Importable {
         pattern: "issuer/{name}/revoke",
         writes: &["issuer/{name}/revoke"],
         state: None,
-        plan: revoked_issuer,
+        plan: import_issuer_revocation,
     },
-    Importable { pattern: "issuer/{name}/crl", writes: &["config/crl"], state: None, plan: crl_number },
+    Importable {
+        pattern: "issuer/{name}/crl",
+        writes: &["config/crl"],
+        state: None,
+        plan: import_crl_number,
+    },
 ];
 
 #[derive(Request)]
@@ -70,7 +75,7 @@ struct ForeignRevocation {
     revocation_time: Option<u64>,
 }
 
-/// What stands under the ID of an issuer or a key.
+/// The object that the import item `issuers` has under the ID of each issuer and each key.
 #[derive(Request)]
 struct ForeignName {
     name: String,
@@ -107,7 +112,12 @@ fn save_without_defaults(
     save(ctx, mount, authority, catalog)
 }
 
-fn key(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+fn import_key(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    id: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
     check_id(id)?;
     let der = pem::private_key(&ForeignKey::parse(body)?.private_key);
     let der = der.ok_or_else(|| {
@@ -117,24 +127,33 @@ fn key(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>
     let authority = Authority::load(ctx, mount.uuid())?;
     let private = PrivateKey::parse(ctx, &der)?;
     let mut catalog = authority.edit();
-    match catalog.add_key_as(ctx, id.to_owned(), private, "")? {
-        (_, false) => Ok(Txn::default()),
-        _ if authority.key(id).is_ok() => Err(Error::invalid("another key has this ID here")),
-        _ => save_without_defaults(ctx, mount, &authority, catalog),
+    let (_, is_new) = catalog.add_key_as(ctx, id.to_owned(), private, "")?;
+    if !is_new {
+        return Ok(Txn::default());
     }
+    if authority.key(id).is_ok() {
+        return Err(Error::invalid("another key has this ID here"));
+    }
+    save_without_defaults(ctx, mount, &authority, catalog)
 }
 
-fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+fn import_issuer(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    id: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
     check_id(id)?;
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut catalog = authority.edit();
     let certificate = Certificate::from_pem(&ForeignCertificate::parse(body)?.certificate)?;
-    let (here, _) = catalog.add_issuer(ctx, id.to_owned(), certificate, "")?;
-    if here != id {
+    let (local_id, _) = catalog.add_issuer(ctx, id.to_owned(), certificate, "")?;
+    if local_id != id {
         return Err(Error::invalid(format!(
-            "it has the ID {here} here: delete that issuer, and import again"
+            "it has the ID {local_id} here: delete that issuer, and import again"
         )));
     }
+
     issuers::configure(&mut catalog, id, body)?;
     save_without_defaults(ctx, mount, &authority, catalog)
 }
@@ -142,17 +161,22 @@ fn issuer(ctx: &mut Context<'_>, mount: &Mount, id: &str, body: &Map<String, Val
 /// Sets the names and chains of all imported issuers and keys, which `body` lists by ID. They are set at
 /// once, because two issuers may have swapped names, and a chain needs all of its issuers. Also sets the
 /// default issuer and key, unless the present default was made in this cluster.
-fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
+fn import_names(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    _: &str,
+    body: &Map<String, Value>,
+) -> Result<Txn, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let mut catalog = authority.edit();
 
     // Clear the old names first, so that swapped names do not collide.
-    catalog
-        .issuers
-        .iter_mut()
-        .filter(|issuer| body.contains_key(&issuer.id))
-        .for_each(|issuer| issuer.name.clear());
-    catalog.keys.iter_mut().filter(|key| body.contains_key(&key.id)).for_each(|key| key.name.clear());
+    for issuer in catalog.issuers.iter_mut().filter(|issuer| body.contains_key(&issuer.id)) {
+        issuer.name.clear();
+    }
+    for key in catalog.keys.iter_mut().filter(|key| body.contains_key(&key.id)) {
+        key.name.clear();
+    }
 
     for id in authority.issuers.iter().map(|issuer| &issuer.id) {
         let Some(given) = lenient::object(body, id)? else { continue };
@@ -161,21 +185,23 @@ fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value
         chain.retain(|link| authority.issuer_by_id(link).is_some());
         issuers::set_name_and_chain(&mut catalog, id, given.name, chain)?;
     }
-    for (place, key) in authority.keys.iter().enumerate() {
+    for (index, key) in authority.keys.iter().enumerate() {
         let Some(given) = lenient::object(body, &key.id)? else { continue };
         let name = ForeignName::parse(&given)?.name;
         catalog.check_key_name(&name, &key.id)?;
-        catalog.keys[place].name = name;
+        catalog.keys[index].name = name;
     }
 
     let given = ForeignDefaults::parse(body)?;
-    let is_own = |id: &String| !id.is_empty() && !body.contains_key(id);
-    if let Some(issuer) =
-        authority.issuer_by_id(&given.default).filter(|_| !is_own(&authority.default_issuer))
+    let is_made_here = |id: &String| !id.is_empty() && !body.contains_key(id);
+    if !is_made_here(&authority.default_issuer)
+        && let Some(issuer) = authority.issuer_by_id(&given.default)
     {
         catalog.default_issuer.clone_from(&issuer.id);
     }
-    if let Some(key) = authority.key(&given.default_key).ok().filter(|_| !is_own(&authority.default_key)) {
+    if !is_made_here(&authority.default_key)
+        && let Ok(key) = authority.key(&given.default_key)
+    {
         catalog.default_key.clone_from(&key.id);
     }
     catalog.default_follows_latest_issuer = given.default_follows_latest_issuer;
@@ -185,7 +211,7 @@ fn names(ctx: &mut Context<'_>, mount: &Mount, _: &str, body: &Map<String, Value
 
 /// Imports a certificate in base64, and revokes it if it has a `revocation_time`. An import never undoes a
 /// revocation.
-fn certificate(
+fn import_certificate(
     ctx: &mut Context<'_>,
     mount: &Mount,
     _: &str,
@@ -209,16 +235,17 @@ fn adopt(
     txn: &mut Txn,
     authority: &Authority<'_>,
     certificate: Certificate,
-) -> Result<Issued, Error> {
-    let own = authority.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der);
-    let scope = match own {
+) -> Result<IssuedCertificate, Error> {
+    let as_issuer = authority.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der);
+    let scope = match as_issuer {
         Some(issuer) => Some(issuer.parent_scope.clone()),
-        None => certificate.is_issued_by(ctx, &certificate)?.then(|| certificate.scope()),
+        None if certificate.is_issued_by(ctx, &certificate)? => Some(certificate.scope()),
+        None => None,
     };
     if let Some(scope) = scope
         && inventory::find(ctx, authority.mount_uuid, &certificate.serial)?.is_none()
     {
-        let issued = Issued::new(certificate, &scope);
+        let issued = IssuedCertificate::new(certificate, &scope);
         issued.put(ctx, txn, authority)?;
         return Ok(issued);
     }
@@ -231,7 +258,7 @@ fn adopt(
     })
 }
 
-fn revoked_issuer(
+fn import_issuer_revocation(
     ctx: &mut Context<'_>,
     mount: &Mount,
     id: &str,
@@ -248,6 +275,7 @@ fn revoked_issuer(
     let mut catalog = authority.edit();
     catalog.issuer_mut(id)?.mark_revoked(revoked_ms);
     let mut txn = save(ctx, mount, &authority, catalog)?;
+
     let issued = adopt(ctx, &mut txn, &authority, issuer.certificate.clone())?;
     revocation::import(ctx, &mut txn, &authority, &issued, revoked_ms)?;
     Ok(txn)
@@ -255,7 +283,7 @@ fn revoked_issuer(
 
 /// Makes sure that the issuer's next CRL has a number above the imported `number`, and lists the revocations
 /// that were imported before this item.
-fn crl_number(
+fn import_crl_number(
     ctx: &mut Context<'_>,
     mount: &Mount,
     id: &str,
@@ -266,6 +294,9 @@ fn crl_number(
     let scope = &authority.issuer_by_id(id).ok_or_else(no_issuer)?.scope;
     let number = ForeignCrl::parse(body)?.number;
     crl::raise_number(ctx, &mut txn, mount.uuid(), scope, number)?;
+
+    // Raising the number makes the CRL stale, so that the leader signs it again. If the number was already
+    // high enough, publish the queued revocations here.
     let crl = Crl::load(ctx, &authority, scope)?;
     if txn.writes.is_empty() && crl.has_queue(ctx)? {
         crl.publish(ctx, &mut txn, &[], true)?;

@@ -9,7 +9,7 @@ use conclave_keys::pem;
 use conclave_schema::{Payload, Request, Response};
 
 use super::output::NO_URLS;
-use super::request::{answer, save};
+use super::request::{reply_with_warnings, save};
 use crate::catalog::Authority;
 use crate::renewal;
 use crate::x509::certificate::Certificate;
@@ -32,7 +32,7 @@ pub struct IssuerId {
     issuer_id: String,
 }
 
-/// An empty list is `null`, as in Vault.
+/// The response to an import. An empty list is sent as `null`, as in Vault.
 #[derive(Response)]
 pub struct ImportedIssuers {
     /// The ID of each issuer's key, by the issuer's ID.
@@ -44,7 +44,7 @@ pub struct ImportedIssuers {
 }
 
 /// Parses the certificates and the private keys in a request.
-fn bundle(
+fn parse_bundle(
     ctx: &Context<'_>,
     request: &Request<'_>,
     payload: Payload<'_, ImportIssuersRequest>,
@@ -67,24 +67,25 @@ fn bundle(
         ));
     }
 
-    if let Some((_, advice)) = UNREADABLE.iter().find(|(sign, _)| given.contains(sign)) {
+    if let Some((_, advice)) = UNREADABLE.iter().find(|(marker, _)| given.contains(marker)) {
         return Err(Error::invalid(format!("the bundle has {advice}")));
     }
     // No other unreadable block may be skipped silently either. Only EC parameters and CRLs are ignored.
     let count = certificates.len() + keys.len();
-    let skipped = ["-----BEGIN EC PARAM", "-----BEGIN X509 CRL"].map(|start| given.matches(start).count());
-    if !(1..=BLOCKS_MAX).contains(&count)
-        || count + skipped[0] + skipped[1] != given.matches("-----BEGIN ").count()
-    {
+    let ignored = given.matches("-----BEGIN EC PARAM").count() + given.matches("-----BEGIN X509 CRL").count();
+    let has_unread_block = count + ignored != given.matches("-----BEGIN ").count();
+    if !(1..=BLOCKS_MAX).contains(&count) || has_unread_block {
         return Err(Error::invalid(format!(
             "the bundle must have 1 to {BLOCKS_MAX} certificates and unencrypted keys in PEM: perhaps a path was passed rather than the content of a file"
         )));
     }
 
-    let certificates = certificates.iter().map(|der| Certificate::given(der)).collect::<Result<_, _>>()?;
-    Ok((certificates, keys.iter().map(|der| PrivateKey::parse(ctx, der)).collect::<Result<_, _>>()?))
+    let certificates = certificates.iter().map(|der| Certificate::from_der(der)).collect::<Result<_, _>>()?;
+    let keys = keys.iter().map(|der| PrivateKey::parse(ctx, der)).collect::<Result<_, _>>()?;
+    Ok((certificates, keys))
 }
 
+/// Whether `id` is a UUID in lower case.
 pub fn is_uuid(id: &str) -> bool {
     id.split('-').map(str::len).eq([8, 4, 4, 4, 12])
         && id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'))
@@ -124,22 +125,27 @@ pub fn import_with_id(
     payload: Payload<'_, (ImportIssuersRequest, IssuerId)>,
 ) -> Result<Plan<ImportedIssuers>, Error> {
     let (bundle_payload, id_payload) = payload.split();
-    let (certificates, keys) = bundle(ctx, request, bundle_payload)?;
+    let (certificates, keys) = parse_bundle(ctx, request, bundle_payload)?;
     let authority = Authority::load(ctx, mount.uuid())?;
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let mut catalog = authority.edit();
 
-    // Index 0 has the IDs that already existed, and index 1 the new ones.
-    let mut key_ids = [Vec::new(), Vec::new()];
-    let mut issuer_ids = [Vec::new(), Vec::new()];
+    let mut existing_keys = Vec::new();
+    let mut imported_keys = Vec::new();
     for key in keys {
         let (id, is_new) = catalog.add_key(ctx, key, "")?;
-        key_ids[usize::from(is_new)].push(id);
+        if is_new {
+            imported_keys.push(id);
+        } else {
+            existing_keys.push(id);
+        }
     }
 
     let mut mapping = BTreeMap::new();
+    let mut existing_issuers = Vec::new();
+    let mut imported_issuers = Vec::new();
     // The IDs of the new issuers that have a key, and so can sign.
-    let mut able = Vec::new();
+    let mut new_signers = Vec::new();
     let given_id = given_id(request, id_payload, &certificates)?;
     for certificate in certificates {
         let id = given_id.clone().unwrap_or_else(|| new_uuid(ctx));
@@ -148,27 +154,38 @@ pub fn import_with_id(
         if is_new && !issuer.key_id.is_empty() {
             issuer.renewing_mount =
                 renewal::renewing_mount(ctx, &table, &issuer.certificate)?.unwrap_or_default();
-            able.push(id.clone());
+            new_signers.push(id.clone());
         }
         mapping.insert(id.clone(), issuer.key_id.clone());
-        issuer_ids[usize::from(is_new)].push(id);
+        if is_new {
+            imported_issuers.push(id);
+        } else {
+            existing_issuers.push(id);
+        }
     }
 
-    if let ([only], true) = (&able[..], catalog.default_follows_latest_issuer) {
+    // If the bundle has several issuers that can sign, none of them counts as the latest.
+    if catalog.default_follows_latest_issuer
+        && let [only] = &new_signers[..]
+    {
         catalog.default_issuer.clone_from(only);
     }
 
-    let mut warnings = Vec::from_iter(catalog.urls.is_empty().then(|| NO_URLS.to_owned()));
-    warnings.extend(
-        (!able.is_empty() && !able.contains(&catalog.default_issuer)).then(|| NOT_DEFAULT.to_owned()),
-    );
-    let listed = |ids: &Vec<String>| (!ids.is_empty()).then(|| ids.clone());
+    let mut warnings = Vec::new();
+    if catalog.urls.is_empty() {
+        warnings.push(NO_URLS.to_owned());
+    }
+    if !new_signers.is_empty() && !new_signers.contains(&catalog.default_issuer) {
+        warnings.push(NOT_DEFAULT.to_owned());
+    }
+
+    let null_if_empty = |ids: Vec<String>| if ids.is_empty() { None } else { Some(ids) };
     let data = ImportedIssuers {
         mapping,
-        existing_keys: listed(&key_ids[0]),
-        imported_keys: listed(&key_ids[1]),
-        existing_issuers: listed(&issuer_ids[0]),
-        imported_issuers: listed(&issuer_ids[1]),
+        existing_keys: null_if_empty(existing_keys),
+        imported_keys: null_if_empty(imported_keys),
+        existing_issuers: null_if_empty(existing_issuers),
+        imported_issuers: null_if_empty(imported_issuers),
     };
-    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: answer(&data, warnings) })
+    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: reply_with_warnings(&data, warnings) })
 }

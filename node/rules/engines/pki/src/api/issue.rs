@@ -13,18 +13,17 @@ use conclave_proto::log::Txn;
 use conclave_schema::{Deferred, OneOf, Payload, Request};
 
 use super::output::Output;
-use super::request::{answer, issuer_reference, key_type, with_new_key};
+use super::request::{issuer_reference, key_type, reply_with_warnings, with_new_key};
 use crate::catalog::Authority;
-use crate::issuance::{Issuing, Leaf, Order, requested_extensions};
+use crate::issuance::{IssuingCa, Leaf, LeafRequest, requested_extensions};
 use crate::names::{self, Names, UserIds};
 use crate::policy::Policy;
 use crate::records::{ENGINE, now_s};
 use crate::role::{self, Role, RoleKeyType};
-use crate::validity::Wanted;
+use crate::validity::RequestedValidity;
 use crate::x509::csr::Csr;
 use crate::x509::extension::{self, BASIC_CONSTRAINTS};
 use crate::x509::signature::{PrivateKey, PublicKey};
-use crate::x509::template::Identity;
 
 #[derive(Request)]
 pub struct IssueRequest {
@@ -48,7 +47,8 @@ pub struct SignRequest {
     encoding: Encoding,
 }
 
-/// Only the path can overrule the role's issuer: policies are about paths.
+/// The fields that `issue` and `sign` share. `issuer_ref` is ignored: only the path can override the role's
+/// issuer, because policies restrict paths.
 #[derive(Request)]
 #[api(ignored = "issuer_ref")]
 struct LeafFields {
@@ -91,7 +91,7 @@ pub struct VerbatimRequest {
     encoding: Encoding,
 }
 
-/// Gives the fields the defaults that they have in a role.
+/// The usage fields of `sign-verbatim`, with the defaults that they have in a role.
 #[derive(Request)]
 #[api(settings)]
 struct LeafUsage {
@@ -105,7 +105,7 @@ impl Default for LeafUsage {
     }
 }
 
-/// One request for a certificate.
+/// One request for a certificate, with the transaction and the warnings that are collected for it.
 struct Call<'a> {
     mount: &'a Mount,
     request: &'a Request<'a>,
@@ -126,7 +126,8 @@ impl<'a> Call<'a> {
         Self { mount, request, role_name, output, txn: mount.guarded_txn(ctx), warnings: Vec::new() }
     }
 
-    fn role(&mut self, ctx: &Context<'_>) -> Result<Arc<Role>, Error> {
+    /// Loads the role, and makes the transaction require it.
+    fn load_role(&mut self, ctx: &Context<'_>) -> Result<Arc<Role>, Error> {
         let found = Role::load(ctx, self.mount.uuid(), self.role_name)?
             .ok_or_else(|| Error::invalid("unknown role"))?;
         self.txn.require(role::record_key(ctx, self.mount.uuid(), self.role_name), found.revision);
@@ -135,30 +136,30 @@ impl<'a> Call<'a> {
 
     /// Returns the issuer that the path names, or else the role's. The body cannot override the role's
     /// issuer, because policies restrict paths.
-    fn issuing<'b>(
+    fn issuing_ca<'b>(
         &self,
         ctx: &Context<'_>,
         authority: &'b Authority<'b>,
         role: &Role,
-    ) -> Result<Issuing<'b>, Error> {
+    ) -> Result<IssuingCa<'b>, Error> {
         let in_path = self.request.param("issuer_ref");
-        Issuing::of(ctx, authority, if in_path.is_empty() { &role.issuer_ref } else { in_path })
+        IssuingCa::resolve(ctx, authority, if in_path.is_empty() { &role.issuer_ref } else { in_path })
     }
 
-    fn order<'r>(
+    fn leaf_request<'r>(
         &mut self,
         ctx: &Context<'_>,
         role: &'r Role,
         given: &LeafFields,
         csr: Option<&Csr>,
         family: Family,
-    ) -> Result<Order<'r>, Error> {
-        let names = Names::of_request(role, &given.names, &given.user_ids, csr, &mut self.warnings)?;
-        Ok(Order {
+    ) -> Result<LeafRequest<'r>, Error> {
+        let names = Names::from_request(role, &given.names, &given.user_ids, csr, &mut self.warnings)?;
+        Ok(LeafRequest {
             identity: names.into_identity(role, &mut self.warnings)?,
             family,
-            validity: Wanted::of_request(&given.validity)?,
-            policy: Some(Policy::of(ctx, role, self.request.requester.entity_id)?),
+            validity: RequestedValidity::from_request(&given.validity)?,
+            policy: Some(Policy::for_caller(ctx, role, self.request.requester.entity_id)?),
             extensions: Vec::new(),
         })
     }
@@ -184,34 +185,46 @@ impl<'a> Call<'a> {
         chain: &ChainOptions,
     ) -> Result<Plan<PkiLeaf>, Error> {
         let Self { mount, request, role_name, output, mut txn, warnings } = self;
-        let issuing = leaf.issuing;
+        let issuing_ca = leaf.issuing_ca;
         let has_lease = leaf.role.generate_lease;
-        let certificate = leaf
-            .issue(ctx, &mut txn, role_name, public, request.requester.maker(), request.requester.entity_id)?
-            .certificate;
+        let requester = &request.requester;
+        let issued = leaf.issue(ctx, &mut txn, role_name, public, requester.maker(), requester.entity_id)?;
+        let certificate = issued.certificate;
 
-        let without_roots = chain.remove_roots_from_chain;
-        let chain = issuing.ca_chain.iter().filter(|link| !(without_roots && link.issuer == link.subject));
-        let key = private.map(|key| output.exported(key)).transpose()?;
-        let issued = PkiLeaf {
-            signed: output.signed(&certificate, &issuing.issuer.certificate, &issuing.ca_chain, key.as_ref()),
+        let mut ca_chain = Vec::new();
+        for link in &issuing_ca.ca_chain {
+            let is_root = link.issuer == link.subject;
+            if !(is_root && chain.remove_roots_from_chain) {
+                ca_chain.push(output.certificate(link));
+            }
+        }
+
+        let key = private.map(|key| output.exported_key(key)).transpose()?;
+        let data = PkiLeaf {
+            signed: output.signed_certificate(
+                &certificate,
+                &issuing_ca.issuer.certificate,
+                &issuing_ca.ca_chain,
+                key.as_ref(),
+            ),
             not_before: certificate.not_before_s,
-            ca_chain: chain.map(|link| output.certificate(link)).collect(),
+            ca_chain,
             key,
         };
-        let mut reply = answer(&issued, warnings);
+        let mut reply = reply_with_warnings(&data, warnings);
 
         if has_lease {
             let ttl_s = (certificate.not_after_s - now_s(ctx)).max(1).cast_unsigned();
             let path = request.full_path.to_owned();
             let data = certificate.serial.text().into();
             let new = NewSecret { engine: ENGINE, path, group: role_name, ttl_s, max_ttl_s: ttl_s, data };
-            reply.lease = secret::grant(ctx, &mut txn, mount, &request.requester, new)?;
+            reply.lease = secret::grant(ctx, &mut txn, mount, requester, new)?;
         }
         Ok(Plan { txn, reply })
     }
 }
 
+/// Generates a key, and issues a certificate for it.
 pub fn issue(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -220,7 +233,7 @@ pub fn issue(
 ) -> Result<PlanOutcome<PkiLeaf>, Error> {
     let given = payload.parse()?;
     let mut call = Call::new(ctx, mount, request, request.param("role"), Output::with_key(&given.encoding)?);
-    let role = call.role(ctx)?;
+    let role = call.load_role(ctx)?;
     let authority = Authority::load(ctx, mount.uuid())?;
 
     let new_key = NewKey { key_type: given.key_type, key_bits: given.key_bits };
@@ -238,15 +251,16 @@ pub fn issue(
         key_type(&new_key)?
     };
 
-    let issuing = call.issuing(ctx, &authority, &role)?;
-    let order = call.order(ctx, &role, &given.leaf, None, key_type.family())?;
+    let issuing_ca = call.issuing_ca(ctx, &authority, &role)?;
+    let leaf_request = call.leaf_request(ctx, &role, &given.leaf, None, key_type.family())?;
     // Check first, so that no key is generated for a request that is refused.
-    let leaf = Leaf::checked(ctx, mount, &issuing, &role, order, &mut call.warnings)?;
+    let leaf = Leaf::prepare(ctx, mount, &issuing_ca, &role, leaf_request, &mut call.warnings)?;
     with_new_key(ctx, request, key_type, |ctx, key| {
         call.finish(ctx, leaf, &key.public()?, Some(&key), &given.leaf.chain)
     })
 }
 
+/// Issues a certificate for the key of a CSR, with the names that the role allows.
 pub fn sign(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -254,15 +268,15 @@ pub fn sign(
     payload: Payload<'_, SignRequest>,
 ) -> Result<Plan<PkiLeaf>, Error> {
     let given = payload.parse()?;
-    let mut call = Call::new(ctx, mount, request, request.param("role"), Output::of(&given.encoding)?);
-    let role = call.role(ctx)?;
+    let mut call = Call::new(ctx, mount, request, request.param("role"), Output::new(&given.encoding)?);
+    let role = call.load_role(ctx)?;
     let authority = Authority::load(ctx, mount.uuid())?;
-    let issuing = call.issuing(ctx, &authority, &role)?;
+    let issuing_ca = call.issuing_ca(ctx, &authority, &role)?;
 
     let csr = Csr::from_pem(ctx, &given.input.csr)?;
     role.check_key(&csr.public_key)?;
-    let order = call.order(ctx, &role, &given.leaf, Some(&csr), csr.public_key.family())?;
-    let leaf = Leaf::checked(ctx, mount, &issuing, &role, order, &mut call.warnings)?;
+    let leaf_request = call.leaf_request(ctx, &role, &given.leaf, Some(&csr), csr.public_key.family())?;
+    let leaf = Leaf::prepare(ctx, mount, &issuing_ca, &role, leaf_request, &mut call.warnings)?;
     call.warn_of_constraints(&role, &csr);
     call.finish(ctx, leaf, &csr.public_key, None, &given.leaf.chain)
 }
@@ -278,44 +292,41 @@ pub fn sign_verbatim(
     let given = payload.parse()?;
     let role_name =
         if request.param("role").is_empty() { given.role.get()? } else { request.param("role").to_owned() };
-    let mut call = Call::new(ctx, mount, request, &role_name, Output::of(&given.encoding)?);
+    let mut call = Call::new(ctx, mount, request, &role_name, Output::new(&given.encoding)?);
 
-    let named = if role_name.is_empty() {
+    let base = if role_name.is_empty() {
         Arc::new(Role { issuer_ref: issuer_reference(request, &given.signer)?, ..Role::default() })
     } else {
-        call.role(ctx)?
+        call.load_role(ctx)?
     };
     let role = Role {
-        issuer_ref: named.issuer_ref.clone(),
-        not_after_bound: named.not_after_bound.clone(),
-        not_before_bound: named.not_before_bound.clone(),
-        ttl: named.ttl,
-        max_ttl: named.max_ttl,
-        not_before_duration: named.not_before_duration,
-        generate_lease: named.generate_lease,
-        no_store: named.no_store,
+        issuer_ref: base.issuer_ref.clone(),
+        not_after_bound: base.not_after_bound.clone(),
+        not_before_bound: base.not_before_bound.clone(),
+        ttl: base.ttl,
+        max_ttl: base.max_ttl,
+        not_before_duration: base.not_before_duration,
+        generate_lease: base.generate_lease,
+        no_store: base.no_store,
         basic_constraints_valid_for_non_ca: given
             .basic_constraints_valid_for_non_ca
-            .unwrap_or(named.basic_constraints_valid_for_non_ca),
+            .unwrap_or(base.basic_constraints_valid_for_non_ca),
         usage: given.usage.fields,
         ..Role::unrestricted()
     };
     role.check_signature_bits()?;
 
     let authority = Authority::load(ctx, mount.uuid())?;
-    let issuing = call.issuing(ctx, &authority, &role)?;
+    let issuing_ca = call.issuing_ca(ctx, &authority, &role)?;
     let csr = Csr::from_pem(ctx, &given.input.csr)?;
-    let order = Order {
-        identity: Identity::new(
-            csr.subject.clone(),
-            [csr.names.clone(), names::other_names(&given.other_names)?].concat(),
-        )?,
+    let leaf_request = LeafRequest {
+        identity: names::verbatim_identity(&csr, &given.other_names)?,
         family: csr.public_key.family(),
-        validity: Wanted::of_request(&given.validity)?,
+        validity: RequestedValidity::from_request(&given.validity)?,
         policy: None,
         extensions: requested_extensions(&csr, false)?,
     };
-    let leaf = Leaf::checked(ctx, mount, &issuing, &role, order, &mut call.warnings)?;
+    let leaf = Leaf::prepare(ctx, mount, &issuing_ca, &role, leaf_request, &mut call.warnings)?;
     call.warn_of_constraints(&role, &csr);
     call.finish(ctx, leaf, &csr.public_key, None, &given.chain)
 }

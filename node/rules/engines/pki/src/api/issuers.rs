@@ -10,9 +10,9 @@ use conclave_schema::list::KeysWithInfo;
 use conclave_schema::{Choice as _, Deferred, Encode, OneOf, Payload, Request, Response};
 use serde_json::{Map, Value};
 
-use super::request::{answer, as_invalid, save, warning};
+use super::request::{as_invalid, reply_with_warnings, save, warning_reply};
 use crate::catalog::{Authority, Catalog, Issuer, Stage, Usage};
-use crate::inventory::Issued;
+use crate::inventory::IssuedCertificate;
 use crate::records::now_s;
 use crate::revocation::Publisher;
 use crate::settings::check_urls;
@@ -23,7 +23,7 @@ use crate::{renewal, withdrawal};
 const READ_ONLY: &str = "read-only";
 const CHAIN_MAX: usize = 32;
 
-/// What a client can change, as the API has it.
+/// The settings of an issuer that a client can change, with the names and types that the API has.
 #[derive(Request, Response)]
 #[api(settings)]
 pub struct Settings {
@@ -54,13 +54,13 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             auto_renew: Some(false).into(),
-            ..Self::of("", NotAfterBehavior::default(), Usage::ALL, PkiUrls::default())
+            ..Self::new("", NotAfterBehavior::default(), Usage::ALL, PkiUrls::default())
         }
     }
 }
 
 impl Settings {
-    fn of(name: &str, behavior: NotAfterBehavior, usage: &[Usage], urls: PkiUrls) -> Self {
+    fn new(name: &str, behavior: NotAfterBehavior, usage: &[Usage], urls: PkiUrls) -> Self {
         Self {
             issuer_name: name.to_owned(),
             manual_chain: Vec::new(),
@@ -74,17 +74,17 @@ impl Settings {
         }
     }
 
-    fn of_issuer(issuer: &Issuer) -> Self {
+    fn from_issuer(issuer: &Issuer) -> Self {
         Self {
             manual_chain: issuer.manual_chain.clone(),
             revocation_signature_algorithm: issuer.revocation_algorithm.clone(),
             disable_name_constraint_checks: issuer.skips_name_constraints,
-            ..Self::of(&issuer.name, issuer.not_after_behavior, &issuer.usage, issuer.urls.clone())
+            ..Self::new(&issuer.name, issuer.not_after_behavior, &issuer.usage, issuer.urls.clone())
         }
     }
 
     /// Validates the settings, and returns a copy of `old` that has them.
-    fn applied_to(self, catalog: &Catalog, old: &Issuer) -> Result<Issuer, Error> {
+    fn apply_to(self, catalog: &Catalog, old: &Issuer) -> Result<Issuer, Error> {
         catalog.check_issuer_name(&self.issuer_name, &old.id)?;
         let not_after_behavior = self.leaf_not_after_behavior.known().ok_or_else(|| {
             Error::invalid("leaf_not_after_behavior must be err, always_enforce_err, truncate or permit")
@@ -95,8 +95,8 @@ impl Settings {
             .copied()
             .filter(|usage| self.usage.iter().any(|name| name == usage.name()))
             .collect();
-        if !self.usage.iter().all(|name| name == READ_ONLY || usage.iter().any(|usage| usage.name() == name))
-        {
+        let is_known = |name: &String| name == READ_ONLY || Usage::from_name(name).is_some();
+        if !self.usage.iter().all(is_known) {
             return Err(Error::invalid(
                 "usage takes read-only, issuing-certificates, crl-signing and ocsp-signing",
             ));
@@ -110,12 +110,17 @@ impl Settings {
         let algorithm = match self.revocation_signature_algorithm.as_str() {
             "" => "",
             name => {
-                let algorithm = Algorithm::named(name, old.certificate.public_key.family());
-                algorithm.ok_or_else(|| Error::invalid("revocation_signature_algorithm must fit the issuer's key, such as SHA256WithRSA or ECDSAWithSHA256"))?.name
+                let algorithm = Algorithm::from_name(name, old.certificate.public_key.family());
+                let algorithm = algorithm.ok_or_else(|| {
+Error::invalid(
+"revocation_signature_algorithm must fit the issuer's key, such as SHA256WithRSA or ECDSAWithSHA256",
+)
+})?;
+                algorithm.name
             }
         };
 
-        let link = |reference: &String| {
+        let resolve_id = |reference: &String| {
             if reference == "self" {
                 Ok(old.id.clone())
             } else {
@@ -123,7 +128,7 @@ impl Settings {
             }
         };
         let manual_chain: Vec<String> =
-            self.manual_chain.iter().map(link).collect::<Result<_, _>>().map_err(as_invalid)?;
+            self.manual_chain.iter().map(resolve_id).collect::<Result<_, _>>().map_err(as_invalid)?;
         if manual_chain.first().is_some_and(|first| *first != old.id) || manual_chain.len() > CHAIN_MAX {
             return Err(Error::invalid(format!(
                 "manual_chain must begin with the issuer itself, and has at most {CHAIN_MAX} issuers"
@@ -146,20 +151,25 @@ impl Settings {
     }
 }
 
+/// Returns the usages that an issuer may have: those that its certificate permits, but not issuing if it is
+/// revoked.
 fn possible_usage(issuer: &Issuer) -> Vec<Usage> {
     let mut usage = Usage::possible(&issuer.certificate);
-    usage.retain(|usage| issuer.revoked_ms == 0 || *usage != Usage::IssuingCertificates);
+    if issuer.revoked_ms != 0 {
+        usage.retain(|usage| *usage != Usage::IssuingCertificates);
+    }
     usage
 }
 
 /// Returns the issuer's settings that do not depend on other issuers, in JSON.
 pub fn own_settings(issuer: &Issuer) -> Value {
-    Settings { issuer_name: String::new(), manual_chain: Vec::new(), ..Settings::of_issuer(issuer) }.to_json()
+    Settings { issuer_name: String::new(), manual_chain: Vec::new(), ..Settings::from_issuer(issuer) }
+        .to_json()
 }
 
 /// Changes the settings of an imported issuer that `body` names.
 pub fn configure(catalog: &mut Catalog, id: &str, body: &Map<String, Value>) -> Result<(), Error> {
-    let settings = Settings::of_issuer(catalog.issuer(id)?).updated(body)?;
+    let settings = Settings::from_issuer(catalog.issuer(id)?).updated(body)?;
     apply_imported(catalog, id, settings)
 }
 
@@ -171,7 +181,7 @@ pub fn set_name_and_chain(
     issuer_name: String,
     manual_chain: Vec<String>,
 ) -> Result<(), Error> {
-    let settings = Settings { issuer_name, manual_chain, ..Settings::of_issuer(catalog.issuer(id)?) };
+    let settings = Settings { issuer_name, manual_chain, ..Settings::from_issuer(catalog.issuer(id)?) };
     apply_imported(catalog, id, settings)
 }
 
@@ -179,12 +189,12 @@ pub fn set_name_and_chain(
 fn apply_imported(catalog: &mut Catalog, id: &str, mut settings: Settings) -> Result<(), Error> {
     let old = catalog.issuer(id)?;
     settings.usage.retain(|name| possible_usage(old).iter().any(|usage| usage.name() == name));
-    let issuer = settings.applied_to(catalog, old)?;
+    let issuer = settings.apply_to(catalog, old)?;
     *catalog.issuer_mut(id)? = issuer;
     Ok(())
 }
 
-fn public(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiPublicIssuer {
+fn describe_public(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiPublicIssuer {
     let ca_chain = catalog
         .ca_chain(issuer, now_s(ctx))
         .iter()
@@ -198,8 +208,8 @@ fn public(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiPublicIss
     }
 }
 
-pub fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiIssuer {
-    let settings = Settings::of_issuer(issuer);
+pub fn describe(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiIssuer {
+    let settings = Settings::from_issuer(issuer);
     let has_templates = settings.enable_aia_url_templating;
     let revoked = issuer.revoked_ms != 0;
     let auto_renew = !issuer.renewing_mount.is_empty();
@@ -210,7 +220,7 @@ pub fn described(ctx: &Context<'_>, catalog: &Catalog, issuer: &Issuer) -> PkiIs
     };
 
     PkiIssuer {
-        public: public(ctx, catalog, issuer),
+        public: describe_public(ctx, catalog, issuer),
         key_id: issuer.key_id.clone(),
         manual_chain: Some(settings.manual_chain).filter(|chain| !chain.is_empty()),
         leaf_not_after_behavior: settings.leaf_not_after_behavior,
@@ -253,7 +263,7 @@ pub fn list(
 
 pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<PkiIssuer>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    Ok(Reply::of(&described(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)))
+    Ok(Reply::of(&describe(ctx, &authority, authority.issuer(request.param("issuer_ref"))?)))
 }
 
 /// Responds with the part of an issuer that needs no token: its certificate and its chain.
@@ -264,7 +274,7 @@ pub fn read_public(
 ) -> Result<Reply<PkiPublicIssuer>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let issuer = authority.issuer(request.param("issuer_ref"))?;
-    Ok(Reply::of(&public(ctx, &authority, issuer)))
+    Ok(Reply::of(&describe_public(ctx, &authority, issuer)))
 }
 
 pub fn read_pem(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
@@ -290,12 +300,12 @@ pub fn update(
     let authority = Authority::load(ctx, mount.uuid())?;
     let old = authority.issuer(request.param("issuer_ref"))?;
     let base = match request.operation {
-        Operation::Patch => Settings::of_issuer(old),
-        _ => Settings::of("", NotAfterBehavior::default(), &possible_usage(old), PkiUrls::default()),
+        Operation::Patch => Settings::from_issuer(old),
+        _ => Settings::new("", NotAfterBehavior::default(), &possible_usage(old), PkiUrls::default()),
     };
     let settings = payload.update(base)?;
     let auto_renew = settings.auto_renew.get()?;
-    let mut issuer = settings.applied_to(&authority, old)?;
+    let mut issuer = settings.apply_to(&authority, old)?;
 
     match auto_renew {
         Some(true) => {
@@ -313,7 +323,7 @@ pub fn update(
 
     let mut catalog = authority.edit();
     *catalog.issuer_mut(&old.id)? = issuer.clone();
-    let reply = Reply::of(&described(ctx, &catalog, &issuer));
+    let reply = Reply::of(&describe(ctx, &catalog, &issuer));
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
@@ -325,23 +335,28 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 
     let mut catalog = authority.edit();
     catalog.remove_issuer(&issuer.id);
-    let reply = match issuer.id == authority.default_issuer {
-        true => warning(
+    let reply = if issuer.id == authority.default_issuer {
+        warning_reply(
             200,
             "The deleted issuer was the default. Operations without an explicit issuer will not work until a new default is configured.",
-        ),
-        false => Reply::empty(200),
+        )
+    } else {
+        Reply::empty(200)
     };
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
 
 pub fn delete_all(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Plan, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
-    let default_issuer = String::new();
-    let default_key = String::new();
-    let catalog =
-        Catalog { issuers: Vec::new(), keys: Vec::new(), default_issuer, default_key, ..authority.edit() };
-    let reply = warning(
+    let catalog = Catalog {
+        issuers: Vec::new(),
+        keys: Vec::new(),
+        default_issuer: String::new(),
+        default_key: String::new(),
+        ..authority.edit()
+    };
+
+    let reply = warning_reply(
         200,
         "DELETE /root deletes all keys and issuers; prefer DELETE /key/:key_ref and DELETE /issuer/:issuer_ref.",
     );
@@ -352,15 +367,17 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let authority = Authority::load(ctx, mount.uuid())?;
     let old = authority.issuer(request.param("issuer_ref"))?;
     let mut txn = mount.guarded_txn(ctx);
-    let issued = Issued::new(old.certificate.clone(), &old.parent_scope);
+    let issued = IssuedCertificate::new(old.certificate.clone(), &old.parent_scope);
 
-    // Do this even if the issuer is already revoked, because an earlier release did not tell its parent.
+    // Withdraw the issuer even if it is already marked as revoked, because an earlier release may have
+    // marked it without telling its parent.
     let withdrawal::Withdrawal { is_listed, mut warnings } =
         withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?;
     if old.revoked_ms != 0 {
-        return Ok(Plan { txn, reply: Reply::of(&described(ctx, &authority, old)) });
+        return Ok(Plan { txn, reply: Reply::of(&describe(ctx, &authority, old)) });
     }
 
+    // The withdrawal has stored the revocation. This copy is only for the response.
     let mut issuer = old.clone();
     issuer.mark_revoked(ctx.agreed_ms);
     if old.is_root() {
@@ -375,5 +392,5 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
             "This issuer is the default: nothing is issued until a new default is configured.".to_owned(),
         );
     }
-    Ok(Plan { txn, reply: answer(&described(ctx, &authority, &issuer), warnings) })
+    Ok(Plan { txn, reply: reply_with_warnings(&describe(ctx, &authority, &issuer), warnings) })
 }

@@ -10,7 +10,7 @@ use conclave_schema::{OneOf, Payload, Request, Response};
 use zeroize::Zeroizing;
 
 use super::output::Output;
-use super::request::{answer, key_type, save, warning, with_new_key};
+use super::request::{key_type, reply_with_warnings, save, warning_reply, with_new_key};
 use crate::catalog::{Authority, Key};
 use crate::x509::serial::with_colons;
 use crate::x509::signature::{PrivateKey, key_algorithm};
@@ -53,7 +53,7 @@ pub struct KeyInfo {
     is_default: bool,
 }
 
-pub fn described(key: &Key) -> KeyDetails {
+pub fn describe(key: &Key) -> KeyDetails {
     KeyDetails {
         key_id: key.id.clone(),
         key_name: key.name.clone(),
@@ -82,7 +82,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Resu
     let authority = Authority::load(ctx, mount.uuid())?;
     let key = authority.key(request.param("key_ref"))?;
     let subject_key_id = Some(with_colons(&key.private.public()?.id()));
-    Ok(Reply::of(&KeyDetails { subject_key_id, ..described(key) }))
+    Ok(Reply::of(&KeyDetails { subject_key_id, ..describe(key) }))
 }
 
 pub fn rename(
@@ -95,13 +95,12 @@ pub fn rename(
     let name = payload.parse()?.key_name.get()?;
     let renamed = Key { name, ..authority.key(request.param("key_ref"))?.clone() };
     authority.check_key_name(&renamed.name, &renamed.id)?;
+
     let mut catalog = authority.edit();
-    catalog
-        .keys
-        .iter_mut()
-        .filter(|key| key.id == renamed.id)
-        .for_each(|key| key.name.clone_from(&renamed.name));
-    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: Reply::of(&described(&renamed)) })
+    for key in catalog.keys.iter_mut().filter(|key| key.id == renamed.id) {
+        key.name.clone_from(&renamed.name);
+    }
+    Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply: Reply::of(&describe(&renamed)) })
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
@@ -110,14 +109,16 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     if let Some(issuer) = authority.issuers.iter().find(|issuer| issuer.key_id == key.id) {
         return Err(Error::invalid(format!("Failed to Delete Key.  Key in Use by Issuer: {}", issuer.id)));
     }
+
     let mut catalog = authority.edit();
     catalog.remove_key(&key.id);
-    let reply = match key.id == authority.default_key {
-        true => warning(
+    let reply = if key.id == authority.default_key {
+        warning_reply(
             200,
             "The deleted key was the default. Operations without an explicit key need a new default.",
-        ),
-        false => Reply::no_content(),
+        )
+    } else {
+        Reply::no_content()
     };
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }
@@ -144,16 +145,16 @@ pub fn generate(
     authority.check_key_name(&name, "")?;
 
     with_new_key(ctx, request, key_type(&given.key)?, |ctx, key| {
-        let private_key = is_exported.then(|| output.private_key(&key)).transpose()?;
+        let private_key = if is_exported { Some(output.private_key(&key)?) } else { None };
         let mut catalog = authority.edit();
         let (id, _) = catalog.add_key(ctx, key, &name)?;
-        let reply = Reply::of(&KeyDetails { private_key, ..described(catalog.key(&id)?) });
+        let reply = Reply::of(&KeyDetails { private_key, ..describe(catalog.key(&id)?) });
         Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
     })
 }
 
 /// Parses a request's field that must have exactly one private key in PEM.
-pub fn private_key(ctx: &Context<'_>, text: &str, field: &str) -> Result<PrivateKey, Error> {
+pub fn parse_private_key(ctx: &Context<'_>, text: &str, field: &str) -> Result<PrivateKey, Error> {
     match &pem::private_keys(text)[..] {
         [der] => PrivateKey::parse(ctx, der),
         _ => Err(Error::invalid(format!("{field} must have one unencrypted private key in PEM"))),
@@ -168,12 +169,15 @@ pub fn import(
 ) -> Result<Plan<KeyDetails>, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let given = payload.parse()?;
-    let key = private_key(ctx, &given.pem_bundle, "pem_bundle")?;
+    let key = parse_private_key(ctx, &given.pem_bundle, "pem_bundle")?;
+
     let mut catalog = authority.edit();
     let (id, is_new) = catalog.add_key(ctx, key, &given.name.key_name.get()?)?;
-    let warnings = Vec::from_iter(
-        (!is_new).then(|| "Key already imported, use key/ endpoint to update name.".to_owned()),
-    );
-    let reply = answer(&described(catalog.key(&id)?), warnings);
+    let mut warnings = Vec::new();
+    if !is_new {
+        warnings.push("Key already imported, use key/ endpoint to update name.".to_owned());
+    }
+
+    let reply = reply_with_warnings(&describe(catalog.key(&id)?), warnings);
     Ok(Plan { txn: save(ctx, mount, &authority, catalog)?, reply })
 }

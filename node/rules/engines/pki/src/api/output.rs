@@ -21,15 +21,16 @@ pub struct Output {
 }
 
 impl Output {
-    pub fn of(given: &Encoding) -> Result<Self, Invalid> {
+    pub fn new(given: &Encoding) -> Result<Self, Invalid> {
         let format = given.format.known_or(CertificateFormat::Pem).ok_or_else(|| {
             Invalid::new("the \"format\" path parameter must be \"pem\", \"der\", or \"pem_bundle\"")
         })?;
         Ok(Self { format, as_pkcs8: false })
     }
 
+    /// Like [`Output::new`], for a response that may contain a private key.
     pub fn with_key(given: &KeyEncoding) -> Result<Self, Invalid> {
-        Ok(Self { as_pkcs8: given.private_key_format == "pkcs8", ..Self::of(&given.encoding)? })
+        Ok(Self { as_pkcs8: given.private_key_format == "pkcs8", ..Self::new(&given.encoding)? })
     }
 
     pub fn is_der(self) -> bool {
@@ -49,7 +50,7 @@ impl Output {
         Ok(self.encode(label, &der).into())
     }
 
-    pub fn exported(self, key: &PrivateKey) -> Result<ExportedKey, Error> {
+    pub fn exported_key(self, key: &PrivateKey) -> Result<ExportedKey, Error> {
         Ok(ExportedKey {
             private_key: self.private_key(key)?,
             private_key_type: key_algorithm(key.key_type.family()).to_string(),
@@ -77,7 +78,7 @@ impl Output {
         parts.join("\n").into()
     }
 
-    pub fn signed(
+    pub fn signed_certificate(
         self,
         certificate: &Certificate,
         issuer: &Certificate,

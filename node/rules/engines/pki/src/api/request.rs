@@ -29,6 +29,7 @@ pub fn as_invalid(error: Error) -> Error {
     }
 }
 
+/// Returns the type of key to generate for a request. The default is RSA.
 pub fn key_type(given: &NewKey) -> Result<KeyType, Error> {
     let bits = given.key_bits.get()?.unwrap_or(0);
     let algorithm = given.key_type.get()?.unwrap_or_default().known_or(KeyAlgorithm::Rsa);
@@ -61,11 +62,11 @@ pub fn save(
     Ok(txn)
 }
 
-pub fn answer<T: Encode>(data: &T, warnings: Vec<String>) -> Reply<T> {
+pub fn reply_with_warnings<T: Encode>(data: &T, warnings: Vec<String>) -> Reply<T> {
     Reply { warnings, ..Reply::of(data) }
 }
 
 /// Builds a response that has only a warning.
-pub fn warning<T>(status: u16, text: &str) -> Reply<T> {
+pub fn warning_reply<T>(status: u16, text: &str) -> Reply<T> {
     Reply { warnings: vec![text.to_owned()], ..Reply::empty(status) }
 }

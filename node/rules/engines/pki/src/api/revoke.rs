@@ -7,8 +7,8 @@ use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
 use conclave_schema::{Payload, Request, Response};
 use zeroize::Zeroizing;
 
-use super::keys::private_key;
-use super::request::{answer, warning};
+use super::keys::parse_private_key;
+use super::request::{reply_with_warnings, warning_reply};
 use crate::catalog::Authority;
 use crate::records::confirmed_s;
 use crate::revocation::{self, Publisher};
@@ -24,7 +24,7 @@ pub struct RevokeRequest {
     certificate: String,
 }
 
-/// What `revoke-with-key` also has.
+/// The additional field of `revoke-with-key`.
 #[derive(Request)]
 pub struct KeyProof {
     /// The certificate's key, in PEM.
@@ -92,7 +92,8 @@ fn revoke_certificate(
 
     if let Some(proof) = proof {
         let proof = proof.parse()?;
-        if private_key(ctx, &proof.private_key, "private_key")?.public()?.der != certificate.public_key.der {
+        let key = parse_private_key(ctx, &proof.private_key, "private_key")?;
+        if key.public()?.der != certificate.public_key.der {
             return Err(Error::invalid("provided private key does not match certificate's public key"));
         }
     }
@@ -103,24 +104,20 @@ fn revoke_certificate(
             issuer.id
         )));
     }
+
     let earlier = revocation::find(ctx, mount.uuid(), &certificate.serial)?;
-    if earlier.is_none()
-        && certificate.not_after_s < confirmed_s(ctx)
-        && !authority.crl.allow_expired_cert_revocation
-    {
-        return Ok(warning(
-            200,
-            &format!(
-                "certificate with serial {} already expired; refusing to add to CRL",
-                certificate.serial.text()
-            ),
-        )
-        .into());
+    let has_expired = certificate.not_after_s < confirmed_s(ctx);
+    if earlier.is_none() && has_expired && !authority.crl.allow_expired_cert_revocation {
+        let serial = certificate.serial.text();
+        let text = format!("certificate with serial {serial} already expired; refusing to add to CRL");
+        return Ok(warning_reply(200, &text).into());
     }
 
     // An intermediate CA that this mount has signed must also stop issuing, in whichever mount it is.
     let mut warnings = Vec::new();
-    if certificate.is_authority() && issued.is_signed_at(&authority) && issued.scope != certificate.scope() {
+    let is_own_intermediate =
+        certificate.is_authority() && issued.is_signed_at(&authority) && issued.scope != certificate.scope();
+    if is_own_intermediate {
         warnings = withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?.warnings;
     } else {
         revocation::revoke(ctx, &mut txn, &authority, &[issued], 0, Publisher::Request)?;
@@ -132,7 +129,7 @@ fn revoke_certificate(
         revocation_time: revoked_ms / 1_000,
         revocation_time_rfc3339: time_text(revoked_ms),
     };
-    Ok(Plan { txn, reply: answer(&data, warnings) })
+    Ok(Plan { txn, reply: reply_with_warnings(&data, warnings) })
 }
 
 pub fn ocsp_by_post(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
@@ -144,6 +141,7 @@ pub fn ocsp_by_post(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>)
 pub fn ocsp_by_get(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply, Error> {
     let authority = Authority::load(ctx, mount.uuid())?;
     let given = request.param("path").trim_end_matches('=');
+    // Do not decode an oversized request. An empty one gets the same response, `malformedRequest`.
     let given = if given.len() > 2 * ocsp::REQUEST_BYTES_MAX { "" } else { given };
     let der = STANDARD_NO_PAD.decode(given.replace('-', "+").replace('_', "/")).unwrap_or_default();
     ocsp::respond(ctx, &authority, &der)

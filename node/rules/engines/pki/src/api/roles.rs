@@ -4,7 +4,7 @@ use conclave_kernel::{Context, Error, Mount, Operation, Plan, Reply, Request, fi
 use conclave_schema::Payload;
 use conclave_schema::list::Keys;
 
-use super::request::answer;
+use super::request::reply_with_warnings;
 use crate::catalog::Authority;
 use crate::role::{self, Role};
 
@@ -52,7 +52,7 @@ pub fn write(
     }
 
     stored::put(ctx, &mut txn, &key, name, &role, 0)?;
-    Ok(Plan { txn, reply: answer(&role, warnings) })
+    Ok(Plan { txn, reply: reply_with_warnings(&role, warnings) })
 }
 
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

@@ -44,6 +44,7 @@ const BATCH: usize = if cfg!(test) { 16 } else { 4_096 };
 /// While a CRL has fewer entries than this, a revoking request may publish the CRL itself.
 const SMALL_ENTRIES_MAX: usize = pieces::ENTRIES_MAX / 4;
 
+/// The stored record of a revocation.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Revocation {
     pub serial: Serial,
@@ -75,6 +76,7 @@ impl Revocation {
     }
 }
 
+/// Which of a scope's two CRLs is meant. The discriminant is the index into the arrays of [`Head`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
     Complete,
@@ -88,7 +90,9 @@ pub struct Head {
     pub scope: String,
     pub number: u64,
     pub this_update_s: i64,
+    /// The names of the pieces, in the order of their entries.
     pieces: Vec<String>,
+    /// The number of entries in all pieces.
     count: usize,
     /// The number, entry count and time of the base CRL: the complete CRL that delta CRLs add to.
     base_number: u64,
@@ -101,6 +105,7 @@ pub struct Head {
     /// The frames of the complete CRL and the delta CRL, each with the index of its first entry. `None` if no
     /// issuer of the scope signs CRLs.
     signed: Option<[(Frame, usize); 2]>,
+    /// The two CRLs in DER. Each is assembled on first use, and lives as long as this record is cached.
     #[serde(skip)]
     assembled: [OnceLock<Vec<u8>>; 2],
 }
@@ -114,10 +119,13 @@ impl Head {
     /// Returns the complete or the delta CRL in DER, or `None` if no issuer of the scope signs CRLs.
     pub fn der(&self, ctx: &Context<'_>, mount_uuid: &str, extent: Extent) -> Result<Option<&[u8]>, Error> {
         let Some(signed) = &self.signed else { return Ok(None) };
-        let ((frame, first), assembled) = (&signed[extent as usize], &self.assembled[extent as usize]);
+        let (frame, first) = &signed[extent as usize];
+        let assembled = &self.assembled[extent as usize];
+
         let der = match assembled.get() {
             Some(der) => der,
             None => {
+                // A CRL without entries needs no pieces.
                 let names = if *first < self.count { &self.pieces[..] } else { &[] };
                 let entries = Pieces::load(ctx, mount_uuid, &self.scope, names)?.der_from(*first);
                 assembled.get_or_init(|| frame.around(&entries))
@@ -134,12 +142,11 @@ impl Head {
 
 /// Returns the revision and the head of a scope. If none is stored, returns revision 0 and an empty head.
 pub fn head(ctx: &Context<'_>, mount_uuid: &str, scope: &str) -> Result<(u64, Arc<Head>), Error> {
-    let found =
-        stored::load_shared(ctx.view, ctx.barrier, &CRL_RECORDS.key(ctx.barrier, mount_uuid, &[scope]))?;
-    Ok(found.map_or_else(
-        || (0, Arc::new(Head { scope: scope.to_owned(), ..Head::default() })),
-        |found| (found.revision, found.value),
-    ))
+    let key = CRL_RECORDS.key(ctx.barrier, mount_uuid, &[scope]);
+    match stored::load_shared(ctx.view, ctx.barrier, &key)? {
+        Some(found) => Ok((found.revision, found.value)),
+        None => Ok((0, Arc::new(Head { scope: scope.to_owned(), ..Head::default() }))),
+    }
 }
 
 /// Returns the scopes that have a CRL or should have one. The CRL of a deleted issuer is kept while it has
@@ -148,9 +155,9 @@ pub fn scopes(ctx: &Context<'_>, authority: &Authority<'_>) -> Result<BTreeSet<S
     let with_keys = authority.issuers.iter().filter(|issuer| !issuer.key_id.is_empty());
     let mut scopes: BTreeSet<String> = with_keys.map(|issuer| issuer.scope.clone()).collect();
     scan(ctx.view, &CRL_RECORDS.key(ctx.barrier, authority.mount_uuid, &[]), None, |key, _| {
-        scopes.extend(
-            stored::load_shared::<Head>(ctx.view, ctx.barrier, key)?.map(|head| head.value.scope.clone()),
-        );
+        if let Some(head) = stored::load_shared::<Head>(ctx.view, ctx.barrier, key)? {
+            scopes.insert(head.value.scope.clone());
+        }
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(scopes)
@@ -207,19 +214,21 @@ impl<'a> Crl<'a> {
         Ok(Self { authority, revision, head })
     }
 
+    /// Whether the CRL is cheap enough to sign that a revoking request may do it.
     pub fn is_small(&self) -> bool {
         self.head.count < SMALL_ENTRIES_MAX
     }
 
     /// Whether the CRL was signed with settings that differ from the mount's present ones.
     pub fn is_stale(&self) -> bool {
-        self.head.settings != self.settings()
+        self.head.settings != self.settings_hash()
     }
 
     /// Whether it is time for a new base CRL: a complete CRL that later delta CRLs add to.
     pub fn needs_renewal(&self, ctx: &Context<'_>) -> Result<bool, Error> {
-        let is_old = !(self.head.base_s - DAY_S..after_s(self.head.base_s, self.authority.crl.renewal_s()))
-            .contains(&now_s(ctx));
+        // A base that lies more than a day in the future was signed by a wrong clock, and is renewed too.
+        let renewal_s = after_s(self.head.base_s, self.authority.crl.renewal_s());
+        let is_old = !(self.head.base_s - DAY_S..renewal_s).contains(&now_s(ctx));
         // After a promotion, the old site may have published higher numbers that this site does not know.
         let may_be_superseded = self.head.number < promotion::time_ms(ctx.view)?;
         Ok(is_old || may_be_superseded || self.head.is_behind_restore(ctx)? || self.is_stale())
@@ -231,9 +240,9 @@ impl<'a> Crl<'a> {
 
     /// Whether the queue has revocations that due work should have published by now. A restore or a hold may
     /// have lost the due entry.
-    pub fn is_forgotten(&self, ctx: &Context<'_>) -> Result<bool, Error> {
-        let stopped = scan(ctx.view, &self.queue_key(ctx), None, |_, _| Ok(ControlFlow::Break(())))?;
-        let Some(key) = stopped else { return Ok(false) };
+    pub fn has_overdue_queue(&self, ctx: &Context<'_>) -> Result<bool, Error> {
+        let first_key = scan(ctx.view, &self.queue_key(ctx), None, |_, _| Ok(ControlFlow::Break(())))?;
+        let Some(key) = first_key else { return Ok(false) };
         let first = stored::load::<Revocation>(ctx.view, ctx.barrier, &key, 0)?;
         Ok(first.is_some_and(|first| first.value.revoked_ms.abs_diff(ctx.agreed_ms) > 4 * GATHER_MS))
     }
@@ -245,9 +254,10 @@ impl<'a> Crl<'a> {
     /// Returns the header of a complete CRL, or `None` if no issuer of the scope can sign CRLs.
     fn header(&self, number: u64, now_s: i64) -> Option<Header<'a>> {
         let authority: &'a Authority<'a> = self.authority;
-        let (issuer, key) = authority.signer_of(&self.head.scope, Usage::CrlSigning)?;
+        let (issuer, key) = authority.signer_for_scope(&self.head.scope, Usage::CrlSigning)?;
         // URLs that cannot be filled in stop issuing, but must not stop a CRL.
-        let urls = filled_urls(authority.urls_of(issuer), &authority.cluster, &issuer.id).unwrap_or_default();
+        let urls =
+            filled_urls(authority.effective_urls(issuer), &authority.cluster, &issuer.id).unwrap_or_default();
         Some(Header {
             issuer: &issuer.certificate,
             key,
@@ -264,7 +274,7 @@ impl<'a> Crl<'a> {
     }
 
     /// Returns a hash of the settings that affect the signed CRLs.
-    fn settings(&self) -> String {
+    fn settings_hash(&self) -> String {
         let flags = [self.authority.crl.disable, self.authority.crl.enable_delta].map(u8::from).to_vec();
         let parts = self.header(0, 0).map(|header| {
             let expiry = header.next_update_s.to_be_bytes().to_vec();
@@ -293,7 +303,7 @@ impl<'a> Crl<'a> {
             txn.require(key.clone(), self.revision);
         }
 
-        let (mut new, is_all) = self.dequeue(ctx, txn)?;
+        let (mut new, is_queue_empty) = self.dequeue(ctx, txn)?;
         for revocation in added {
             new.push(revocation.entry()?);
         }
@@ -302,27 +312,28 @@ impl<'a> Crl<'a> {
         // List each serial number only once.
         let mut pieces = Pieces::load(ctx, mount_uuid, &old.scope, &old.pieces)?;
         let mut unlisted: BTreeSet<Vec<u8>> = new.iter().map(|entry| entry.serial().to_vec()).collect();
-        pieces.entries().for_each(|entry| _ = unlisted.remove(entry.serial()));
+        for entry in pieces.entries() {
+            unlisted.remove(entry.serial());
+        }
         new.retain(|entry| unlisted.remove(entry.serial()));
 
         let clocks_ms = ctx.now_ms + ctx.view.clock_jump().ahead_ms;
         let number = clocks_ms.max(old.number + 1);
         let renew = renew || self.needs_renewal(ctx)?;
+
         // Expired entries are dropped only on renewal, and only once a scheduled CRL has listed them after
         // the certificate's expiry (RFC 5280, 3.3).
-        pieces.change(
-            ctx,
-            txn,
-            number,
-            new,
-            renew.then_some(old.base_s.min(records::confirmed_s(ctx) - DAY_S)),
-        )?;
+        let mut expired_before_s = None;
+        if renew {
+            expired_before_s = Some(old.base_s.min(records::confirmed_s(ctx) - DAY_S));
+        }
+        pieces.change(ctx, txn, number, new, expired_before_s)?;
 
         // The CRL of a deleted issuer is kept only while it has entries.
         let count = pieces.entries().count();
-        if count == 0 && !self.authority.has_key_of(&old.scope) {
+        if count == 0 && !self.authority.has_key_for_scope(&old.scope) {
             txn.delete(key);
-            return Ok(is_all);
+            return Ok(is_queue_empty);
         }
 
         let is_base = renew || !self.authority.crl.enable_delta;
@@ -335,22 +346,24 @@ impl<'a> Crl<'a> {
             base_number: if is_base { number } else { old.base_number },
             base_count: if is_base { count } else { old.base_count },
             base_s: if renew { now_s } else { old.base_s },
-            settings: self.settings(),
-            restore: if is_all { restore::marker(ctx)? } else { old.restore },
+            settings: self.settings_hash(),
+            restore: if is_queue_empty { restore::marker(ctx)? } else { old.restore },
             ..Head::default()
         };
 
         if let Some(complete) = self.header(number, now_s) {
             // Disabled CRLs are still signed, but list no entries.
-            let [first, delta_first] =
-                if self.authority.crl.disable { [count; 2] } else { [0, head.base_count] };
-            let signed = (complete.sign(ctx, &pieces.der_from(first))?, first);
+            let (first, delta_first) =
+                if self.authority.crl.disable { (count, count) } else { (0, head.base_count) };
+            let complete_frame = complete.sign(ctx, &pieces.der_from(first))?;
+
             // Both CRLs describe the same moment, so they have the same number (RFC 5280, 5.2.3).
             let delta = Header { base_number: Some(head.base_number), extensions: Vec::new(), ..complete };
-            head.signed = Some([signed, (delta.sign(ctx, &pieces.der_from(delta_first))?, delta_first)]);
+            let delta_frame = delta.sign(ctx, &pieces.der_from(delta_first))?;
+            head.signed = Some([(complete_frame, first), (delta_frame, delta_first)]);
         }
         head.put(ctx, txn, mount_uuid)?;
-        Ok(is_all)
+        Ok(is_queue_empty)
     }
 
     /// Adds an event for each path at which templates can read the CRL. One event is not enough, because
@@ -360,26 +373,31 @@ impl<'a> Crl<'a> {
         let now_s = now_s(ctx);
         let mut paths = vec!["cert/crls".to_owned()];
         let mut add = |complete: String, delta: String| {
-            paths.extend(std::iter::once(complete).chain(authority.crl.enable_delta.then_some(delta)))
+            paths.push(complete);
+            if authority.crl.enable_delta {
+                paths.push(delta);
+            }
         };
 
-        for issuer in authority
-            .issuers
-            .iter()
-            .filter(|issuer| issuer.scope == self.head.scope && issuer.certificate.not_after_s >= now_s)
-        {
-            let is_default = issuer.id == authority.default_issuer;
-            if is_default {
-                add("cert/crl".to_owned(), "cert/delta-crl".to_owned());
+        for issuer in &authority.issuers {
+            if issuer.scope != self.head.scope || issuer.certificate.not_after_s < now_s {
+                continue;
             }
-            let references =
-                [issuer.id.as_str(), &issuer.name].into_iter().chain(is_default.then_some(DEFAULT));
-            for reference in references.filter(|reference| !reference.is_empty()) {
+
+            let mut references = vec![issuer.id.as_str(), &issuer.name];
+            if issuer.id == authority.default_issuer {
+                add("cert/crl".to_owned(), "cert/delta-crl".to_owned());
+                references.push(DEFAULT);
+            }
+            for reference in references.into_iter().filter(|reference| !reference.is_empty()) {
                 add(format!("issuer/{reference}/crl"), format!("issuer/{reference}/crl/delta"));
             }
         }
 
-        paths.iter().try_for_each(|path| records::announce(ctx, txn, authority.mount_uuid, "pki/crl", path))
+        for path in &paths {
+            records::announce(ctx, txn, authority.mount_uuid, "pki/crl", path)?;
+        }
+        Ok(())
     }
 
     /// Removes a batch of revocations from the queue. Returns their entries, and whether the queue is then
@@ -390,9 +408,9 @@ impl<'a> Crl<'a> {
             if entries.len() == BATCH {
                 return Ok(ControlFlow::Break(()));
             }
-            let queued =
-                serde_json::from_slice::<Revocation>(&ctx.barrier.open(key, &record.sealed)?.payload);
-            entries.push(queued.map_err(|_| stored::unknown())?.entry()?);
+            let payload = ctx.barrier.open(key, &record.sealed)?.payload;
+            let queued: Revocation = serde_json::from_slice(&payload).map_err(|_| stored::unknown())?;
+            entries.push(queued.entry()?);
             txn.delete(key.to_vec());
             Ok(ControlFlow::Continue(()))
         })?;

@@ -23,7 +23,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// The serial number, in DER.
+    /// Returns the serial number in DER.
     pub fn serial(&self) -> &[u8] {
         let first = Element::whole(&self.der).and_then(|entry| Element::split(entry.content));
         first.map_or(&[], |(serial, _)| serial.raw)
@@ -33,6 +33,7 @@ impl Entry {
 pub struct Pieces<'a> {
     mount_uuid: &'a str,
     scope: &'a str,
+    /// The name and the entries of each piece.
     all: Vec<(String, Vec<Entry>)>,
 }
 
@@ -103,9 +104,9 @@ impl<'a> Pieces<'a> {
 
         // Dissolve the pieces that have expired entries or that can take more. Unless entries may be dropped,
         // only the last piece takes more, because the delta CRL relies on the order.
-        for (at, (name, entries)) in std::mem::take(&mut self.all).into_iter().enumerate() {
-            let has_room =
-                is_changing && entries.len() < ENTRIES_MAX && (at + 1 == count || expired_before_s.is_some());
+        for (index, (name, entries)) in std::mem::take(&mut self.all).into_iter().enumerate() {
+            let may_grow = index + 1 == count || expired_before_s.is_some();
+            let has_room = is_changing && may_grow && entries.len() < ENTRIES_MAX;
             if replaced < REPLACED_MAX && (has_room || entries.iter().any(is_expired)) {
                 replaced += 1;
                 txn.delete(self.key(ctx, &name));
@@ -117,8 +118,8 @@ impl<'a> Pieces<'a> {
 
         // Store the remaining and the added entries as new pieces.
         pool.extend(added);
-        for (at, entries) in pool.chunks(ENTRIES_MAX).enumerate() {
-            let name = format!("{number}-{at}");
+        for (index, entries) in pool.chunks(ENTRIES_MAX).enumerate() {
+            let name = format!("{number}-{index}");
             let mut payload = Vec::new();
             for entry in entries {
                 payload.extend(entry.not_after_s.to_be_bytes());

@@ -200,7 +200,7 @@ fn a_lifetime_is_within_those_of_the_role_and_the_issuer() {
 fn a_csr_cannot_make_itself_an_authority_or_choose_the_issuer() {
     let mut world = World::new();
     world.post("pki/root/rotate/internal", json!({"common_name": "Other", "key_type": "ec"}));
-    let usage = KeyUsage::named(&["DigitalSignature".to_owned()])
+    let usage = KeyUsage::from_names(&["DigitalSignature".to_owned()])
         .extension(conclave_keys::key_type::Family::Ec, true)
         .unwrap()
         .unwrap();
@@ -227,7 +227,7 @@ fn malformed_and_huge_requests_are_refused() {
         changed[at] ^= 0x81;
         for wrong in [&changed[..], &good[..at]] {
             crate::fuzzing::parse(&world.0.context(), wrong);
-            assert!(csr::Csr::verified(&world.0.context(), wrong).is_err(), "{at}");
+            assert!(csr::Csr::from_der(&world.0.context(), wrong).is_err(), "{at}");
         }
     }
     let many: Vec<_> = (0..1_001).map(|number| dns(&format!("{number}.example.com"))).collect();

@@ -163,7 +163,7 @@ impl World {
         }
         pem::write(
             csr::LABEL,
-            &csr::create(ctx, &key, Algorithm::of_key(key.key_type, 0, false), &subject, &extensions)
+            &csr::create(ctx, &key, Algorithm::for_key(key.key_type, 0, false), &subject, &extensions)
                 .unwrap(),
         )
     }

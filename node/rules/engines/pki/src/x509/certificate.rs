@@ -11,7 +11,7 @@ use super::der::{self, BOOLEAN, Element, OCTETS, SEQUENCE, constructed};
 use super::extension::{self, Extension, KeyUsage};
 use super::name::{COMMON_NAME, GeneralName};
 use super::serial::Serial;
-use super::signature::{Algorithm, PublicKey, Signed, trimmed_pem};
+use super::signature::{Algorithm, Envelope, PublicKey, trimmed_pem};
 
 /// Maximum size of a certificate or a CSR in DER.
 pub const BYTES_MAX: usize = 64 * 1024;
@@ -23,20 +23,28 @@ pub const LABEL: &str = "CERTIFICATE";
 pub struct Certificate {
     pub der: Vec<u8>,
     pub serial: Serial,
+    /// The distinguished names of the issuer and the subject, in DER.
     pub issuer: Vec<u8>,
     pub subject: Vec<u8>,
     /// Unix seconds.
     pub not_before_s: i64,
     pub not_after_s: i64,
     pub public_key: PublicKey,
+    /// The algorithm of the signature, or `None` if it is not supported.
     pub algorithm: Option<Algorithm>,
     pub extensions: Vec<Extension>,
 }
 
 impl Certificate {
+    /// Parses a certificate without verifying its signature. Returns `None` if it is malformed or too large,
+    /// or if its type of key is not supported.
     pub fn parse(der: &[u8]) -> Option<Self> {
-        let signed = Signed::parse(der).filter(|_| der.len() <= BYTES_MAX)?;
-        let parts = signed.content.children(SEQUENCE)?;
+        if der.len() > BYTES_MAX {
+            return None;
+        }
+
+        let envelope = Envelope::parse(der)?;
+        let parts = envelope.content.children(SEQUENCE)?;
         let has_version = parts.first()?.tag == constructed(0);
         let [serial, _, issuer, validity, subject, key, rest @ ..] = &parts[usize::from(has_version)..]
         else {
@@ -50,19 +58,19 @@ impl Certificate {
 
         Some(Self {
             der: der.to_vec(),
-            serial: Serial::of_element(*serial)?,
-            issuer: issuer.of(SEQUENCE).map(|_| issuer.raw.to_vec())?,
-            subject: subject.of(SEQUENCE).map(|_| subject.raw.to_vec())?,
+            serial: Serial::from_element(*serial)?,
+            issuer: issuer.content_if(SEQUENCE).map(|_| issuer.raw.to_vec())?,
+            subject: subject.content_if(SEQUENCE).map(|_| subject.raw.to_vec())?,
             not_before_s: not_before.time_s()?,
             not_after_s: not_after.time_s()?,
             public_key: PublicKey::parse(key.raw)?,
-            algorithm: signed.algorithm,
+            algorithm: envelope.algorithm,
             extensions,
         })
     }
 
     /// Like [`Certificate::parse`], for a certificate in a request: returns an error for the client.
-    pub fn given(der: &[u8]) -> Result<Self, Error> {
+    pub fn from_der(der: &[u8]) -> Result<Self, Error> {
         Self::parse(der).ok_or_else(|| {
             Error::invalid("error parsing certificate: it is malformed, or its type of key is not supported")
         })
@@ -71,7 +79,7 @@ impl Certificate {
     /// Parses a request's field that must have exactly one certificate in PEM.
     pub fn from_pem(text: &str) -> Result<Self, Error> {
         match &pem::certificates(text)[..] {
-            [der] => Self::given(der),
+            [der] => Self::from_der(der),
             _ => Err(Error::invalid("certificate must be one certificate in PEM")),
         }
     }
@@ -80,7 +88,7 @@ impl Certificate {
     pub fn first_of_chain(text: &str) -> Result<Self, Error> {
         let is_authority = |der: &Vec<u8>| Self::parse(der).is_some_and(|link| link.is_authority());
         match pem::certificates(text).split_first() {
-            Some((der, chain)) if chain.iter().all(is_authority) => Self::given(der),
+            Some((der, chain)) if chain.iter().all(is_authority) => Self::from_der(der),
             _ => {
                 Err(Error::invalid("certificate must be one certificate in PEM, which its chain may follow"))
             }
@@ -99,8 +107,12 @@ impl Certificate {
         self.extension(extension::BASIC_CONSTRAINTS).and_then(der::sequence_in).unwrap_or_default()
     }
 
+    /// Whether the basic constraints say that this is the certificate of a CA.
     pub fn is_authority(&self) -> bool {
-        self.basic_constraints().first().and_then(|flag| flag.of(BOOLEAN)).is_some_and(|flag| flag != [0])
+        self.basic_constraints()
+            .first()
+            .and_then(|flag| flag.content_if(BOOLEAN))
+            .is_some_and(|flag| flag != [0])
     }
 
     /// Returns how many CAs may follow this one in a chain, or `None` if there is no limit.
@@ -113,9 +125,11 @@ impl Certificate {
         KeyUsage::parse(self.extension(extension::KEY_USAGE)?)
     }
 
+    /// Returns the subject key identifier. It is derived from the key if the certificate has none.
     pub fn key_id(&self) -> Vec<u8> {
-        let given =
-            self.extension(extension::SUBJECT_KEY_ID).and_then(|value| Element::whole(value)?.of(OCTETS));
+        let given = self
+            .extension(extension::SUBJECT_KEY_ID)
+            .and_then(|value| Element::whole(value)?.content_if(OCTETS));
         given.map_or_else(|| self.public_key.id(), <[u8]>::to_vec)
     }
 
@@ -134,15 +148,15 @@ impl Certificate {
     }
 
     pub fn fingerprint(&self) -> String {
-        let signed = Signed::parse(&self.der);
-        signed
-            .map(|signed| certificate_status::fingerprint(signed.content.raw, signed.signature))
+        let envelope = Envelope::parse(&self.der);
+        envelope
+            .map(|envelope| certificate_status::fingerprint(envelope.content.raw, envelope.signature))
             .unwrap_or_default()
     }
 
     pub fn is_issued_by(&self, ctx: &Context<'_>, parent: &Self) -> Result<bool, Error> {
-        match Signed::parse(&self.der) {
-            Some(signed) if self.issuer == parent.subject => signed.is_by(ctx, &parent.public_key),
+        match Envelope::parse(&self.der) {
+            Some(envelope) if self.issuer == parent.subject => envelope.is_signed_by(ctx, &parent.public_key),
             _ => Ok(false),
         }
     }

@@ -8,7 +8,7 @@ use super::extension::{Extension, NAME_CONSTRAINTS};
 use super::name::{self, DNS, EMAIL, GeneralName, IP, URI, is_below};
 
 /// Builds the name constraints extension from a request. Returns `None` if the request has no constraints.
-pub fn of_request(given: &Constraints) -> Result<Option<Extension>, Error> {
+pub fn from_request(given: &Constraints) -> Result<Option<Extension>, Error> {
     let permitted = [
         ("permitted_dns_domains", DNS, &given.permitted_dns_domains),
         ("permitted_email_addresses", EMAIL, &given.permitted_email_addresses),
@@ -28,10 +28,12 @@ pub fn of_request(given: &Constraints) -> Result<Option<Extension>, Error> {
         let mut bases = Vec::new();
         for (field, tag, names) in lists {
             for base in names {
-                let host =
-                    base.split_once('@').filter(|_| tag == EMAIL).map_or(base.as_str(), |(_, host)| host);
-                if !base.is_ascii() || !host.strip_prefix('.').unwrap_or(host).split('.').all(name::is_label)
-                {
+                let host = match base.split_once('@') {
+                    Some((_, host)) if tag == EMAIL => host,
+                    _ => base,
+                };
+                let domain = host.strip_prefix('.').unwrap_or(host);
+                if !base.is_ascii() || !domain.split('.').all(name::is_label) {
                     return Err(Error::invalid(format!(
                         "{field} must have domains in ASCII, without wildcards"
                     )));
@@ -39,6 +41,7 @@ pub fn of_request(given: &Constraints) -> Result<Option<Extension>, Error> {
                 bases.push(tlv(tag, &[base.as_bytes()]));
             }
         }
+
         for range in ranges.iter().map(|range| range.network) {
             bases.push(tlv(IP, &[&name::octets(range.network()), &name::octets(range.netmask())]));
         }
@@ -77,20 +80,24 @@ pub fn allow(constraints: &[u8], names: &[GeneralName]) -> bool {
 
 /// Whether the subtree `base` contains `name`. Returns `None` if the constraint is for another type of name.
 fn covers(tag: u8, base: &[u8], name: &GeneralName, is_excluded: bool) -> Option<bool> {
+    // A base that is not text becomes a zero byte, which no well-formed name contains.
     let text = str::from_utf8(base).unwrap_or("\0");
+
     // A base with a leading dot matches only subdomains. Without the dot it matches the host itself, and for
     // DNS names also its subdomains.
     let has_host = |host: &str| match text.strip_prefix('.') {
         Some(domain) => is_below(host, domain),
-        None => text.is_empty() || host.eq_ignore_ascii_case(text) || tag == DNS && is_below(host, text),
+        None => text.is_empty() || host.eq_ignore_ascii_case(text) || (tag == DNS && is_below(host, text)),
     };
 
     Some(match (tag, name) {
         (DNS, GeneralName::Dns(host)) => {
-            let parents = host.strip_prefix("*.").zip(text.split_once('.'));
             // A wildcard is excluded if it could match the excluded host.
-            has_host(host)
-                || is_excluded && parents.is_some_and(|(own, (_, other))| own.eq_ignore_ascii_case(other))
+            let wildcard_matches_base = match (host.strip_prefix("*."), text.split_once('.')) {
+                (Some(domain), Some((_, base_domain))) => domain.eq_ignore_ascii_case(base_domain),
+                _ => false,
+            };
+            has_host(host) || (is_excluded && wildcard_matches_base)
         }
         (EMAIL, GeneralName::Email(address)) if text.contains('@') => address.eq_ignore_ascii_case(text),
         (EMAIL, GeneralName::Email(address)) => address.rsplit('@').next().is_some_and(has_host),
@@ -98,7 +105,8 @@ fn covers(tag: u8, base: &[u8], name: &GeneralName, is_excluded: bool) -> Option
             url::Url::parse(uri).is_ok_and(|uri| uri.host_str().is_some_and(has_host))
         }
         (IP, GeneralName::Ip(address)) => {
-            let (address, (network, mask)) = (name::octets(*address), base.split_at(base.len() / 2));
+            let address = name::octets(*address);
+            let (network, mask) = base.split_at(base.len() / 2);
             address.len() == network.len()
                 && address.iter().zip(network).zip(mask).all(|((a, b), mask)| a & mask == b & mask)
         }

@@ -8,7 +8,7 @@ use super::certificate::BYTES_MAX;
 use super::der::{self, OID, SEQUENCE, SET, constructed, sequence, tlv};
 use super::extension::{self, Extension};
 use super::name::{COMMON_NAME, GeneralName, SERIAL_NUMBER, USER_ID};
-use super::signature::{Algorithm, PrivateKey, PublicKey, Signed};
+use super::signature::{Algorithm, Envelope, PrivateKey, PublicKey};
 
 const EXTENSION_REQUEST: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x09\x0e";
 const RSA_BITS_MIN: u64 = 2_048;
@@ -38,16 +38,17 @@ impl Csr {
 
         // Windows and Java use the older label.
         let der = pem::request(&text.replace("NEW CERTIFICATE REQUEST", LABEL));
-        Self::verified(ctx, &der.ok_or_else(|| Error::invalid("csr contains no data: it must be PEM"))?)
+        Self::from_der(ctx, &der.ok_or_else(|| Error::invalid("csr contains no data: it must be PEM"))?)
     }
 
-    pub fn verified(ctx: &Context<'_>, der: &[u8]) -> Result<Self, Error> {
+    /// Parses a CSR, and verifies its signature.
+    pub fn from_der(ctx: &Context<'_>, der: &[u8]) -> Result<Self, Error> {
         if der.len() > BYTES_MAX {
             return Err(too_large());
         }
 
-        let parsed = Signed::parse(der).and_then(|signed| Some((Self::parse(&signed)?, signed)));
-        let (csr, signed) = parsed.ok_or_else(|| {
+        let parsed = Envelope::parse(der).and_then(|envelope| Some((Self::parse(&envelope)?, envelope)));
+        let (csr, envelope) = parsed.ok_or_else(|| {
             Error::invalid(
                 "certificate request could not be parsed: it is malformed, or its key is not RSA of up to 8192 bits, \
                  P-256, P-384, P-521 or Ed25519",
@@ -57,19 +58,23 @@ impl Csr {
         if csr.public_key.family() == Family::Rsa && csr.public_key.bits < RSA_BITS_MIN {
             return Err(Error::invalid("RSA keys < 2048 bits are unsafe and not supported"));
         }
-        if !signed.is_by(ctx, &csr.public_key)? {
+        if !envelope.is_signed_by(ctx, &csr.public_key)? {
             return Err(Error::invalid("request signature invalid"));
         }
         Ok(csr)
     }
 
-    fn parse(signed: &Signed<'_>) -> Option<Self> {
-        let [_, subject, key, attributes] = signed.content.children(SEQUENCE)?[..] else { return None };
+    fn parse(envelope: &Envelope<'_>) -> Option<Self> {
+        let [_, subject, key, attributes] = envelope.content.children(SEQUENCE)?[..] else { return None };
         let mut extensions = None;
         for attribute in attributes.children(constructed(0))? {
             let [oid, values] = attribute.children(SEQUENCE)?[..] else { return None };
-            if oid.of(OID)? == EXTENSION_REQUEST {
-                let ([all], None) = (&values.children(SET)?[..], &extensions) else { return None };
+            if oid.content_if(OID)? == EXTENSION_REQUEST {
+                // Refuse a CSR with more than one list of extensions.
+                let [all] = &values.children(SET)?[..] else { return None };
+                if extensions.is_some() {
+                    return None;
+                }
                 extensions = Some(Extension::parse_all(*all)?);
             }
         }

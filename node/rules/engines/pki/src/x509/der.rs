@@ -17,6 +17,8 @@ pub const IA5: u8 = 0x16;
 pub const GENERALIZED_TIME: u8 = 0x18;
 pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
+/// The whole encodings of `NULL` and `TRUE`.
+pub const NULL: &[u8] = &[0x05, 0];
 pub const TRUE: &[u8] = &[BOOLEAN, 1, 0xff];
 
 /// The `notAfter` of a certificate that does not expire (RFC 5280, 4.1.2.5). It is beyond the range of
@@ -25,16 +27,17 @@ pub const FOREVER_S: i64 = 253_402_300_799;
 const FOREVER: &str = "9999-12-31T23:59:59Z";
 const OID_BYTES_MAX: usize = 256;
 
-/// The tag of a field `[number]` that holds other elements.
+/// Returns the tag of a field `[number]` that holds other elements.
 pub const fn constructed(number: u8) -> u8 {
     0xa0 | number
 }
 
-/// The tag of a field `[number]` that holds bytes.
+/// Returns the tag of a field `[number]` that holds bytes.
 pub const fn primitive(number: u8) -> u8 {
     0x80 | number
 }
 
+/// One tag, length and value of DER.
 #[derive(Clone, Copy)]
 pub struct Element<'a> {
     pub tag: u8,
@@ -47,17 +50,26 @@ impl<'a> Element<'a> {
     /// Parses the first element of `input`, and returns it with the remaining bytes.
     pub fn split(input: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (&[tag, first], rest) = input.split_first_chunk()?;
+        // X.509 has no tags of more than one byte.
+        if tag & 0x1f == 0x1f {
+            return None;
+        }
+
+        // A short length is the byte itself. Otherwise the byte says how many bytes the length has.
         let (length, rest) = match first {
-            _ if tag & 0x1f == 0x1f => return None,
             0..=0x7f => (usize::from(first), rest),
             0x81..=0x84 => {
                 let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
                 let length = bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
                 // Only the shortest form is DER.
-                (Some(length).filter(|length| *length >= 0x80 && bytes[0] != 0)?, rest)
+                if length < 0x80 || bytes[0] == 0 {
+                    return None;
+                }
+                (length, rest)
             }
             _ => return None,
         };
+
         let (content, rest) = rest.split_at_checked(length)?;
         Some((Self { tag, content, raw: &input[..input.len() - rest.len()] }, rest))
     }
@@ -67,13 +79,15 @@ impl<'a> Element<'a> {
         Self::split(input).filter(|(_, rest)| rest.is_empty()).map(|(element, _)| element)
     }
 
-    /// The content, if the element has this tag.
-    pub fn of(self, tag: u8) -> Option<&'a [u8]> {
+    /// Returns the content if the element has this tag.
+    pub fn content_if(self, tag: u8) -> Option<&'a [u8]> {
         (self.tag == tag).then_some(self.content)
     }
 
+    /// Parses the content as a list of elements, if the element has this tag.
     pub fn children(self, tag: u8) -> Option<Vec<Self>> {
-        let (mut rest, mut children) = (self.of(tag)?, Vec::new());
+        let mut rest = self.content_if(tag)?;
+        let mut children = Vec::new();
         while !rest.is_empty() {
             let (child, after) = Self::split(rest)?;
             children.push(child);
@@ -85,7 +99,7 @@ impl<'a> Element<'a> {
     /// Returns the big-endian bytes of a non-negative integer, without a leading zero unless the integer is
     /// zero.
     pub fn magnitude(self) -> Option<&'a [u8]> {
-        match self.of(INTEGER)? {
+        match self.content_if(INTEGER)? {
             [0, rest @ ..] if rest.first().is_some_and(|first| *first >= 0x80) => Some(rest),
             [0, _, ..] | [0x80..=0xff, ..] | [] => None,
             digits => Some(digits),
@@ -97,9 +111,9 @@ impl<'a> Element<'a> {
         Some(digits.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    /// The content of a bit string of whole bytes.
+    /// Returns the content of a bit string of whole bytes.
     pub fn bytes_of_bits(self) -> Option<&'a [u8]> {
-        self.of(BITS)?.strip_prefix(&[0])
+        self.content_if(BITS)?.strip_prefix(&[0])
     }
 
     /// Parses a time into Unix seconds.
@@ -117,24 +131,26 @@ pub fn sequence(parts: &[&[u8]]) -> Vec<u8> {
     tlv(SEQUENCE, parts)
 }
 
+/// Encodes an element whose content is `items`, each of which is already encoded.
 pub fn list(tag: u8, items: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
     tlv(tag, &[&items.into_iter().collect::<Vec<_>>().concat()])
 }
 
+/// Strips the leading zeros of a big-endian number. The number zero keeps one byte.
 pub fn without_leading_zeros(digits: &[u8]) -> &[u8] {
     let zeros = digits.iter().take_while(|byte| **byte == 0).count();
     &digits[zeros.min(digits.len().saturating_sub(1))..]
 }
 
 /// Encodes a non-negative integer from its big-endian bytes.
-pub fn unsigned(digits: &[u8]) -> Vec<u8> {
+pub fn integer_from_bytes(digits: &[u8]) -> Vec<u8> {
     let digits = without_leading_zeros(digits);
     let sign: &[u8] = if digits.first().is_some_and(|first| *first < 0x80) { &[] } else { &[0] };
     tlv(INTEGER, &[sign, digits])
 }
 
 pub fn integer(number: u64) -> Vec<u8> {
-    unsigned(&number.to_be_bytes())
+    integer_from_bytes(&number.to_be_bytes())
 }
 
 pub fn bits(bytes: &[u8]) -> Vec<u8> {
@@ -143,19 +159,29 @@ pub fn bits(bytes: &[u8]) -> Vec<u8> {
 
 /// Encodes an object identifier from its dotted form, without tag and length.
 pub fn oid(text: &str) -> Option<Vec<u8>> {
-    let arc = |arc: &str| arc.parse::<u128>().ok().filter(|_| !arc.starts_with('+'));
-    let arcs: Vec<u128> =
-        text.split('.').map(arc).collect::<Option<_>>().filter(|_| text.len() <= OID_BYTES_MAX)?;
+    if text.len() > OID_BYTES_MAX {
+        return None;
+    }
+
+    // Rust's parser of numbers would accept a plus sign.
+    let parse_arc = |arc: &str| if arc.starts_with('+') { None } else { arc.parse::<u128>().ok() };
+    let arcs: Vec<u128> = text.split('.').map(parse_arc).collect::<Option<_>>()?;
+
+    // The first two arcs are joined into one number.
     let [first @ 0..=2, second, rest @ ..] = &arcs[..] else { return None };
-    let joined = second.checked_add(first * 40).filter(|_| *first == 2 || *second < 40)?;
+    if *first < 2 && *second >= 40 {
+        return None;
+    }
+    let joined = second.checked_add(first * 40)?;
 
     // Each arc is written in groups of seven bits. All groups but the last have the high bit set.
     let mut content = Vec::new();
     for arc in std::iter::once(&joined).chain(rest) {
         let groups = (128 - arc.leading_zeros()).div_ceil(7).max(1);
-        content.extend(
-            (0..groups).rev().map(|at| (arc >> (7 * at)) as u8 & 0x7f | if at > 0 { 0x80 } else { 0 }),
-        );
+        for group in (0..groups).rev() {
+            let bits = (arc >> (7 * group)) as u8 & 0x7f;
+            content.push(if group > 0 { bits | 0x80 } else { bits });
+        }
     }
     Some(content)
 }

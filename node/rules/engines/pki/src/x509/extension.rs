@@ -28,6 +28,7 @@ const OCSP: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x30\x01";
 const CA_ISSUERS: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x30\x02";
 const PRACTICE_STATEMENT: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x02\x01";
 const USER_NOTICE: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x02\x02";
+const TIME_STAMPING: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x03\x08";
 const EXTENSIONS_MAX: usize = 64;
 const NOTICE_CHARS_MAX: usize = 200;
 
@@ -43,6 +44,7 @@ const USAGES: [&str; 9] = [
     "EncipherOnly",
     "DecipherOnly",
 ];
+/// The names and the object identifiers of the extended key usages.
 const PURPOSES: [(&str, &str); 14] = [
     ("Any", "2.5.29.37.0"),
     ("ServerAuth", "1.3.6.1.5.5.7.3.1"),
@@ -79,19 +81,20 @@ impl Extension {
         for extension in extensions.children(SEQUENCE).filter(|all| all.len() <= EXTENSIONS_MAX)? {
             let (oid, is_critical, value) = match extension.children(SEQUENCE)?[..] {
                 [oid, value] => (oid, false, value),
-                [oid, flag, value] => (oid, flag.of(BOOLEAN)? != [0], value),
+                [oid, flag, value] => (oid, flag.content_if(BOOLEAN)? != [0], value),
                 _ => return None,
             };
 
             // Refuse padded arcs, which would give one identifier a second encoding.
             let is_padded = |oid: &[u8]| oid.split_inclusive(|byte| *byte < 0x80).any(|arc| arc[0] == 0x80);
-            let oid =
-                oid.of(OID).filter(|oid| oid.last().is_some_and(|last| *last < 0x80) && !is_padded(oid))?;
+            let oid = oid
+                .content_if(OID)
+                .filter(|oid| oid.last().is_some_and(|last| *last < 0x80) && !is_padded(oid))?;
 
             if find(&all, oid).is_some() {
                 return None;
             }
-            all.push(Self::new(oid, is_critical, value.of(OCTETS)?.to_vec()));
+            all.push(Self::new(oid, is_critical, value.content_if(OCTETS)?.to_vec()));
         }
         Some(all)
     }
@@ -118,28 +121,30 @@ pub fn encode_all(extensions: &[Extension]) -> Vec<u8> {
 pub struct KeyUsage(u16);
 
 impl KeyUsage {
+    /// `DigitalSignature` and `ContentCommitment`.
     const SIGNATURES: u16 = 0xc000;
+    /// `KeyEncipherment` and `DataEncipherment`.
     const ENCIPHERMENT: u16 = 0x3000;
     const AGREEMENT: u16 = 0x0800;
     const CERTIFICATES: u16 = 0x0400;
     const CRLS: u16 = 0x0200;
+    /// `EncipherOnly` and `DecipherOnly`. They restrict `KeyAgreement`, and exclude each other.
     const ONE_WAY: u16 = 0x0180;
 
     /// Converts names of key usages to their bits. Unknown names are ignored, as in Vault.
-    pub fn named(names: &[String]) -> Self {
+    pub fn from_names(names: &[String]) -> Self {
         let is_named = |usage: &str| names.iter().any(|name| name.trim().eq_ignore_ascii_case(usage));
-        Self(
-            USAGES
-                .iter()
-                .zip(0..)
-                .filter(|(usage, _)| is_named(usage))
-                .map(|(_, bit)| 0x8000_u16 >> bit)
-                .sum(),
-        )
+        let mut bits = 0;
+        for (index, usage) in USAGES.iter().enumerate() {
+            if is_named(usage) {
+                bits |= 0x8000 >> index;
+            }
+        }
+        Self(bits)
     }
 
     pub fn parse(value: &[u8]) -> Option<Self> {
-        match *Element::whole(value)?.of(BITS)? {
+        match *Element::whole(value)?.content_if(BITS)? {
             [_, high] => Some(Self(u16::from_be_bytes([high, 0]))),
             [_, high, low] => Some(Self(u16::from_be_bytes([high, low & 0x80]))),
             _ => None,
@@ -166,19 +171,24 @@ impl KeyUsage {
             Family::Ec => Self::SIGNATURES | Self::AGREEMENT,
             _ => Self::SIGNATURES,
         };
-        let bits = self.0 & possible | if is_authority { Self::CERTIFICATES | Self::CRLS } else { 0 };
-
-        match bits {
-            0 if self.0 == 0 => Ok(None),
-            // Omitting the extension instead would allow the key to be used for anything.
-            0 => Err(Error::invalid("none of the usages in key_usage is possible with this type of key")),
-            _ => {
-                let unused = (bits.trailing_zeros() % 8) as u8;
-                let value =
-                    tlv(BITS, &[&[unused], &bits.to_be_bytes()[..if bits & 0xff == 0 { 1 } else { 2 }]]);
-                Ok(Some(Extension::new(KEY_USAGE, true, value)))
-            }
+        let mut bits = self.0 & possible;
+        if is_authority {
+            bits |= Self::CERTIFICATES | Self::CRLS;
         }
+
+        if bits == 0 && self.0 == 0 {
+            return Ok(None);
+        }
+        if bits == 0 {
+            // Omitting the extension instead would allow the key to be used for anything.
+            return Err(Error::invalid("none of the usages in key_usage is possible with this type of key"));
+        }
+
+        // DER drops the trailing zeros of named bits: a whole byte is left out, and the rest count as unused.
+        let length = if bits & 0xff == 0 { 1 } else { 2 };
+        let unused = (bits.trailing_zeros() % 8) as u8;
+        let value = tlv(BITS, &[&[unused], &bits.to_be_bytes()[..length]]);
+        Ok(Some(Extension::new(KEY_USAGE, true, value)))
     }
 }
 
@@ -196,7 +206,7 @@ pub fn extended_key_usage(names: &[&str], oids: &[String]) -> Result<Option<Exte
     }
 
     // RFC 3161 requires the extension to be critical in a certificate for time stamping.
-    let is_critical = purposes == [tlv(OID, &[b"\x2b\x06\x01\x05\x05\x07\x03\x08"])];
+    let is_critical = purposes == [tlv(OID, &[TIME_STAMPING])];
     Ok((!purposes.is_empty())
         .then(|| Extension::new(EXTENDED_KEY_USAGE, is_critical, list(SEQUENCE, purposes))))
 }
@@ -218,6 +228,8 @@ pub fn authority_key_id(id: &[u8]) -> Extension {
     Extension::new(AUTHORITY_KEY_ID, false, sequence(&[&tlv(primitive(0), &[id])]))
 }
 
+/// Builds the authority information access extension from the URLs of OCSP responders and of the issuer's
+/// certificate. Returns `None` if there are no URLs.
 pub fn authority_access(ocsp: &[String], certificates: &[String]) -> Option<Extension> {
     let all = ocsp.iter().map(|url| (OCSP, url)).chain(certificates.iter().map(|url| (CA_ISSUERS, url)));
     let all: Vec<_> =
@@ -247,7 +259,8 @@ pub struct Policy {
 /// Builds the certificate policies extension. Each of `policies` is an object identifier, or a [`Policy`] in
 /// JSON.
 pub fn policies(policies: &[String]) -> Result<Option<Extension>, Error> {
-    let (mut oids, mut encoded) = (Vec::new(), Vec::new());
+    let mut oids = Vec::new();
+    let mut encoded = Vec::new();
     for text in policies {
         let policy =
             serde_json::from_str(text).unwrap_or_else(|_| Policy { oid: text.clone(), ..Policy::default() });

@@ -21,6 +21,7 @@ pub const EMPTY: &[u8] = &[SEQUENCE, 0];
 /// A type of attribute in a distinguished name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Attribute {
+    /// The API's field for the attribute, which error messages name.
     field: &'static str,
     oid: &'static [u8],
     /// The maximum length of a value, from RFC 5280, appendix A, or from X.520.
@@ -50,20 +51,20 @@ impl Attribute {
         let is_printable =
             value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(&byte));
         let Self { field, chars_max, .. } = self;
-        let problem = match self {
-            SERIAL_NUMBER if !is_printable => {
-                "may have only letters, digits, spaces and '()+,-./:=?".to_owned()
-            }
-            _ if value.chars().any(char::is_control) => "must not have control characters".to_owned(),
-            _ if value.chars().count() > chars_max => {
-                format!("has at most {chars_max} characters (RFC 5280)")
-            }
-            _ => {
-                let value = tlv(if is_printable { PRINTABLE } else { UTF8 }, &[value.as_bytes()]);
-                return Ok(tlv(SET, &[&sequence(&[&tlv(OID, &[self.oid]), &value])]));
-            }
-        };
-        Err(Error::invalid(format!("{field} {problem}")))
+        if self == SERIAL_NUMBER && !is_printable {
+            return Err(Error::invalid(format!(
+                "{field} may have only letters, digits, spaces and '()+,-./:=?"
+            )));
+        }
+        if value.chars().any(char::is_control) {
+            return Err(Error::invalid(format!("{field} must not have control characters")));
+        }
+        if value.chars().count() > chars_max {
+            return Err(Error::invalid(format!("{field} has at most {chars_max} characters (RFC 5280)")));
+        }
+
+        let value = tlv(if is_printable { PRINTABLE } else { UTF8 }, &[value.as_bytes()]);
+        Ok(tlv(SET, &[&sequence(&[&tlv(OID, &[self.oid]), &value])]))
     }
 
     /// Returns this attribute's values in a distinguished name, or `None` if the name is malformed or one of
@@ -72,7 +73,7 @@ impl Attribute {
         pairs(name)?
             .into_iter()
             .filter(|(oid, _)| *oid == self.oid)
-            .map(|(_, value)| text_in(value))
+            .map(|(_, value)| decode_text(value))
             .collect()
     }
 }
@@ -83,28 +84,27 @@ fn pairs(name: &[u8]) -> Option<Vec<(&[u8], Element<'_>)>> {
     for relative in der::sequence_in(name)? {
         for pair in relative.children(SET).filter(|pairs| !pairs.is_empty())? {
             let [oid, value] = pair.children(SEQUENCE)?[..] else { return None };
-            pairs.push((oid.of(OID)?, value));
+            pairs.push((oid.content_if(OID)?, value));
         }
     }
     Some(pairs)
 }
 
 /// Whether two distinguished names have the same values, in any order and encoding.
-pub fn has_same_values(one: &[u8], other: &[u8]) -> bool {
-    let [one, other] = [one, other].map(|name| {
-        pairs(name)?
-            .into_iter()
-            .map(|(oid, value)| Some((oid, text_in(value)?)))
-            .collect::<Option<BTreeSet<_>>>()
-    });
-    one.is_some() && one == other
+pub fn has_same_values(left: &[u8], right: &[u8]) -> bool {
+    fn values(name: &[u8]) -> Option<BTreeSet<(&[u8], String)>> {
+        pairs(name)?.into_iter().map(|(oid, value)| Some((oid, decode_text(value)?))).collect()
+    }
+
+    let left = values(left);
+    left.is_some() && left == values(right)
 }
 
 /// Re-encodes a distinguished name as Vault does, with adjacent values of one type joined in one relative
 /// name. Linters refuse this form.
-pub fn joined(name: &[u8]) -> Option<Vec<u8>> {
+pub fn reencode_like_vault(name: &[u8]) -> Option<Vec<u8>> {
     let pairs = pairs(name)?;
-    let relatives = pairs.chunk_by(|one, other| one.0 == other.0).map(|same| {
+    let relatives = pairs.chunk_by(|(left_oid, _), (right_oid, _)| left_oid == right_oid).map(|same| {
         let sorted: BTreeSet<_> =
             same.iter().map(|(oid, value)| sequence(&[&tlv(OID, &[oid]), value.raw])).collect();
         der::list(SET, sorted)
@@ -112,7 +112,8 @@ pub fn joined(name: &[u8]) -> Option<Vec<u8>> {
     Some(der::list(SEQUENCE, relatives))
 }
 
-fn text_in(value: Element<'_>) -> Option<String> {
+/// Decodes the value of an attribute, or returns `None` if it is not of a known type of string.
+fn decode_text(value: Element<'_>) -> Option<String> {
     const TELETEX: u8 = 0x14;
     const BMP: u8 = 0x1e;
     match value.tag {
@@ -157,11 +158,11 @@ impl GeneralName {
             DNS => Self::Dns(text(element.content)?.trim_end_matches('.').to_owned()),
             EMAIL => Self::Email(text(element.content)?),
             URI => Self::Uri(text(element.content)?),
-            IP => Self::Ip(address_in(element.content)?),
+            IP => Self::Ip(parse_address(element.content)?),
             OTHER => {
                 let [oid, value] = element.children(OTHER)?[..] else { return None };
-                match Element::whole(value.of(constructed(0))?)?.of(UTF8) {
-                    Some(value) => Self::Other { oid: oid.of(OID)?.to_vec(), value: text(value)? },
+                match Element::whole(value.content_if(constructed(0))?)?.content_if(UTF8) {
+                    Some(value) => Self::Other { oid: oid.content_if(OID)?.to_vec(), value: text(value)? },
                     None => Self::Opaque(element.raw.to_vec()),
                 }
             }
@@ -193,8 +194,8 @@ impl GeneralName {
         match self {
             Self::Dns(name) => is_graphic(name) && !name.contains('@'),
             Self::Email(name) => {
-                is_graphic(name)
-                    && matches!(name.split('@').collect::<Vec<_>>()[..], [local, host] if !local.is_empty() && !host.is_empty())
+                let Some((mailbox, host)) = name.split_once('@') else { return false };
+                is_graphic(name) && !mailbox.is_empty() && !host.is_empty() && !host.contains('@')
             }
             Self::Uri(name) => is_graphic(name) && !name.contains('\\') && url::Url::parse(name).is_ok(),
             Self::Other { value, .. } => {
@@ -227,6 +228,7 @@ impl GeneralName {
     }
 }
 
+/// Returns an address in network byte order: 4 bytes for IPv4, and 16 for IPv6.
 pub fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -236,13 +238,14 @@ pub fn octets(address: IpAddr) -> Vec<u8> {
 
 /// Parses an IP address. An IPv4-mapped IPv6 address becomes IPv4, so that checks against ranges see one
 /// form.
-fn address_in(bytes: &[u8]) -> Option<IpAddr> {
+fn parse_address(bytes: &[u8]) -> Option<IpAddr> {
     let address = <[u8; 4]>::try_from(bytes)
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
     address.ok().map(|address| address.to_canonical())
 }
 
+/// Whether `label` is a valid part of a host name, between two dots.
 pub fn is_label(label: &str) -> bool {
     (1..=LABEL_BYTES_MAX).contains(&label.len())
         && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
@@ -255,14 +258,20 @@ pub fn is_label(label: &str) -> bool {
 pub fn host_name(name: &str) -> Option<String> {
     let name = name.strip_suffix('.').unwrap_or(name);
     let (wildcard, host) = name.strip_prefix("*.").map_or(("", name), |host| ("*.", host));
-    let host = match host {
-        _ if host.is_ascii() => host.to_owned(),
-        // The URL parser would decode percent escapes.
-        _ if host.contains('%') || host.len() > 4 * HOST_BYTES_MAX => return None,
-        _ => url::Host::parse(host).ok()?.to_string(),
+    let host = if host.is_ascii() {
+        host.to_owned()
+    } else {
+        // The URL parser converts the name to ASCII, but it would also decode percent escapes.
+        if host.contains('%') || host.len() > 4 * HOST_BYTES_MAX {
+            return None;
+        }
+        url::Host::parse(host).ok()?.to_string()
     };
+
+    if wildcard.len() + host.len() > HOST_BYTES_MAX || !host.split('.').all(is_label) {
+        return None;
+    }
     Some(format!("{wildcard}{host}"))
-        .filter(|name| name.len() <= HOST_BYTES_MAX && host.split('.').all(is_label))
 }
 
 /// Whether `name` is a subdomain of `domain`, at any depth.

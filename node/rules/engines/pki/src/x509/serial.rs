@@ -29,36 +29,44 @@ impl Serial {
         Self(digits.to_vec())
     }
 
-    pub fn of_digits(digits: &[u8]) -> Option<Self> {
+    /// Makes a serial number from its big-endian bytes. Returns `None` if there are none or too many.
+    pub fn from_bytes(digits: &[u8]) -> Option<Self> {
         let digits = der::without_leading_zeros(digits);
         (1..=READ_BYTES_MAX).contains(&digits.len()).then(|| Self(digits.to_vec()))
     }
 
-    pub fn of_element(element: Element<'_>) -> Option<Self> {
-        Self::of_digits(element.magnitude()?)
+    pub fn from_element(element: Element<'_>) -> Option<Self> {
+        Self::from_bytes(element.magnitude()?)
     }
 
     /// Parses hex, with colons, hyphens or nothing between the bytes.
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.trim().replace([':', '-'], "");
-        Self::of_digits(&hex::decode(if digits.len() % 2 == 1 { format!("0{digits}") } else { digits }).ok()?)
+        let digits = if digits.len() % 2 == 1 { format!("0{digits}") } else { digits };
+        Self::from_bytes(&hex::decode(digits).ok()?)
     }
 
     pub fn parse_decimal(text: &str) -> Option<Self> {
         const DIGITS_MAX: usize = 80;
+        if !(1..=DIGITS_MAX).contains(&text.len()) {
+            return None;
+        }
+
+        // For each digit, multiply the big-endian number by ten and add the digit.
         let mut bytes = [0_u8; DIGITS_MAX / 2];
-        for digit in Some(text).filter(|text| (1..=DIGITS_MAX).contains(&text.len()))?.chars() {
+        for digit in text.chars() {
             let mut carry = digit.to_digit(10)?;
             for byte in bytes.iter_mut().rev() {
                 carry += u32::from(*byte) * 10;
-                (*byte, carry) = (carry as u8, carry >> 8);
+                *byte = carry as u8;
+                carry >>= 8;
             }
         }
-        Self::of_digits(&bytes)
+        Self::from_bytes(&bytes)
     }
 
     pub fn der(&self) -> Vec<u8> {
-        der::unsigned(&self.0)
+        der::integer_from_bytes(&self.0)
     }
 
     pub fn text(&self) -> String {
@@ -66,6 +74,7 @@ impl Serial {
     }
 }
 
+/// Formats bytes in hex, with a colon between each two.
 pub fn with_colons(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 3);
     for (at, digit) in hex::encode(bytes).chars().enumerate() {

@@ -13,14 +13,13 @@ use conclave_keys::{pem, rsa};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::der::{self, Element, INTEGER, OCTETS, OID, SEQUENCE, constructed, sequence, tlv};
+use super::der::{self, Element, INTEGER, NULL, OCTETS, OID, SEQUENCE, constructed, sequence, tlv};
 
 const RSA: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
 const RSA_PSS: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a";
 const MGF1: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x08";
 const EC: &[u8] = b"\x2a\x86\x48\xce\x3d\x02\x01";
 const ED25519: &[u8] = b"\x2b\x65\x70";
-const NULL: &[u8] = &[0x05, 0];
 const CURVES: [(KeyType, u64, &[u8]); 3] = [
     (KeyType::EcdsaP256, 256, b"\x2a\x86\x48\xce\x3d\x03\x01\x07"),
     (KeyType::EcdsaP384, 384, b"\x2b\x81\x04\x00\x22"),
@@ -32,14 +31,14 @@ const HASHES: [(HashAlgorithm, &[u8]); 4] = [
     (Sha2_384, b"\x60\x86\x48\x01\x65\x03\x04\x02\x02"),
     (Sha2_512, b"\x60\x86\x48\x01\x65\x03\x04\x02\x03"),
 ];
-/// A larger key would make each check of a signature costly.
+/// Maximum size of a public RSA key. A larger key would make each check of a signature costly.
 const RSA_BITS_MAX: u64 = 8_192;
 /// How many hashed or copied bytes count as one step of [`View::spend`](conclave_kernel::View::spend).
 pub const BYTES_PER_STEP: usize = 512;
 
-/// The hash that an `AlgorithmIdentifier` names.
+/// Returns the hash that an `AlgorithmIdentifier` names.
 pub fn hash_in(algorithm: Element<'_>) -> Option<HashAlgorithm> {
-    let oid = algorithm.children(SEQUENCE)?.first()?.of(OID)?;
+    let oid = algorithm.children(SEQUENCE)?.first()?.content_if(OID)?;
     HASHES.iter().find(|(_, known)| *known == oid).map(|(hash, _)| *hash)
 }
 
@@ -52,6 +51,7 @@ pub fn key_algorithm(family: Family) -> KeyAlgorithm {
     }
 }
 
+/// A signature algorithm.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Algorithm {
     /// The algorithm's name in Go. Empty for algorithms that are only verified, and never used to sign.
@@ -84,36 +84,44 @@ const ALGORITHMS: [Algorithm; 12] = [
 impl Algorithm {
     /// Returns the algorithm with which a key signs. `bits` is the size of the hash, or 0 for the key's
     /// default.
-    pub fn of_key(key_type: KeyType, bits: u64, use_pss: bool) -> Self {
+    pub fn for_key(key_type: KeyType, bits: u64, use_pss: bool) -> Self {
         let hash = match (key_type, bits) {
             (KeyType::Ed25519, _) => HashAlgorithm::None,
             (_, 384) | (KeyType::EcdsaP384, 0) => Sha2_384,
             (_, 512) | (KeyType::EcdsaP521, 0) => Sha2_512,
             _ => Sha2_256,
         };
-        let (family, is_pss) = (key_type.family(), use_pss && key_type.family() == Family::Rsa);
+        let family = key_type.family();
+        let is_pss = use_pss && family == Family::Rsa;
         let found =
             ALGORITHMS.into_iter().find(|row| (row.family, row.hash, row.is_pss()) == (family, hash, is_pss));
         found.expect("the table has each hash for each key that signs")
     }
 
-    pub fn named(name: &str, family: Family) -> Option<Self> {
-        let is_meant = |row: &Self| {
-            row.name.eq_ignore_ascii_case(name) || row.oid == ED25519 && name.eq_ignore_ascii_case("ed25519")
+    /// Finds the algorithm of this name, in any case, among those that a key of `family` can sign with.
+    pub fn from_name(name: &str, family: Family) -> Option<Self> {
+        if name.is_empty() {
+            return None;
+        }
+
+        let has_name = |row: &Self| {
+            row.name.eq_ignore_ascii_case(name)
+                || (row.oid == ED25519 && name.eq_ignore_ascii_case("ed25519"))
         };
-        ALGORITHMS.into_iter().find(|row| !name.is_empty() && row.family == family && is_meant(row))
+        ALGORITHMS.into_iter().find(|row| row.family == family && has_name(row))
     }
 
     fn parse(algorithm: Element<'_>) -> Option<Self> {
         let parts = algorithm.children(SEQUENCE)?;
-        let oid = parts.first()?.of(OID)?;
-        let hash = match oid {
-            RSA_PSS => Some(hash_in(Element::whole(
-                parts.get(1)?.children(SEQUENCE)?.first()?.of(constructed(0))?,
-            )?)?),
-            _ => None,
-        };
-        ALGORITHMS.into_iter().find(|row| row.oid == oid && hash.is_none_or(|hash| hash == row.hash))
+        let oid = parts.first()?.content_if(OID)?;
+        if oid != RSA_PSS {
+            return ALGORITHMS.into_iter().find(|row| row.oid == oid);
+        }
+
+        // PSS has one identifier for all hashes. The first of its parameters names the hash.
+        let parameters = parts.get(1)?.children(SEQUENCE)?;
+        let hash = hash_in(Element::whole(parameters.first()?.content_if(constructed(0))?)?)?;
+        ALGORITHMS.into_iter().find(|row| row.is_pss() && row.hash == hash)
     }
 
     pub fn is_pss(self) -> bool {
@@ -131,11 +139,13 @@ impl Algorithm {
             Some((_, hash)) if self.is_pss() => {
                 let hash = sequence(&[&tlv(OID, &[hash]), NULL]);
                 let mask = sequence(&[&tlv(OID, &[MGF1]), &hash]);
-                let parts = [hash, mask, der::integer(self.hash_bits() / 8)].into_iter().zip(0..);
-                sequence(&[
-                    &oid,
-                    &der::list(SEQUENCE, parts.map(|(part, at)| tlv(constructed(at), &[&part]))),
-                ])
+                let salt_length = der::integer(self.hash_bits() / 8);
+                let parameters = sequence(&[
+                    &tlv(constructed(0), &[&hash]),
+                    &tlv(constructed(1), &[&mask]),
+                    &tlv(constructed(2), &[&salt_length]),
+                ]);
+                sequence(&[&oid, &parameters])
             }
             _ if self.family == Family::Rsa => sequence(&[&oid, NULL]),
             _ => sequence(&[&oid]),
@@ -149,20 +159,20 @@ impl Algorithm {
 }
 
 /// The envelope of a certificate, CSR or CRL: the signed content, the algorithm and the signature.
-pub struct Signed<'a> {
+pub struct Envelope<'a> {
     pub content: Element<'a>,
     /// `None` if the algorithm is not supported.
     pub algorithm: Option<Algorithm>,
     pub signature: &'a [u8],
 }
 
-impl<'a> Signed<'a> {
+impl<'a> Envelope<'a> {
     pub fn parse(der: &'a [u8]) -> Option<Self> {
         let [content, algorithm, signature] = der::sequence_in(der)?[..] else { return None };
         Some(Self { content, algorithm: Algorithm::parse(algorithm), signature: signature.bytes_of_bits()? })
     }
 
-    pub fn is_by(&self, ctx: &Context<'_>, key: &PublicKey) -> Result<bool, Error> {
+    pub fn is_signed_by(&self, ctx: &Context<'_>, key: &PublicKey) -> Result<bool, Error> {
         let Some(algorithm) = self.algorithm.filter(|algorithm| algorithm.family == key.family()) else {
             return Ok(false);
         };
@@ -185,13 +195,15 @@ impl PublicKey {
     /// Parses a `SubjectPublicKeyInfo`. Returns `None` if it is malformed, or if its type is not supported.
     pub fn parse(der: &[u8]) -> Option<Self> {
         let [algorithm, bytes] = der::sequence_in(der)?[..] else { return None };
-        let (algorithm, bytes) = (algorithm.children(SEQUENCE)?, bytes.bytes_of_bits()?);
-        let (key_type, bits) = match (algorithm.first()?.of(OID)?, &algorithm[1..]) {
+        let algorithm = algorithm.children(SEQUENCE)?;
+        let bytes = bytes.bytes_of_bits()?;
+
+        let (key_type, bits) = match (algorithm.first()?.content_if(OID)?, &algorithm[1..]) {
             (ED25519, []) if bytes.len() == 32 => (KeyType::Ed25519, 256),
             // Accept only uncompressed points, because few verifiers read compressed ones.
             (EC, [curve]) if bytes.first() == Some(&4) => CURVES
                 .iter()
-                .find(|(.., oid)| curve.of(OID) == Some(oid))
+                .find(|(.., oid)| curve.content_if(OID) == Some(oid))
                 .map(|(key_type, bits, _)| (*key_type, *bits))?,
             (RSA, [parameters]) if parameters.raw == NULL => {
                 let modulus = der::sequence_in(bytes)?.first()?.magnitude()?;
@@ -210,7 +222,7 @@ impl PublicKey {
         self.key_type.family()
     }
 
-    /// The key identifier of RFC 5280, 4.2.1.2.
+    /// Returns the key identifier of RFC 5280, 4.2.1.2.
     pub fn id(&self) -> Vec<u8> {
         Sha1.digest(&self.bytes)
     }
@@ -249,13 +261,12 @@ impl PrivateKey {
     pub fn parse(ctx: &Context<'_>, der: &[u8]) -> Result<Self, Error> {
         ctx.view.spend(KeyType::Rsa4096.steps())?;
         let mut types = KeyType::ALL.into_iter().filter(|key_type| key_type.signs());
-        types.find_map(|key_type| Some(Self::new(key_type, Material::imported(key_type, der)?))).ok_or_else(
-            || {
-                Error::invalid(
-                    "a private key must be RSA of 2048, 3072 or 4096 bits, P-256, P-384, P-521 or Ed25519",
-                )
-            },
-        )
+        let key = types.find_map(|key_type| Some(Self::new(key_type, Material::imported(key_type, der)?)));
+        key.ok_or_else(|| {
+            Error::invalid(
+                "a private key must be RSA of 2048, 3072 or 4096 bits, P-256, P-384, P-521 or Ed25519",
+            )
+        })
     }
 
     pub fn public(&self) -> Result<PublicKey, Error> {
@@ -265,25 +276,25 @@ impl PrivateKey {
     /// Returns the PEM label and the DER of the key: in PKCS#8 if `as_pkcs8` is set, or else in the format
     /// that OpenSSL has for the key's type.
     pub fn export(&self, as_pkcs8: bool) -> Result<(&'static str, Zeroizing<Vec<u8>>), Error> {
-        let (secret, public) = (self.material.secret(), self.material.public());
-        Ok(match CURVES.iter().find(|(key_type, ..)| *key_type == self.key_type) {
-            _ if as_pkcs8 || self.key_type == KeyType::Ed25519 => {
-                ("PRIVATE KEY", self.material.secret_der(self.key_type)?)
-            }
-            // Encode SEC 1 by hand. The library would compute the public key again, which costs as much as a
-            // signature.
-            Some((.., curve)) => {
-                let (curve, public) =
-                    (tlv(constructed(0), &[&tlv(OID, &[curve])]), tlv(constructed(1), &[&der::bits(public)]));
-                let secret = Zeroizing::new(tlv(OCTETS, &[secret]));
-                ("EC PRIVATE KEY", sequence(&[&[INTEGER, 1, 1], &secret, &curve, &public]).into())
-            }
-            None => ("RSA PRIVATE KEY", rsa::pkcs1_der(&rsa::private(secret)?)?),
-        })
+        if as_pkcs8 || self.key_type == KeyType::Ed25519 {
+            return Ok(("PRIVATE KEY", self.material.secret_der(self.key_type)?));
+        }
+
+        let secret = self.material.secret();
+        let Some((.., curve)) = CURVES.iter().find(|(key_type, ..)| *key_type == self.key_type) else {
+            return Ok(("RSA PRIVATE KEY", rsa::pkcs1_der(&rsa::private(secret)?)?));
+        };
+
+        // Encode SEC 1 by hand. The library would compute the public key again, which costs as much as a
+        // signature.
+        let curve = tlv(constructed(0), &[&tlv(OID, &[curve])]);
+        let public = tlv(constructed(1), &[&der::bits(self.material.public())]);
+        let secret = Zeroizing::new(tlv(OCTETS, &[secret]));
+        Ok(("EC PRIVATE KEY", sequence(&[&[INTEGER, 1, 1], &secret, &curve, &public]).into()))
     }
 
     /// Signs `content`, and returns the encoded algorithm and signature that follow it in the envelope.
-    pub fn seal(
+    pub fn sign_detached(
         &self,
         ctx: &mut Context<'_>,
         algorithm: Algorithm,
@@ -309,7 +320,7 @@ impl PrivateKey {
         algorithm: Algorithm,
         content: &[u8],
     ) -> Result<Vec<u8>, Error> {
-        Ok(sequence(&[content, &self.seal(ctx, algorithm, content)?]))
+        Ok(sequence(&[content, &self.sign_detached(ctx, algorithm, content)?]))
     }
 }
 

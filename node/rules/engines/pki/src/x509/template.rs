@@ -1,5 +1,7 @@
 //! The content of a certificate that is not signed yet.
 
+use std::collections::BTreeSet;
+
 use conclave_kernel::credential::Maker;
 use conclave_kernel::{Context, Error};
 
@@ -29,6 +31,7 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Checks that the alternative names are well-formed, and drops duplicates.
     pub fn new(subject: Vec<u8>, given: Vec<GeneralName>) -> Result<Self, Error> {
         if given.len() > NAMES_MAX {
             return Err(Error::invalid(format!("a certificate has at most {NAMES_MAX} alternative names")));
@@ -37,12 +40,9 @@ impl Identity {
             return Err(Error::invalid(format!("subject alternative name number {} is malformed", at + 1)));
         }
 
-        let mut seen = std::collections::BTreeSet::new();
-        Ok(Self {
-            subject,
-            names: given.into_iter().filter(|name| seen.insert(name.clone())).collect(),
-            long_common_name: None,
-        })
+        let mut seen = BTreeSet::new();
+        let names = given.into_iter().filter(|name| seen.insert(name.clone())).collect();
+        Ok(Self { subject, names, long_common_name: None })
     }
 
     pub fn subject(&self) -> &[u8] {
@@ -55,11 +55,15 @@ impl Identity {
 
     /// Returns the subject alternative name extension, or `None` if there are no such names.
     pub fn extension(&self) -> Option<Extension> {
+        if self.names.is_empty() {
+            return None;
+        }
+
         let value = der::list(SEQUENCE, self.names.iter().map(GeneralName::der));
         // With an empty subject the extension must be critical, because a verifier that skipped it would have
         // no name at all (RFC 5280, 4.2.1.6).
-        (!self.names.is_empty())
-            .then(|| Extension::new(ALTERNATIVE_NAMES, self.subject == name::EMPTY, value))
+        let is_critical = self.subject == name::EMPTY;
+        Some(Extension::new(ALTERNATIVE_NAMES, is_critical, value))
     }
 }
 
@@ -96,12 +100,11 @@ impl Template {
 
     /// Creates a template with the names and extensions of `model`, except the extensions that describe its
     /// key or its issuer.
-    pub fn like(model: &Certificate, validity: Validity) -> Result<Self, Error> {
+    pub fn from_certificate(model: &Certificate, validity: Validity) -> Result<Self, Error> {
         let mut template = Self::new(Identity::new(model.subject.clone(), model.names())?, validity);
-        let of_issuer = [extension::AUTHORITY_ACCESS, extension::CRL_POINTS, extension::FRESHEST_CRL];
-        template.offer(
-            model.extensions.iter().filter(|extension| !of_issuer.contains(&&extension.oid[..])).cloned(),
-        );
+        let issuer_urls = [extension::AUTHORITY_ACCESS, extension::CRL_POINTS, extension::FRESHEST_CRL];
+        let copied = model.extensions.iter().filter(|extension| !issuer_urls.contains(&&extension.oid[..]));
+        template.offer(copied.cloned());
         Ok(template)
     }
 
@@ -117,6 +120,7 @@ impl Template {
         }
     }
 
+    /// Signs the certificate for `key`, under a new random serial number.
     pub fn sign(
         self,
         ctx: &mut Context<'_>,
@@ -140,6 +144,7 @@ impl Template {
         extensions.push(extension::authority_key_id(&signer.certificate.map_or(key_id, Certificate::key_id)));
         extensions.extend(identity.extension());
 
+        // Encode the `TBSCertificate`. The integer 2 stands for version 3.
         let content = sequence(&[
             &tlv(constructed(0), &[&der::integer(2)]),
             &Serial::random(ctx, &maker, is_held).der(),
@@ -151,11 +156,12 @@ impl Template {
             &tlv(constructed(3), &[&extension::encode_all(&extensions)]),
         ]);
 
-        let too_large = || {
+        // Parsing the result applies the limits that every later reading of the certificate has.
+        let der = signer.key.sign(ctx, signer.algorithm, &content)?;
+        Certificate::parse(&der).ok_or_else(|| {
             Error::invalid(format!(
                 "the certificate would have more than {BYTES_MAX} bytes, or too many extensions"
             ))
-        };
-        Certificate::parse(&signer.key.sign(ctx, signer.algorithm, &content)?).ok_or_else(too_large)
+        })
     }
 }
