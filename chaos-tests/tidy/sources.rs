@@ -89,7 +89,7 @@ fn no_secret_is_compared_sign_by_sign() {
 
 #[test]
 fn only_the_call_that_trims_the_heap_is_unsafe() {
-    let is_checked = |name: &str| is_rust(name) && name != "node/server/src/heap.rs";
+    let is_checked = |name: &str| is_rust(name) && name != "node/server/src/command/heap.rs";
     check(is_checked, |text| {
         text.matches(concat!("unsafe", "_code")).map(|lint| format!("names {lint}")).collect()
     });
@@ -133,7 +133,7 @@ fn servers_log_and_do_not_print() {
             "proto/client/src/",
         ];
         // The entry says why a node cannot start, before there is a log.
-        let entry = matches!(name, "node/src/main.rs" | "node/server/src/server/mod.rs");
+        let entry = matches!(name, "node/src/main.rs" | "node/server/src/command/mod.rs");
         is_program(name) && !entry && (is_pure(name) || rooms.iter().any(|room| name.starts_with(room)))
     };
     check(server, |text| {

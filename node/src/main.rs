@@ -13,14 +13,14 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 pub(crate) fn main() -> ExitCode {
     let server = conclave_cli::Server {
-        main: conclave_server::server::main,
-        recover: conclave_server::recover::run,
-        examine_data: conclave_server::recover::inventory::examine,
-        recover_root: conclave_server::recover_root::run,
+        main: conclave_server::command::main,
+        recover: conclave_server::recovery::command::recover::run,
+        examine_data: conclave_server::recovery::command::inventory::examine,
+        recover_root: conclave_server::recovery::command::recover_root::run,
         audit_search: conclave_server::audit::search::run,
         audit_verify: conclave_server::audit::verify::run,
-        vault_seal: conclave_server::config::seal::of_vault,
-        backup_verify: conclave_server::backup::run,
+        vault_seal: conclave_server::seal::config::of_vault,
+        backup_verify: conclave_server::backup::command::run,
     };
     let local = conclave_cli::Local {
         version: conclave_server::version::current(),

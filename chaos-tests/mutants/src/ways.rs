@@ -44,7 +44,7 @@ const TRANSIT: &str = "conclave_transit";
 const DATABASE: &str = "conclave_database";
 const PKI: &str = "conclave_pki";
 const RAFT: &str = "conclave_node_raft";
-const NODE: &str = "conclave_node";
+const SERVER: &str = "conclave_server";
 
 /// The two tests that check a promise for every type of credential, and for every type of object.
 const CREDENTIALS: Way =
@@ -108,11 +108,11 @@ pub fn ways(bug: Bug) -> Vec<Way> {
             "floods::large_requests_of_one_caller_wait_apart_and_are_refused_at_each_api",
         )],
         Bug::MadeUpNamesWin => vec![test(
-            NODE,
+            SERVER,
             "fair::tests::no_flood_from_the_same_address_delays_a_login_by_more_than_a_few_turns",
         )],
         Bug::GoneClientsQueued => {
-            vec![test(NODE, "fair::tests::a_turn_that_is_dropped_at_any_stage_leaves_nothing_behind")]
+            vec![test(SERVER, "fair::tests::a_turn_that_is_dropped_at_any_stage_leaves_nothing_behind")]
         }
         Bug::FoundedWithoutPorts
         | Bug::OwnEntryIgnored

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::Bytes;
-use conclave_server::config::formation::Target;
-use conclave_server::formation::transport::{Exchanged, Transport};
-use conclave_server::service::Body;
+use conclave_server::membership::config::Target;
+use conclave_server::membership::transport::{Exchanged, Transport};
+use conclave_server::pipeline::Body;
 use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;

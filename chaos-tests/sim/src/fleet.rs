@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use conclave_server::config::Block;
-use conclave_server::config::formation::{self, Blocks, Formation};
+use conclave_server::membership::config::{self as membership_config, Blocks, Formation};
 
 use crate::api::{Api, url};
 use crate::database::SimDatabase;
@@ -74,5 +74,5 @@ fn formation(count: u64, initialize: &str) -> Result<Formation> {
         initialize: file.blocks("initialize")?,
         founding: Vec::new(),
     };
-    Ok(formation::read(blocks, &mut Vec::new())?)
+    Ok(membership_config::read(blocks, &mut Vec::new())?)
 }

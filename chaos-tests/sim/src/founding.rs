@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use conclave_faults::Checker;
-use conclave_server::health;
+use conclave_server::doctor::health;
 use http::Method;
 use serde_json::Value;
 

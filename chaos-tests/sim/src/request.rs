@@ -5,9 +5,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use conclave_oracle::history::{self, Action, Freshness, Outcome};
 use conclave_proto::wire::{HEADER_IDEMPOTENCY_KEY, HEADER_TOKEN};
-use conclave_server::envelope;
 use conclave_server::http::parse_head;
-use conclave_server::service::{Answer, AnswerBody, Body, Call, Consistency};
+use conclave_server::pipeline::{Answer, AnswerBody, Body, Call, Consistency, envelope};
 use http::{HeaderMap, HeaderValue, Method, Uri};
 use serde_json::{Value, json};
 

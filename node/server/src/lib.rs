@@ -1,68 +1,56 @@
 //! The Conclave server: everything that does IO. `ARCHITECTURE.md` follows requests through it.
 //!
-//! A module imports only from its own line and those below it, and no two import each other.
+//! A module imports only from those below it.
 //!
 //! ```text
-//! server                            starts and stops the process
-//! check, recover_root               `server --check`; `operator recover-root`
-//! http                              Vault's wire API
-//! task                              background work
-//! service                           the request pipeline
-//! gauges, health, rejoin            a node's metrics and health; its return after a data loss
-//! node                              settings, identity and, once it is a member, the cluster
-//! formation                         proofs, votes and marks by which nodes form a cluster
-//! backup_schedule, discovery, limit scheduled backups; members that moved; rate limits
-//! cluster                           a member's replica: views, proposals, peers
-//! raft, seal, audit, backup         consensus; keys; the audit log; backup files and slots (`recover` is a tool on `raft`)
-//! config, certificates, member_api  settings; certificates and TLS; calls to a member's API
-//! jobs                              which periodic jobs keep failing
-//! fair                              queues for what is scarce, by caller
-//! auto_seal                         static keys and keys in a KMS
-//! envelope, failure, fault, heap, kubernetes, logging, metrics, registry, request_syntax, version
+//! command     `conclave server`: starts and stops the process
+//! http        the wire APIs of Vault and the clouds
+//! task        starts the background tasks
+//! routes      the table of all routes, their handlers, and the answers to other members
+//! pipeline    what every request passes: limits, audit, rights, plan, commit
+//! doctor      * a node's health, its warnings, and the findings
+//! node        settings, identity and, once the node is a member, its cluster
+//! recovery    * lost data, lost quorums and promoted sites
+//! membership  * founding, joining and leaving
+//! cluster     a member's replica: views, proposals, peers
+//! config      settings
+//! seal        * keys, key shares and automatic seals
+//! backup      * backup files, slots and restores
+//! fair        queues for what is scarce, by caller
+//! telemetry   * the log, metrics and failing jobs
+//! failure     why a request or the node's start fails
+//! disk, registry, version
 //! ```
 //!
-//! `audit`, `certificates` and `raft` are crates, so that they compile beside the engines, and not again after a change there.
+//! A module with a star is a *subject*, and its folder has all that concerns it. Four of its submodules count as
+//! part of the layer of the same name: `seal::config`, `seal::routes`, `seal::task` and `backup::command`, for
+//! example, belong to `config`, `routes`, `task` and `command`. So a subject's handlers may use the pipeline,
+//! while the pipeline uses the subject's state. `chaos-tests/tidy/cycles.rs` checks that there is no circle.
+//!
+//! `audit`, `certificates` and `raft` are crates, so that they compile beside the engines, and not again after a
+//! change there.
 
-pub mod auto_seal;
 pub mod backup;
-mod backup_schedule;
-mod check;
 pub mod cluster;
+pub mod command;
 pub mod config;
-pub mod connections;
-mod discovery;
 pub mod disk;
-pub mod envelope;
+pub mod doctor;
 pub mod failure;
 pub mod fair;
-pub mod fault;
-pub mod formation;
-mod gauges;
-pub mod health;
-#[cfg(target_env = "gnu")]
-mod heap;
 pub mod http;
-pub mod jobs;
-mod kubernetes;
-mod limit;
-pub mod logging;
-mod member_api;
-pub mod metrics;
+pub mod membership;
 pub mod node;
-pub mod recover;
-pub mod recover_root;
-mod recoveries;
+pub mod pipeline;
+pub mod recovery;
 pub mod registry;
-pub mod rejoin;
-pub mod request_syntax;
+pub mod routes;
 pub mod seal;
-pub mod server;
-pub mod service;
 pub mod task;
+pub mod telemetry;
 #[cfg(test)]
 mod tests;
 pub mod version;
-mod warnings;
 
 pub use conclave_node_audit as audit;
 pub use conclave_node_certificates as certificates;

@@ -1,8 +1,10 @@
 //! The secrets engines and login methods of this server. No other module names them.
 
 pub use conclave_database::PLUGINS as DATABASE_PLUGINS;
+use conclave_kernel::MountTable;
 use conclave_kernel::backend::{Engines, RecordTypes};
 pub use conclave_logins::METHODS;
+use conclave_system::credentials::Credentials;
 
 pub const ENGINES: Engines = Engines(&[
     &conclave_kv::V1,
@@ -20,3 +22,8 @@ pub const ENGINES: Engines = Engines(&[
 ]);
 
 pub const RECORD_TYPES: RecordTypes = conclave_teams::record_types::with_engines(ENGINES);
+
+/// Returns what is needed to find the credentials of all types.
+pub fn credentials(mounts: &MountTable) -> Credentials<'_> {
+    Credentials { engines: ENGINES, methods: METHODS, mounts, grants: conclave_teams::GRANT_TYPES }
+}

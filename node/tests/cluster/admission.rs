@@ -1,7 +1,7 @@
 //! Joining: a node that lost an answer, and two nodes that join at the same time.
 
 use conclave_server::certificates::NodeKey;
-use conclave_server::service::sys::admission::JoinRequest;
+use conclave_server::membership::routes::admission::JoinRequest;
 use conclave_storage::format;
 use conclave_system::seal::join_token::JoinToken;
 use futures::future::join_all;

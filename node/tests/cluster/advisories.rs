@@ -8,7 +8,7 @@ use conclave_access::token::Method;
 use conclave_kernel::Operation;
 use conclave_kernel::backend::endpoint::example;
 use conclave_server::registry::{ENGINES, METHODS};
-use conclave_server::service::routes;
+use conclave_server::routes::TABLE;
 use conclave_system::cubbyhole;
 use serde_json::{Value, json};
 
@@ -38,7 +38,7 @@ fn method_of(operation: Operation) -> &'static str {
 /// below its mount.
 fn ways() -> Vec<Way> {
     let mut ways = Vec::new();
-    for route in routes() {
+    for route in TABLE.rows() {
         let path = example(route.pattern);
         let way = |operation: &Operation| Way {
             method: method_of(*operation),

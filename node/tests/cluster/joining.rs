@@ -96,7 +96,7 @@ async fn a_removed_node_joins_again_and_its_old_data_is_set_aside() {
         cluster.put(removed, "x", "1").await.expect(200);
     }
     eventually("the old data is deleted, since the cluster has all of it", async || {
-        conclave_server::node::aside::folders(&cluster.nodes[removed].data_dir).unwrap().is_empty()
+        conclave_server::recovery::aside::folders(&cluster.nodes[removed].data_dir).unwrap().is_empty()
     })
     .await;
     assert_eq!(cluster.log_of(removed).matches("has set its data aside").count(), 2);

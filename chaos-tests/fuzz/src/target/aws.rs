@@ -2,8 +2,9 @@
 
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Operation, Query};
-use conclave_server::request_syntax::parse_query;
-use conclave_server::service::{Call, route};
+use conclave_server::pipeline::Call;
+use conclave_server::pipeline::request_syntax::parse_query;
+use conclave_server::routes::TABLE;
 use conclave_system::cloud_api::session::{Session, WebIdentity};
 use conclave_system::cloud_api::signature::{Authorization, Headers, SigningKeys};
 
@@ -51,7 +52,7 @@ pub fn web_identity(input: &[u8]) {
                 return;
             };
             assert!(call.path.starts_with("auth/") && call.path.ends_with("/login"));
-            assert!(!route::find(call.operation, &call.path).is_ok_and(|route| route.open));
+            assert!(!TABLE.find(call.operation, &call.path).is_ok_and(|route| route.open));
         }
     }
 }

@@ -4,7 +4,7 @@ use conclave_kernel::Error;
 use conclave_kv::cloud::Translated;
 use conclave_kv::{azure, gcp};
 use conclave_proto::path::SecretPath;
-use conclave_server::request_syntax::parse_query;
+use conclave_server::pipeline::request_syntax::parse_query;
 
 use super::{check_refusal, first_line};
 

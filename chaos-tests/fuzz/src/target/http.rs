@@ -9,10 +9,11 @@ use conclave_kernel::crypto::{Kind, key_len_of};
 use conclave_proto::duration;
 use conclave_proto::path::{PATH_BYTES_MAX, PATH_SEGMENTS_MAX, SecretPath, decode_percent};
 use conclave_server::http::parse_head;
-use conclave_server::request_syntax::canonical_path;
-use conclave_server::service::sys::admission::JoinRequest;
-use conclave_server::service::sys::handshake::{self, Challenge, Signed};
-use conclave_server::service::{Call, forwarded_call, route, to_wire};
+use conclave_server::membership::routes::admission::JoinRequest;
+use conclave_server::membership::routes::handshake::{self, Challenge, Signed};
+use conclave_server::pipeline::request_syntax::canonical_path;
+use conclave_server::pipeline::{Call, forwarded_call, to_wire};
+use conclave_server::routes::TABLE;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use serde_json::Value;
 
@@ -58,12 +59,13 @@ fn headers(text: &[u8]) -> HeaderMap {
 
 fn check_call(call: &Call) {
     check_canonical(&call.path);
-    let Ok(route) = route::find(call.operation, &call.path) else { return };
+    let Ok(route) = TABLE.find(call.operation, &call.path) else { return };
     assert!(route.capture(&call.path).is_some(), "a route that does not match its path");
 
     // The leader must understand exactly what this node understood.
-    let (same_route, same) = forwarded_call(to_wire(call, &Bytes::from_static(ATTEMPT)), &Arc::default())
-        .unwrap_or_else(|failure| panic!("the leader refuses what a node took: {failure}"));
+    let (same_route, same) =
+        forwarded_call(&TABLE, to_wire(call, &Bytes::from_static(ATTEMPT)), &Arc::default())
+            .unwrap_or_else(|failure| panic!("the leader refuses what a node took: {failure}"));
     assert!(std::ptr::eq(same_route, route));
     assert_eq!((same.operation, &same.path), (call.operation, &call.path));
     assert_eq!(same.query.0, call.query.0);

@@ -21,7 +21,7 @@ pub mod vault_storage;
 pub mod x509;
 
 use conclave_server::failure::Failure;
-use conclave_server::service::{Reservation, parse_object};
+use conclave_server::pipeline::{Reservation, parse_object};
 use serde_json::{Map, Value};
 
 use crate::canary;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use conclave_kernel::Reply;
 use conclave_proto::peer;
 use conclave_proto::wire::IDEMPOTENCY_KEY_BYTES_MAX;
-use conclave_server::envelope::{self, Shape};
+use conclave_server::pipeline::envelope::{self, Shape};
+use conclave_server::pipeline::request_syntax::is_request_id;
+use conclave_server::pipeline::{forwarded_call, to_wire};
 use conclave_server::raft::promotion::shared_index;
 use conclave_server::raft::roster::epoch;
 use conclave_server::raft::transport::wire;
-use conclave_server::request_syntax::is_request_id;
-use conclave_server::service::{forwarded_call, to_wire};
+use conclave_server::routes::TABLE;
 use conclave_storage::convert;
 use prost::Message;
 use serde_json::Value;
@@ -98,7 +99,7 @@ fn transfer_response(mut bytes: &[u8]) {
 pub fn forwarded(input: &[u8]) {
     let Ok(request) = peer::ForwardRequest::decode(input) else { return };
     let attempt = request.attempt_id.clone();
-    let (route, call) = match forwarded_call(request, &Arc::default()) {
+    let (route, call) = match forwarded_call(&TABLE, request, &Arc::default()) {
         Ok(taken) => taken,
         Err(failure) => {
             return assert!((400..=415).contains(&failure.status()), "{}: {failure}", failure.status());
@@ -114,7 +115,7 @@ pub fn forwarded(input: &[u8]) {
     serde_json::from_slice::<Value>(&body).expect("an envelope is JSON whatever the request's id");
 
     let again = to_wire(&call, &attempt);
-    let (same_route, same) = match forwarded_call(again, &Arc::default()) {
+    let (same_route, same) = match forwarded_call(&TABLE, again, &Arc::default()) {
         Ok(taken) => taken,
         Err(failure) => {
             check_refusal(&failure);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use conclave_server::health;
+use conclave_server::doctor::health;
 use conclave_server::raft::roster::{is_quorum, log_index};
 use http::Method;
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! The audit log: every request leaves a record before its effect and one before its answer (I9).
 //!
 //! ```text
-//! service/audited.rs -> Devices::offer -> each device's queue -> its writer: chain, write, sync once for many
+//! pipeline/audited/mod.rs -> Devices::offer -> each device's queue -> its writer: chain, write, sync once for many
 //! ```
 //!
 //! Each device has its own thread and a bounded queue. So even if a device hangs, no request waits for it

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::contents::{Contents, verify};
 use crate::config;
+use crate::seal::auto::open_backup;
 
 /// Verifies the backup at `path` and describes its contents. If a server's `configuration` is given, one of
 /// its seals must open the backup. Must be called on a thread of the runtime that may block.
@@ -26,7 +27,7 @@ pub fn run(path: &Path, configuration: Option<&Path>) -> Result<Value, String> {
 
     if let Some(configuration) = configuration {
         let seals = config::seals_in(configuration).map_err(|error| error.to_string())?;
-        let opened = tokio::runtime::Handle::current().block_on(contents.opening_seal(&seals));
+        let opened = tokio::runtime::Handle::current().block_on(open_backup(&seals, &contents));
         report.opened_by = Some(opened.map_err(|why| fault(&format!("the backup does not open: {why}")))?);
     }
     Ok(report.to_json())

@@ -6,12 +6,11 @@ use std::io::Read;
 use std::sync::LazyLock;
 
 use conclave_kernel::Barrier;
-use conclave_kernel::crypto::{Backup, Keyring, Kind, Recipient};
+use conclave_kernel::crypto::{Backup, Kind, Recipient};
 use conclave_system::seal::SealConfig;
 
 use super::file::{self, FormatError, Meta, Signed};
 use super::slot::Slot;
-use crate::auto_seal::{self, Seal};
 
 /// Returns how a backup treats the record at `key`. Returns `None` for records that backups ignore, such as
 /// counts, which are computed from the counted records.
@@ -48,22 +47,6 @@ impl Contents {
     /// Whether the backup was created by the cluster with these keys, and not modified since.
     pub fn is_by(&self, barrier: &Barrier) -> bool {
         self.signed.is_by(barrier)
-    }
-
-    /// Opens the backup with `seals`, and returns the name of the backup's automatic seal that opened.
-    ///
-    /// # Errors
-    /// No seal opens the backup, or the backup was modified.
-    pub async fn opening_seal(&self, seals: &[Seal]) -> Result<String, String> {
-        let (Some(config), Some(keyring)) = (&self.seal, &self.keyring) else {
-            return Err("it lacks the keyring and the seal".to_owned());
-        };
-        let (name, root_key) = auto_seal::open_any(seals, config).await?;
-        let keyring = Keyring::unwrap(&root_key, &config.cluster_id, keyring);
-        match keyring.map(|keyring| Barrier::new(config.cluster_id, keyring)) {
-            Ok(barrier) if self.is_by(&barrier) => Ok(name),
-            _ => Err("it was modified after its cluster created it".to_owned()),
-        }
     }
 
     /// Whether the backup can be restored into a cluster other than the one that made it.

@@ -12,17 +12,19 @@
 //! all that is left, the keyring and the seal that open them: it is worth nothing without the cluster's key shares or
 //! static key.
 
+pub mod command;
+pub(crate) mod config;
 mod contents;
 mod draft;
 mod excerpt;
 mod file;
 pub mod handover;
-mod report;
 pub mod room;
+pub mod routes;
 pub mod slot;
+pub mod task;
 
 pub use contents::{Contents, part_of, verify};
 pub use draft::{Draft, DraftError, Keep, Moment};
 pub use excerpt::Excerpt;
 pub use file::{FormatError, Meta, Record, Signed, read, read_record, write, write_record};
-pub use report::run;

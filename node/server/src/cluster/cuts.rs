@@ -23,7 +23,7 @@ struct Cut {
     index: u64,
 }
 
-/// The promotions that are settled (`service/sys/promoted.rs`), the oldest first.
+/// The promotions that are settled (`recovery/promoted.rs`), the oldest first.
 #[derive(Default)]
 pub struct Cuts {
     cuts: Vec<Cut>,

@@ -4,6 +4,7 @@ pub mod behind;
 pub mod clock;
 pub mod contacts;
 pub mod cuts;
+pub mod fault;
 pub mod files;
 mod format;
 pub mod history;
@@ -15,7 +16,6 @@ mod replica;
 pub mod reported;
 pub mod slowness;
 pub mod space;
-pub mod sweep;
 pub mod watchers;
 pub mod writers;
 pub mod zones;
@@ -40,6 +40,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use self::contacts::{Contacts, Probe, SILENCE_MAX};
+use self::fault::Faults;
 use self::replica::Replica;
 pub use self::replica::record;
 use self::reported::Reported;
@@ -50,7 +51,6 @@ use crate::certificates::{ClusterId, IdentityError, LiveTls, certificate_der};
 use crate::config::Config;
 use crate::failure::Failure;
 use crate::fair::Queues;
-use crate::fault::Faults;
 use crate::raft::{
     Deadlines, Environment, Fence, JumpLimit, Member, Membership, PeerBook, PeerError, Peers, ProposeError,
     Proposer, RaftError, RaftNode, RaftNodeConfig, ReadIndexError, ReadIndexService, Role, WallClock,
@@ -126,6 +126,7 @@ impl Cluster {
         storage: Opened,
         environment: Option<Environment>,
         faults: Faults,
+        recoveries: Vec<Recovery>,
     ) -> Result<Arc<Self>, RaftError> {
         let peer = tls.peer()?;
         let mut options = config.raft_options();
@@ -189,7 +190,7 @@ impl Cluster {
             watchers: Watchers::default(),
             reported: Reported::default(),
             backup: config.backup.clone(),
-            recoveries: crate::recoveries::list(&config.data_dir),
+            recoveries,
             proposer: raft.proposer.clone(),
             raft,
             tls,

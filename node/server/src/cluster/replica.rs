@@ -11,7 +11,7 @@ use conclave_kernel::{Error, View};
 use conclave_storage::{StateView, StorageError};
 
 use crate::backup::slot::{self, Slot};
-use crate::fault::Faults;
+use crate::cluster::fault::Faults;
 use crate::raft::ClusterClock;
 use crate::seal::SealState;
 

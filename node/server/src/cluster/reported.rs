@@ -3,7 +3,7 @@
 use conclave_proto::peer::Activity;
 use parking_lot::Mutex;
 
-use crate::metrics;
+use crate::telemetry::metrics;
 
 /// The most activities that may wait: at a member while there is no leader, and at the leader until they are
 /// checked.

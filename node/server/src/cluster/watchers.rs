@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Cluster;
+use super::cuts::public_index;
 use crate::failure::Failure;
 
 /// The kinds of records whose changes become events. The marker changes when a restore switches slots.
@@ -224,4 +225,10 @@ fn dispatch_some(cluster: &Cluster, decode: Decode) -> Option<bool> {
         watchers.clear();
     }
     end.map(|(_, has_more)| has_more)
+}
+
+/// Returns the ID of the event at a position. An event has the same ID at every node.
+pub fn event_id(epoch: u64, at: Position) -> String {
+    let at = Position { index: public_index(epoch, at.index), ..at };
+    if at == Position::end_of(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }
 }

@@ -1,6 +1,9 @@
 //! Starting and stopping `conclave server`: settings, logging, runtimes, listeners, signals.
 
+mod check;
 mod dev;
+#[cfg(target_env = "gnu")]
+mod heap;
 mod temporary;
 
 use std::ffi::OsString;
@@ -17,19 +20,21 @@ use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
+use self::check::Verdict;
 use self::dev::Dev;
 use self::temporary::TemporaryFolder;
-use crate::check::Verdict;
+use crate::cluster::fault::Fault;
 use crate::config::{ApiTls, Config, ServerArgs, with_two_dashes};
-use crate::fault::Fault;
+use crate::failure::StartError;
 use crate::http::Listener;
-use crate::metrics;
-use crate::node::{Node, StartError};
-use crate::rejoin;
-use crate::service::peer::PeerService;
-use crate::service::{Service, sys};
-use crate::version;
-use crate::{audit, connections, logging, recoveries, task};
+use crate::node::{Node, connections};
+use crate::pipeline::Service;
+use crate::recovery::record;
+use crate::recovery::task::rejoin;
+use crate::routes::TABLE;
+use crate::routes::peer::PeerService;
+use crate::telemetry::{logging, metrics};
+use crate::{audit, task, version};
 
 /// Exit code for settings that cannot be used, or a node that cannot start.
 const EXIT_USAGE: u8 = 2;
@@ -169,11 +174,11 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     tokio::spawn(metrics::keep_up(recorded.clone()));
     tokio::spawn(logging::report_suppressed());
     #[cfg(target_env = "gnu")]
-    tokio::spawn(crate::heap::keep_trimmed());
+    tokio::spawn(self::heap::keep_trimmed());
 
     let node = Node::open(config, recorded)?;
-    recoveries::log(&node.config.data_dir);
-    sys::version_history::note(&node.config.data_dir);
+    record::log(&node.config.data_dir);
+    crate::routes::version_history::note(&node.config.data_dir);
 
     let mut listeners = Vec::new();
     for settings in &node.config.listeners {
@@ -181,7 +186,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     }
     let api = listeners.first().map_or(node.config.api_listen, Listener::address);
     let _pid_file = node.config.pid_file.clone().map(PidFile::write).transpose()?;
-    let service = Arc::new(Service::new(Arc::clone(&node)));
+    let service = Arc::new(Service::new(Arc::clone(&node), &TABLE));
     node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
 
     let (stop, stopping) = watch::channel(false);
@@ -371,7 +376,7 @@ async fn join_if_configured(node: Arc<Node>) {
 
     let was_removed = is_removed(&node).await;
     while node.cluster().is_none() || was_removed {
-        match sys::join::join_at(&node, &join.addr, &token).await {
+        match crate::membership::routes::join::join_at(&node, &join.addr, &token).await {
             Ok(()) => return,
             Err(failure) => {
                 tracing::warn!(reason = %failure.messages().concat(), "could not join the cluster yet");

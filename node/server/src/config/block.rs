@@ -29,10 +29,10 @@ const LABELLED: [(&str, &str); 10] = [
 /// An error message about an invalid setting.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct ConfigError(pub(super) String);
+pub struct ConfigError(pub(crate) String);
 
 impl ConfigError {
-    pub(super) fn at(file: &str, line: u32, message: impl Display) -> Self {
+    pub(crate) fn at(file: &str, line: u32, message: impl Display) -> Self {
         Self(format!("configuration file {file}, line {line}: {message}"))
     }
 }
@@ -253,7 +253,7 @@ fn text_of(value: Value) -> Option<String> {
 }
 
 /// Parses a boolean as Vault does. The empty string is false.
-pub(super) fn flag_of(text: &str) -> Option<bool> {
+pub(crate) fn flag_of(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Some(true),
         "false" | "f" | "0" | "" => Some(false),

@@ -16,7 +16,7 @@ use super::block::{Block, ConfigError, toml_error, without_value};
 use super::listener::{self, ListenerSettings};
 use super::settings::Settings;
 use super::sockaddr::Network;
-use crate::logging;
+use crate::telemetry::logging;
 
 pub const NO_LOG_FILE: &str = "it has no effect: the log goes to standard output";
 

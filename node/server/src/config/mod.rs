@@ -6,15 +6,14 @@
 //! refused, never ignored.
 
 mod audit;
-mod backup;
 pub mod block;
 mod declared;
-mod files;
-pub mod formation;
+pub(crate) mod files;
 pub mod listener;
-pub mod seal;
 mod settings;
 mod sockaddr;
+#[cfg(test)]
+mod tests;
 mod unused_flags;
 mod variables;
 
@@ -31,16 +30,18 @@ use conclave_system::backup_schedule::Schedule;
 pub use self::block::{Block, ConfigError};
 use self::declared::Declared;
 pub use self::declared::check_text;
-use self::formation::Formation;
 use self::listener::ListenerSettings;
-use self::seal::Seal;
 use self::settings::Settings;
 pub use self::settings::{CheckFormat, DevArgs, ServerArgs, with_two_dashes};
 use self::sockaddr::Network;
 use self::variables::Variables;
 use crate::audit::settings::Settings as AuditSettings;
-use crate::logging::{self, LogFormat};
+use crate::membership::config as membership_config;
+use crate::membership::config::Formation;
 use crate::raft::{RaftOptions, ReadProof};
+use crate::seal::config as seal_config;
+use crate::seal::config::Seal;
+use crate::telemetry::logging::{self, LogFormat};
 
 /// Longest name of a node, in bytes.
 const NODE_NAME_BYTES_MAX: usize = 64;
@@ -277,7 +278,7 @@ impl Config {
         audit.extra_folders = audit::extra_folders(settings.audit_extra_dirs);
 
         let backup = settings.backup.complete().map_err(|error| ConfigError(format!("backup: {error}")))?;
-        let blocks = formation::Blocks {
+        let blocks = membership_config::Blocks {
             retry_join: declared.retry_join,
             initialize: declared.initialize,
             founding: declared.founding,
@@ -285,7 +286,7 @@ impl Config {
         let formation = Formation {
             gives_api_addr: api_addr.is_none(),
             gives_cluster_addr: cluster_addr.is_none() && cluster_listen.ip().is_unspecified(),
-            ..formation::read(blocks, &mut warnings)?
+            ..membership_config::read(blocks, &mut warnings)?
         };
 
         let config = Self {
@@ -310,7 +311,7 @@ impl Config {
             tls_names: tls_names(settings.tls_names.unwrap_or_default())?,
             join,
             formation,
-            seals: seal::read(declared.seals, settings.seal_key_file, &mut warnings)?,
+            seals: seal_config::read(declared.seals, settings.seal_key_file, &mut warnings)?,
             peer_unseal: settings.peer_unseal.unwrap_or(true),
             request_wait: Duration::from_millis(settings.request_wait_ms.unwrap_or(REQUEST_WAIT_MS)),
             is_request_wait_set: settings.request_wait_ms.is_some(),
@@ -385,11 +386,11 @@ impl Config {
 }
 
 /// Reads only the seals from a configuration file or folder. The rest of the configuration may be incomplete.
-pub fn seals_in(path: &Path) -> Result<Vec<seal::Seal>, ConfigError> {
+pub fn seals_in(path: &Path) -> Result<Vec<seal_config::Seal>, ConfigError> {
     let mut declared = Declared::of(&[path.to_owned()], Network::EXAMPLE)?;
     let settings = declared.take_settings();
     apply_proxy_setting(&settings);
-    seal::read(declared.seals, settings.seal_key_file, &mut Vec::new())
+    seal_config::read(declared.seals, settings.seal_key_file, &mut Vec::new())
 }
 
 /// Applies `proxy_from_environment`. Like the proxy variables, the setting affects the whole process,
@@ -484,6 +485,3 @@ fn suffrage(non_voter: bool, spare: bool) -> Result<Suffrage, ConfigError> {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

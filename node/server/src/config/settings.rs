@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde::Deserialize;
 
-use super::backup::BackupSettings;
 use super::unused_flags::UnusedFlags;
 use crate::audit::settings::DeviceSection;
-use crate::logging::LogFormat;
+use crate::backup::config::BackupSettings;
 use crate::raft::ReadProof;
+use crate::telemetry::logging::LogFormat;
 
 /// `conclave server`: run one node.
 #[derive(clap::Parser)]

@@ -12,7 +12,7 @@ use conclave_proto::peer::Reason;
 use crate::backup::slot;
 use crate::cluster::Cluster;
 use crate::disk::Unit;
-use crate::formation::progress::Progress;
+use crate::membership::progress::Progress;
 use crate::node::Node;
 use crate::node::comparison::Advice;
 use crate::raft::Role;

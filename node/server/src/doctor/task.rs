@@ -14,18 +14,17 @@ use conclave_system::alert::outbox::findings::{self, Scope, identity};
 use conclave_system::doctor::{examine_work, failing_rotations};
 use tokio::time::Instant;
 
-use super::activity::refresh;
-use super::background_job::commit;
-use super::leadership::unsealed_leader;
-use super::outbox::send_unqueued;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
-use crate::health;
-use crate::jobs::Job;
+use crate::doctor::{health, routes};
+use crate::pipeline::Service;
 use crate::registry::ENGINES;
-use crate::service::Service;
-use crate::service::sys::doctor;
+use crate::task::activity::refresh;
+use crate::task::background_job::commit;
+use crate::task::leadership::unsealed_leader;
+use crate::task::outbox::send_unqueued;
+use crate::telemetry::jobs::Job;
 
 const PERIOD: Duration = Duration::from_secs(4);
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -80,7 +79,7 @@ async fn examine_health(
     seen: &BTreeSet<String>,
 ) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let Ok(mut all) = doctor::of_nodes(service, cluster).await.map_err(|failure| job.fail(failure)) else {
+    let Ok(mut all) = routes::of_nodes(service, cluster).await.map_err(|failure| job.fail(failure)) else {
         return found;
     };
     let plan = |ctx: &mut Context<'_>| {
@@ -96,7 +95,7 @@ async fn examine_health(
 
 /// Announces the jobs that have begun to fail, and those that work again.
 async fn examine_jobs(job: &Job, service: &Arc<Service>, cluster: &Cluster) {
-    let survey = doctor::JobSurvey::take(service, cluster).await;
+    let survey = routes::JobSurvey::take(service, cluster).await;
     announce(job, cluster, |ctx| findings::plan_jobs(ctx, &survey.failing, |label| survey.works(label)))
         .await;
 }
@@ -107,7 +106,7 @@ async fn examine_contents(job: &Job, cluster: &Cluster) -> Duration {
     let plan = |ctx: &mut Context<'_>| {
         let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
         let began = Instant::now();
-        let found = doctor::of_contents(ctx, &Acl::root(), &Acl::root().into(), &mounts);
+        let found = routes::of_contents(ctx, &Acl::root(), &Acl::root().into(), &mounts);
         took = began.elapsed();
         findings::plan(ctx, Scope::Contents, &found?, |_| true)
     };
@@ -132,7 +131,7 @@ async fn announce(
 /// Sends the finding of a lost majority directly, and returns whether a receiver accepted it. Without a
 /// majority there is no leader and no queue, so each remaining node must do this itself.
 async fn announce_outage(cluster: &Cluster, settings: &Settings) -> bool {
-    let finding = doctor::of_lost_majority(cluster, &cluster.members()).await;
+    let finding = routes::of_lost_majority(cluster, &cluster.members()).await;
     let Some((finding, unsealed)) = finding.zip(cluster.seal.unsealed()) else { return false };
     let message = cluster.plan(&unsealed, |ctx| findings::message(ctx, &finding.code, &[&finding]));
     let sending = send_unqueued(cluster, &unsealed, settings, Topic::Findings, &message);

@@ -1,10 +1,13 @@
 //! Every way a request can fail, and the one place where a failure becomes a status, a code and an error message.
 
+mod start;
+
 use std::time::Duration;
 
 use conclave_kernel::{Error, Operation};
 use conclave_proto::error_code::ErrorCode;
 
+pub use self::start::StartError;
 use crate::disk::Shortage;
 
 /// How soon a client may try again when the cluster has no leader.

@@ -11,6 +11,8 @@ mod caller;
 mod flows;
 mod heavy;
 mod queue;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -149,6 +151,3 @@ impl Drop for Bypass<'_> {
         self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
-
-#[cfg(test)]
-mod tests;

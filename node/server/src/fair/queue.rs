@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::flows::{Flow, Waiter};
 use super::{Caller, HeavyCallers, Resource};
 use crate::failure::Failure;
-use crate::metrics;
+use crate::telemetry::metrics;
 
 /// The most requests that may wait in one queue, whatever they cost.
 const WAITING_MAX: usize = 4_096;

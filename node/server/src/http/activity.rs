@@ -12,8 +12,8 @@ use hyper::header::{CONNECTION, HeaderValue};
 use tokio::sync::Notify;
 
 use super::response::Payload;
-use crate::connections::{Evictable, Usage};
 use crate::failure::STATUS_REMOVED;
+use crate::node::connections::{Evictable, Usage};
 
 /// Tracks whether anything but pings happens on a connection. It uses counters, so that a request does not
 /// have to read the clock.

@@ -12,8 +12,7 @@ use hyper::http::uri::Authority;
 use super::response::Payload;
 use super::wire_api::Exchange;
 use crate::failure::{Failure, STATUS_REMOVED};
-use crate::request_syntax;
-use crate::service::{Body, Call};
+use crate::pipeline::{Body, Call, request_syntax};
 
 pub const JSON: &str = "application/json; charset=utf-8";
 pub const UNAUTHORIZED: u16 = 401;

@@ -15,8 +15,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::failure::Failure;
 use crate::fair::{SMALL_BYTES_MAX, Turn, pause_if_throttled};
-use crate::request_syntax::decode_form;
-use crate::service::{Body, Budget, Call, Reservation, Service, Unread, route};
+use crate::pipeline::request_syntax::decode_form;
+use crate::pipeline::{Body, Budget, Call, Reservation, Service, Unread};
+use crate::routes::TABLE;
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,7 +30,7 @@ const FORM_FIELDS_MAX: usize = 1_000;
 /// Reads a request's body, and counts it in the budget until it is answered. An upload is left to its handler,
 /// which reads it after the client has been authorized.
 pub async fn receive(call: &mut Call, bytes_max: usize, service: &Service) -> Result<(), Failure> {
-    if route::takes_upload(call.operation, &call.path) {
+    if TABLE.takes_upload(call.operation, &call.path) {
         return Ok(());
     }
     if let Some(body) = call.take_unread().filter(|body| !body.is_end_stream()) {

@@ -9,7 +9,7 @@ use hyper::header::{
 use hyper::{Method, Request};
 
 use crate::failure::Failure;
-use crate::service::Service;
+use crate::pipeline::Service;
 
 const METHODS: &str = "DELETE,GET,OPTIONS,POST,PUT,PATCH,LIST,SCAN";
 /// How long a browser may keep the answer to a preflight, in seconds.

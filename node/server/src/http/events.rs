@@ -19,7 +19,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use super::response::Payload;
-use crate::service::Streamed;
+use crate::pipeline::Streamed;
 
 /// How often a keepalive is sent, so that load balancers keep the connection and a client notices if it is
 /// gone.

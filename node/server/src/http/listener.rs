@@ -18,13 +18,13 @@ use super::activity::Activity;
 use super::connection::{Bounds, Server, stopped};
 use super::cors::CrossOrigin;
 use super::mounted::is_mounted;
-use super::request::MalformedRequest;
+use super::request::{self, MalformedRequest};
 use super::socket::Socket;
 use super::wire_api::{Exchange, Responding};
-use super::{aws, azure, body, client, console, events, gcp, login_page, request, response};
+use super::{aws, azure, body, client, console, events, gcp, login_page, response};
 use crate::config::listener::ListenerSettings;
-use crate::node::StartError;
-use crate::service::{Answer, AnswerBody, RejectedRequest, Service};
+use crate::failure::StartError;
+use crate::pipeline::{Answer, AnswerBody, RejectedRequest, Service};
 
 /// How long a client may take for its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

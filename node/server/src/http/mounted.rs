@@ -2,7 +2,7 @@
 
 use conclave_kernel::MountTable;
 
-use crate::service::{Service, known_mounts, plan};
+use crate::pipeline::{Service, known_mounts, plan};
 
 /// Returns whether `path` is below a mount, according to this node's state.
 pub fn is_mounted(path: &str, service: &Service) -> bool {

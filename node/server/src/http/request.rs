@@ -21,10 +21,10 @@ use parking_lot::Mutex;
 use super::client;
 use crate::config::listener::Proxies;
 use crate::failure::Failure;
-use crate::request_syntax::{
+use crate::pipeline::request_syntax::{
     self, canonical_path, help_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
 };
-use crate::service::{Body, Call, CallHeaders, Consistency, Unread};
+use crate::pipeline::{Body, Call, CallHeaders, Consistency, Unread};
 
 const TOKEN: HeaderName = HeaderName::from_static(wire::HEADER_TOKEN);
 const REQUEST_ID: HeaderName = HeaderName::from_static(wire::HEADER_REQUEST_ID);

@@ -14,7 +14,7 @@ use hyper::header::{
     STRICT_TRANSPORT_SECURITY,
 };
 
-use crate::service::{Answer, AnswerBody};
+use crate::pipeline::{Answer, AnswerBody};
 
 /// The number of headers that most responses have, including those that hyper adds.
 const HEADERS_EXPECTED: usize = 10;

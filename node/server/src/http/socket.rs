@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::activity::Activity;
-use crate::connections::Admission;
+use crate::node::connections::Admission;
 
 pub struct Socket {
     stream: TcpStream,

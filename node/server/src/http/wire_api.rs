@@ -20,7 +20,7 @@ use super::response::{self, Payload};
 use super::{body, client, request};
 use crate::config::listener::ListenerSettings;
 use crate::failure::Failure;
-use crate::service::{Answer, AnswerBody, Body, Call, RejectedRequest, Service, Unread, plan, remote_view};
+use crate::pipeline::{Answer, AnswerBody, Body, Call, RejectedRequest, Service, Unread, plan, remote_view};
 
 /// The future of a wire API's response.
 pub type Responding = Pin<Box<dyn Future<Output = Response<Payload>> + Send>>;

@@ -2,7 +2,7 @@
 //!
 //! The node sends its address to every member that it reaches, and gets theirs. If some have moved too, any
 //! one member at its new address is enough: `join_addr` or `retry_join` names it. Once there is a leader, each node has its
-//! addresses written into the membership (`task/replica.rs`), and this task falls idle.
+//! addresses written into the membership (`membership/task/replica.rs`), and this task falls idle.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::certificates::tls::Dates;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
 use crate::config::Config;
-use crate::config::formation::Target;
-use crate::member_api::{self, MemberApiError};
+use crate::membership::config::Target;
+use crate::membership::member_api::{self, MemberApiError};
 use crate::raft::PeerError;
 use crate::raft::roster::Access;
 

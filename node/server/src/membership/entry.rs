@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::config::Config;
-use crate::config::formation::Target;
+use crate::membership::config::Target;
 
 /// The file with the entry's URL. It is empty until the node has found its entry.
 const ENTRY_FILE: &str = "listed-as";
@@ -26,7 +26,7 @@ pub struct OwnEntry {
 }
 
 impl OwnEntry {
-    pub(super) fn open(config: &Config, is_member: bool) -> io::Result<Self> {
+    pub(crate) fn open(config: &Config, is_member: bool) -> io::Result<Self> {
         let path = config.data_dir.join(ENTRY_FILE);
         if !is_member && config.formation.entries().next().is_some() {
             durable::write(&path, b"")?;
@@ -60,7 +60,7 @@ impl OwnEntry {
         self.follows_list && self.entry.lock().is_none()
     }
 
-    pub(super) fn address(&self, config: &Config) -> Address {
+    pub(crate) fn address(&self, config: &Config) -> Address {
         let (entry, formation) = (self.entry.lock(), &config.formation);
         Address {
             name: config.node_name.clone(),
@@ -78,13 +78,13 @@ impl OwnEntry {
         }
     }
 
-    pub(super) fn certificate_names(&self, config: &Config) -> Vec<String> {
+    pub(crate) fn certificate_names(&self, config: &Config) -> Vec<String> {
         certificate_names(config, self.entry.lock().iter())
     }
 }
 
 /// The names under which API clients may reach a node that is listed as one of `entries`.
-pub(super) fn certificate_names<'a>(
+pub(crate) fn certificate_names<'a>(
     config: &Config,
     entries: impl Iterator<Item = &'a Target>,
 ) -> Vec<String> {

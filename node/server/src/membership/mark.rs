@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::certificates::ClusterId;
-use crate::kubernetes::{Kubernetes, Method};
+use crate::membership::kubernetes::{Kubernetes, Method};
 
 pub struct Mark<'a> {
     name: &'a str,

@@ -1,12 +1,22 @@
-//! What a node keeps while it forms a cluster with others: proofs, its vote, and what it waits for.
+//! Who belongs to the cluster: founding it, joining and leaving it, and the members' IDs, addresses and
+//! certificates. `docs/internals/membership.md` has the rules.
 //!
-//! The nodes' requests to each other are in `service/sys/handshake.rs`, the decisions in `task/formation.rs`.
-//! `docs/internals/membership.md` has the rules.
+//! This file has what a node keeps while it forms a cluster with others. `config/` reads the settings for that,
+//! `task/formation/` decides what to do, and `routes/handshake.rs` has the nodes' requests to each other.
 
+pub mod autopilot;
+pub mod config;
+pub(crate) mod discovery;
+pub(crate) mod entry;
+pub(crate) mod kubernetes;
 pub mod mark;
+mod member_api;
 pub mod patience;
 pub mod progress;
 pub mod proof;
+pub mod registry;
+pub mod routes;
+pub(crate) mod task;
 pub mod transport;
 pub mod vote;
 
@@ -16,10 +26,10 @@ use conclave_storage::types::Suffrage;
 use conclave_system::seal::config::share_lock::Opening;
 use parking_lot::Mutex;
 
+use self::config::Target;
 use self::proof::Prover;
 use self::transport::{Http, Transport};
 use crate::certificates::{ClusterId, PeerIdentity};
-use crate::config::formation::Target;
 
 #[derive(Default)]
 pub struct FormationState {

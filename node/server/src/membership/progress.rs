@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
 use crate::cluster::Cluster;
-use crate::config::formation::initialize::History;
+use crate::membership::config::initialize::History;
 
 /// The prefix of these requests' ids in the audit log.
 pub const REQUEST_ID_PREFIX: &str = "initialize-";

@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use tokio::time::Instant;
 
-use crate::auto_seal::Seal;
+use crate::seal::auto::Seal;
 
 /// Largest request or answer between such nodes, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;

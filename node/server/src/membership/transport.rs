@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 
 use super::patience;
 use super::proof::MESSAGE_BYTES_MAX;
-use crate::config::formation::Target;
+use crate::membership::config::Target;
 
 /// A status and a body, or why there is none.
 pub type Exchanged = Result<(u16, Bytes), String>;

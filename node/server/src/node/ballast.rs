@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use conclave_storage::Store;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use super::StartError;
 use crate::disk::{MIB, Space, Supply, Unit};
+use crate::failure::StartError;
 
 const BYTES_MAX: u64 = 256 * MIB;
 /// No ballast is created while more than this is free, so that copies of most data directories do not carry

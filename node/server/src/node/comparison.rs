@@ -1,5 +1,5 @@
 //! Tells other nodes which data this node has, and asks them for theirs. [`recovery`] decides what follows, and
-//! [`crate::rejoin`] acts on that.
+//! [`crate::recovery::task::rejoin`] acts on that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,12 +19,13 @@ use super::Node;
 use crate::certificates::KeyPin;
 use crate::certificates::tls::Dates;
 use crate::cluster::{Cluster, history};
-use crate::config::formation::Target;
+use crate::membership::config::Target;
+use crate::membership::discovery;
 use crate::raft::comparison::recovery::{self, Answer, Survey, Verdict};
 use crate::raft::comparison::{Compared, Route};
 use crate::raft::transport::rollback_check::ROLLBACK_CHECK_WAIT;
 use crate::raft::{PeerBook, Rejection};
-use crate::{discovery, recoveries};
+use crate::recovery::record;
 
 /// How long a node may take to answer, on a new connection over a long link.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -302,7 +303,7 @@ impl Node {
         // An operator may have recovered several stopped nodes. Each looks for the others until it has new
         // members, so that only one of them goes on.
         if members.len() == 1 {
-            members.splice(0..0, recoveries::last_excluded(data_dir));
+            members.splice(0..0, record::last_excluded(data_dir));
         }
 
         let describe = |(node_id, node): (u64, Address)| {

@@ -5,7 +5,7 @@
 //! leaks connections harms only itself.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +13,6 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-
-use crate::limit::network_of;
 
 /// The most connections, however many files may be open. This bounds their memory.
 const CONNECTIONS_MAX: u64 = 16_384;
@@ -160,5 +158,31 @@ impl Table {
 impl Drop for Admission {
     fn drop(&mut self) {
         self.all.table.lock().remove(self.source, self.number);
+    }
+}
+
+/// Returns the network that a client is counted as. For IPv6 that is its /64, because a client with one
+/// address has 2^64 of them (RFC 6177).
+pub fn network_of(client: IpAddr) -> IpAddr {
+    match client.to_canonical() {
+        IpAddr::V6(address) => {
+            let [a, b, c, d, ..] = address.segments();
+            IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
+        }
+        address => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_of_one_network_are_one_client() {
+        let network = |text: &str| network_of(text.parse().unwrap());
+        assert_eq!(network("2001:db8:1:2:3::4"), network("2001:db8:1:2:ffff::1"));
+        assert_ne!(network("2001:db8:1:2::1"), network("2001:db8:1:3::1"));
+        assert_eq!(network("::ffff:10.1.2.3"), network("10.1.2.3"));
+        assert_ne!(network("10.1.2.3"), network("10.1.2.4"));
     }
 }

@@ -1,11 +1,8 @@
 //! One node: its settings, its identity, and its cluster once it belongs to one.
 
-pub mod aside;
 pub mod ballast;
 pub mod comparison;
-mod entry;
-mod error;
-mod loss;
+pub mod connections;
 mod parting;
 mod recovery;
 
@@ -27,29 +24,28 @@ use tokio::sync::{Mutex, watch};
 use tokio_util::sync::DropGuard;
 
 use self::comparison::Comparisons;
-use self::entry::{OwnEntry, certificate_names};
-pub use self::error::StartError;
-use self::loss::{Cause, Data, open_storage};
-pub use self::loss::{LOSS_FILE, Loss};
+use self::connections::Connections;
 use crate::audit::{Activities, AuditLog};
 use crate::certificates::ca::certificates_in;
 use crate::certificates::{
     FileCertificate, Identity, IdentityError, IdentityStore, LiveTls, NodeKey, PeerIdentity, validity_of,
 };
 use crate::cluster::Cluster;
+use crate::cluster::fault::Faults;
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, Config};
-use crate::connections::{self, Connections};
-use crate::discovery;
 use crate::disk::Disk;
-use crate::fault::Faults;
-use crate::formation::FormationState;
-use crate::jobs::Jobs;
+use crate::failure::StartError;
+use crate::membership::entry::{OwnEntry, certificate_names};
+use crate::membership::{FormationState, discovery};
 use crate::raft::roster::epoch;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::roster::peer_book::{PEER_BOOK_FILE, PeerBook};
 use crate::raft::transport::rollback_check::ROLLBACK_CHECK_WAIT;
 use crate::raft::{ClusterHandler, Environment, Fence, RaftError};
+use crate::recovery::loss::{Cause, Data, open_storage};
+use crate::recovery::loss::{LOSS_FILE, Loss};
+use crate::telemetry::jobs::Jobs;
 
 /// How long a node that moved may take to find another member, before it takes part without having asked any.
 const MOVED_PATIENCE: Duration = Duration::from_secs(8);
@@ -317,8 +313,10 @@ impl Node {
         let peer_service = self.peer_service.get().ok_or(StartError::Again)?;
         let environment = self.environment.clone();
         let faults = self.faults.clone();
+        let recoveries = crate::recovery::record::list(&self.config.data_dir);
         let cluster =
-            Cluster::start(&self.config, Arc::clone(&self.tls), *storage, environment, faults).await?;
+            Cluster::start(&self.config, Arc::clone(&self.tls), *storage, environment, faults, recoveries)
+                .await?;
 
         bootstrap.reporting = None;
         self.comparisons.report_on(&cluster);

@@ -8,10 +8,11 @@ use conclave_runtime::blocking::run_blocking;
 use conclave_storage::{DirectoryLock, StorageError, marker};
 use tokio::time::Instant;
 
-use super::loss::{Cause, Data, may_rejoin};
-use super::{Bootstrap, Loss, NOT_ASKED_YET, Node, StartError, open_store};
+use super::{Bootstrap, NOT_ASKED_YET, Node, open_store};
 use crate::cluster::Cluster;
+use crate::failure::StartError;
 use crate::raft::Rejection;
+use crate::recovery::loss::{Cause, Data, Loss, may_rejoin};
 
 /// How long requests that are being answered may hold the data of a cluster that the node is no part of any
 /// more. The node ends after that, so it must be longer than any request waits for a leader.

@@ -12,12 +12,13 @@ use futures::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::loss::Data;
 use super::parting::when_released;
-use super::{Bootstrap, LOSS_FILE, Loss, Node, StartError, open_store};
+use super::{Bootstrap, Node, open_store};
 use crate::cluster::history;
+use crate::failure::StartError;
 use crate::raft::roster::epoch::{self, NUMBER_MAX, first_term};
 use crate::raft::{Services, server};
+use crate::recovery::loss::{Data, LOSS_FILE, Loss};
 
 impl Node {
     /// Has a node that waits to be readmitted tell the others which data it has, until Raft starts again.

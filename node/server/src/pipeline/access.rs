@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use conclave_access::policy::explain::CONDITIONS_UNKNOWN;
 use conclave_access::policy::iam::Origin;
-use conclave_access::policy::{Access, Caller, Identity, NO_PARAMETERS, OwnRoute, Permit, Scope};
+use conclave_access::policy::{Access, Acl, Caller, Identity, NO_PARAMETERS, OwnRoute, Permit, Right, Scope};
 use conclave_access::rights;
 use conclave_access::token::{self, Identified};
 use conclave_kernel::plan::Requester;
@@ -16,7 +16,7 @@ use conclave_kv::statements::{self, Lookup};
 use serde_json::{Map, Value};
 
 use super::call::Call;
-use super::route::{self, Route};
+use super::route::{Route, Table};
 use crate::failure::Failure;
 use crate::registry::{ENGINES, METHODS};
 
@@ -52,7 +52,7 @@ impl Target {
         ctx: &Context<'_>,
         by: &Identified,
         cached: &OnceCell<Caller>,
-        table: &MountTable,
+        (routes, table): (&Table, &MountTable),
         call: &Call,
         path: &'t ResolvedPath<'t>,
         creates: bool,
@@ -60,7 +60,7 @@ impl Target {
         let endpoint = ENGINES.endpoint(table, call.operation, path.present());
         let target = Self {
             creates,
-            canonical_path: canonical_path(call.operation, path.present(), table),
+            canonical_path: canonical_path(routes, call.operation, path.present(), table),
             own_route: OwnRoute::below_mount(
                 table,
                 path.present(),
@@ -119,13 +119,13 @@ pub fn caller_of(
 
 /// Returns `path` with its names in lower case, as they are stored. Returns `None` if it is already spelled
 /// that way, or if its route does not store names in lower case.
-fn canonical_path(operation: Operation, path: &str, mounts: &MountTable) -> Option<String> {
+fn canonical_path(routes: &Table, operation: Operation, path: &str, mounts: &MountTable) -> Option<String> {
     if path.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
         return None;
     }
 
     let path = path.trim_end_matches('/');
-    let names = match route::find(operation, path).ok()? {
+    let names = match routes.find(operation, path).ok()? {
         route if route.is_login_method() => mounts.resolve(path)?.1,
         route if route.lower_case => route.capture(path)?,
         _ => return None,
@@ -137,6 +137,7 @@ fn canonical_path(operation: Operation, path: &str, mounts: &MountTable) -> Opti
 /// Returns the properties of a path that affect rights besides the policy rules, as far as the caller may
 /// know them.
 pub fn place_of(
+    routes: &Table,
     ctx: &Context<'_>,
     operation: Operation,
     path: &str,
@@ -148,7 +149,7 @@ pub fn place_of(
     let api_path = api_path.map(|(_, api_path)| api_path);
     let path = api_path.as_deref().unwrap_or(path);
 
-    let route = route::find(operation, path).ok();
+    let route = routes.find(operation, path).ok();
     let mount = mounts.resolve(path);
     // The answer must not reveal the difference between a hidden mount and a path without a mount.
     let is_hidden = mount.is_some_and(|(mount, _)| !is_known(mount));
@@ -160,7 +161,7 @@ pub fn place_of(
             || route.is_some_and(|route| route.open)
             || ENGINES.endpoint(mounts, operation, path).is_some_and(|endpoint| endpoint.open),
         root_protected: route.is_some_and(|route| route.sudo) || ENGINES.needs_sudo(mounts, operation, path),
-        canonical_path: canonical_path(operation, path, mounts),
+        canonical_path: canonical_path(routes, operation, path, mounts),
         distinguishes_create: route.is_some_and(Route::distinguishes_create)
             && (is_hidden || !only_updates(ctx, mounts, path)),
         api_path,
@@ -215,9 +216,9 @@ impl Cursor for EmptyView {
 ///
 /// # Errors
 /// [`Failure::Rule`] with a denial; the body is no JSON.
-pub fn permit(identity: &Identity, call: &Call, target: &Target) -> Result<Permit, Failure> {
+pub fn permit(routes: &Table, identity: &Identity, call: &Call, target: &Target) -> Result<Permit, Failure> {
     // A path without a route has no handler and no flags, so only the policy rules count.
-    let route = route::find(call.operation, &call.path).ok();
+    let route = routes.find(call.operation, &call.path).ok();
     let root_protected = target.root_protected || route.is_some_and(|route| route.sudo);
     let access = Access { root_protected, ..target.access(call) };
     let caller = target.caller.as_ref().unwrap_or(identity.plain_caller());
@@ -279,6 +280,15 @@ fn query(call: &Call) -> Map<String, Value> {
 
 pub fn requester<'a>(caller: &'a Identified, hash: &'a str) -> Requester<'a> {
     caller.requester(hash)
+}
+
+/// Returns the right to list the accessors of all tokens.
+pub fn listing_accessors() -> Right {
+    Right::new(Operation::List, "auth/token/accessors/").with_sudo(true)
+}
+
+pub fn may_list_accessors(acl: &Acl) -> bool {
+    acl.could(&listing_accessors())
 }
 
 #[cfg(test)]

@@ -12,10 +12,10 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::call::Call;
-use crate::envelope::{self, Shape};
 use crate::failure::Failure;
-use crate::limit::Allowance;
-use crate::metrics;
+use crate::pipeline::envelope::{self, Shape};
+use crate::pipeline::limit::Allowance;
+use crate::telemetry::metrics;
 
 /// An answer, before it becomes HTTP or travels back through the node that forwarded the request.
 pub struct Answer {

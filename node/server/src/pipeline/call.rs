@@ -21,8 +21,8 @@ use super::audited::Trace;
 use super::body::Body;
 use super::unread::Unread;
 use crate::failure::Failure;
+use crate::pipeline::request_syntax;
 use crate::registry::ENGINES;
-use crate::request_syntax;
 
 /// The parameter of [`Call::uri`] that names a cloud's operation.
 const ACTION: &str = "action";

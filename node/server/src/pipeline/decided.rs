@@ -8,16 +8,16 @@ use conclave_proto::wire::WARNING_LOCK_OUT;
 
 use super::answer::Answer;
 use super::call::Call;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::envelope::Shape;
 
 /// A decision: the transaction to commit, and the answer once it is.
 pub struct Decided {
     pub plan: Plan,
-    pub(super) shape: Shape,
+    pub(crate) shape: Shape,
     /// If set, the request is refused with this failure. The transaction only records that the request was
     /// made.
-    pub(super) refusal: Option<Failure>,
+    pub(crate) refusal: Option<Failure>,
     /// If set, nothing is decided yet. The transaction records the intent, if there is one, and then this
     /// effect must be run.
     pub(super) blocked_by: Option<Effect>,
@@ -27,13 +27,13 @@ pub struct Decided {
 }
 
 impl Decided {
-    pub(super) fn new(plan: Plan, shape: Shape) -> Self {
+    pub(crate) fn new(plan: Plan, shape: Shape) -> Self {
         let acts = !plan.txn.is_empty();
         Self { plan, shape, refusal: None, blocked_by: None, acts }
     }
 
     /// Converts a handler's outcome into a decision whose reply is sent in `shape`.
-    pub(super) fn of(outcome: PlanOutcome, shape: Shape) -> Self {
+    pub(crate) fn of(outcome: PlanOutcome, shape: Shape) -> Self {
         match outcome {
             PlanOutcome::Ready(plan) => Self::new(plan, shape),
             PlanOutcome::Denied(txn, error) => {
@@ -58,7 +58,7 @@ impl Decided {
     }
 
     /// Whether there is an answer to give, and not a refusal or something to be done first.
-    pub(super) fn answers(&self) -> bool {
+    pub(crate) fn answers(&self) -> bool {
         self.refusal.is_none() && !self.is_blocked()
     }
 
@@ -87,6 +87,6 @@ impl Decided {
     }
 }
 
-pub(super) fn envelope(plan: Plan) -> Decided {
+pub(crate) fn envelope(plan: Plan) -> Decided {
     Decided::new(plan, Shape::Envelope)
 }

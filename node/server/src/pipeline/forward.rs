@@ -14,15 +14,14 @@ use tokio::time::Instant;
 use super::answer::{Answer, JSON};
 use super::body::{Body as CallBody, Budget};
 use super::call::{Call, CallHeaders};
-use super::route;
 use super::write::{AttemptError, too_many_conflicts};
-use super::{Service, known_endpoint, refusal};
+use super::{Service, known_endpoint, refusal, route};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::raft::transport::peers::PeerError;
-use crate::request_syntax::{
+use crate::pipeline::request_syntax::{
     self, canonical_path, help_path, idempotency_key, is_request_id, parse_query, target, wrap_ttl_s,
 };
+use crate::raft::transport::peers::PeerError;
 
 /// Retry-After as it travels in a forwarded answer, in seconds.
 const HEADER_RETRY_AFTER: &str = "retry-after";
@@ -96,7 +95,7 @@ impl Service {
 
         let deadline = Instant::now() + self.node.config.request_wait;
         let request_id = request.request_id.clone();
-        let answer = match forwarded_call(request, &self.body_budget) {
+        let answer = match forwarded_call(self.routes, request, &self.body_budget) {
             Err(failure) => Answer::failure(&failure),
             Ok((route, call)) if is_relayed && route.scope() == route::Scope::Replicated => {
                 Box::pin(self.answer_relayed(route, call)).await
@@ -116,6 +115,7 @@ impl Service {
 /// Parses a forwarded request into its route and call. The other node has already checked the request, but
 /// this node checks it again because it is the one that executes it.
 pub fn forwarded_call(
+    routes: &route::Table,
     request: ForwardRequest,
     budget: &Arc<Budget>,
 ) -> Result<(&'static route::Route, Call), Failure> {
@@ -128,7 +128,7 @@ pub fn forwarded_call(
         None => (operation, target(operation, path)?),
     };
 
-    let route = route::find(operation, &path)?;
+    let route = routes.find(operation, &path)?;
     if !is_request_id(&request.request_id) || request.attempt_id.len() != ATTEMPT_ID_BYTES {
         return Err(Failure::invalid("the forwarded request has an invalid ID"));
     }
@@ -363,7 +363,7 @@ mod tests {
     }
 
     fn read(request: ForwardRequest) -> Result<(&'static route::Route, Call), Failure> {
-        forwarded_call(request, &Arc::default())
+        forwarded_call(&crate::routes::TABLE, request, &Arc::default())
     }
 
     #[test]

@@ -53,7 +53,7 @@ impl Service {
         if let Some(bound) = age_max {
             age(&cluster, bound)?;
         }
-        match plan::authorize(&cluster, call) {
+        match plan::authorize(self.routes, &cluster, call) {
             Ok((Some(_), _)) | Err(Failure::NoToken | Failure::TokenNotValid) if age_max.is_none() => {
                 Err(Failure::NoTokenForOutage)
             }

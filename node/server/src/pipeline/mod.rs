@@ -1,41 +1,42 @@
 //! The request pipeline. It is the same for every request, on every node.
 //!
 //! ```text
-//! Service::answer -> route -> rate limit -> audit records around the rest (audited.rs) -> by the route's scope:
-//!   Node:       this node answers about itself                           (local.rs, sys/)
-//!   Replicated: read:  read barrier -> view -> plan -> answer            (read.rs, plan.rs)
-//!               write: view -> plan -> Raft -> answer, at the same node  (write.rs, write/commit.rs, plan.rs)
+//! Service::answer -> route -> rate limit -> audit records around the rest (audited/) -> by the route's scope:
+//!   Node:       this node answers about itself                           (local.rs)
+//!   Replicated: read:  read barrier -> view -> plan -> answer            (read.rs, plan/)
+//!               write: view -> plan -> Raft -> answer, at the same node  (write/, plan/)
 //!               to the leader, if it changes another system or keeps conflicting (forward.rs)
 //!               to the leader, while this node is behind                 (relay.rs)
-//!   Leader:     the leader acts on the cluster itself                    (forward.rs, sys/)
+//!   Leader:     the leader acts on the cluster itself                    (forward.rs)
 //! ```
 //!
 //! The decision itself is pure and lives in `conclave-system`; this module brings it a view, the time and randomness, and
-//! commits its plan.
+//! commits its plan. The handlers are in `routes/` and in the subjects' folders: the service gets them as a table.
 
-mod access;
-mod answer;
+pub(crate) mod access;
+pub(crate) mod answer;
 mod audited;
 mod body;
 mod call;
-mod decided;
+pub(crate) mod decided;
 pub mod effects;
-mod forward;
+pub mod envelope;
+pub(crate) mod forward;
 mod idempotency;
-mod in_flight;
+pub(crate) mod in_flight;
+mod limit;
 mod local;
-mod names;
-pub mod peer;
+pub(crate) mod names;
 pub mod plan;
 pub(crate) mod question;
-mod queueing;
-mod quotas;
-mod read;
+pub(crate) mod queueing;
+pub(crate) mod quotas;
+pub(crate) mod read;
 mod relay;
 pub(crate) mod remote_view;
+pub mod request_syntax;
 mod revocation;
 pub mod route;
-pub mod sys;
 mod unread;
 pub(crate) mod write;
 mod write_groups;
@@ -58,30 +59,31 @@ use conclave_kernel::{Error, MountTable, ResolvedPath};
 use conclave_runtime::yielding::yield_now;
 pub use forward::{forwarded_call, to_wire};
 pub use idempotency::{REPLAYED, single_use_key};
-pub use route::{Route, Scope, routes};
+pub use route::{Route, Scope};
 pub use unread::Unread;
 
 use self::effects::EffectRunner;
-use self::route::{Handler, Special};
+use self::limit::{Allowance, Limits, RateLimited};
+use self::route::{Handler, Special, Table};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::fair::pause_if_throttled;
-use crate::limit::{Allowance, Limits, RateLimited};
-use crate::metrics;
 use crate::node::Node;
 use crate::registry::ENGINES;
+use crate::telemetry::metrics;
 
 /// Answers requests for one node.
 pub struct Service {
     node: Arc<Node>,
+    routes: &'static Table,
     /// Keeps this node's writes to one secret in order, so that they do not conflict.
     write_locks: write_locks::KeyedLocks,
     body_budget: Arc<Budget>,
     effects: EffectRunner,
     limits: Limits,
-    in_flight: in_flight::InFlight,
+    pub(crate) in_flight: in_flight::InFlight,
     write_groups: write_groups::WriteGroups,
-    searcher: crate::audit::search::Searcher,
+    pub(crate) searcher: crate::audit::search::Searcher,
     /// Whether the last read that accepts stale data timed out while it waited for the read index.
     cut_off: AtomicBool,
 }
@@ -109,13 +111,14 @@ fn known_endpoint(cluster: &Cluster, call: &Call) -> Option<&'static Endpoint> {
 }
 
 impl Service {
-    pub fn new(node: Arc<Node>) -> Self {
+    pub fn new(node: Arc<Node>, routes: &'static Table) -> Self {
         let effects = EffectRunner::new(
             ExternalClient::new(node.config.service_account_dir.clone()),
             Arc::clone(&node.executor),
         );
         Self {
             node,
+            routes,
             write_locks: write_locks::KeyedLocks::default(),
             body_budget: Arc::default(),
             effects,
@@ -172,7 +175,7 @@ impl Service {
             std::hint::black_box(vec![1_u8; 16 * 1024].leak());
         }
 
-        let lookup = route::find(call.operation, &call.path);
+        let lookup = self.routes.find(call.operation, &call.path);
         let _listed = lookup.as_ref().ok().map(|route| self.in_flight.add(route, call, began));
         let _counted = self.write_groups.count(call.changes());
 
@@ -181,7 +184,7 @@ impl Service {
             Ok(allowance) => {
                 let is_metrics = lookup.as_ref().is_ok_and(|route| route.is(Special::Metrics));
                 let answer = if is_metrics {
-                    Box::pin(sys::metrics::answer(self, &lookup, call)).await
+                    (self.routes.answer_metrics)(self, &lookup, call).await
                 } else {
                     call.trace = self.trace(&lookup).await;
                     self.recorded(&lookup, call).await
@@ -314,10 +317,10 @@ impl Service {
 
     /// Returns whether the caller may make this request, without counting a use of the token. If not, the
     /// caller learns the reason when the request itself is decided.
-    async fn is_allowed(&self, cluster: &Cluster, call: &Call) -> bool {
+    pub(crate) async fn is_allowed(&self, cluster: &Cluster, call: &Call) -> bool {
         // The token may be newer than this node's state.
         matches!(Box::pin(self.try_read_index(cluster)).await, Ok(Some(_)))
-            && matches!(plan::authorize(cluster, call), Ok((_, Ok(()))))
+            && matches!(plan::authorize(self.routes, cluster, call), Ok((_, Ok(()))))
     }
 
     /// Passes a request to the middleware, the handler, or the read or write path that its route and endpoint

@@ -8,7 +8,7 @@ use super::{Service, plan, quotas};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::fair::{Caller, Resource, Turn};
-use crate::limit::network_of;
+use crate::node::connections::network_of;
 
 /// Identifies the caller of a request for the fair queues. This node's state may lag, which is harmless: the
 /// result decides a place in a queue, and no right.

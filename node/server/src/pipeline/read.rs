@@ -15,8 +15,8 @@ use super::route::{Route, Special};
 use super::{Service, plan, relay};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::metrics;
 use crate::raft::read_index::{ReadIndex, ReadIndexError};
+use crate::telemetry::metrics;
 
 /// How long a client that accepts stale reads waits for a linearizable one, before this node counts as
 /// disconnected.
@@ -36,7 +36,7 @@ type Basis = (u64, Option<u64>, Option<Duration>);
 
 impl Service {
     /// Answers a read from this node's state, or relays it to the leader while this node is behind.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         cluster: &Arc<Cluster>,
         route: &'static Route,
@@ -60,10 +60,10 @@ impl Service {
         // Agents ask as soon as a site is promoted. Wait for the promotion's hold, because only the hold
         // withholds a password that may be outdated.
         if stale_for.is_none() && call.path.contains("/static-creds/") {
-            Box::pin(super::sys::promoted::settle(cluster)).await?;
+            Box::pin(crate::recovery::promoted::settle(cluster)).await?;
         }
 
-        let answer = match plan::decide(cluster, route, call, time_ms).await {
+        let answer = match plan::decide(self.routes, cluster, route, call, time_ms).await {
             // The read turns out to need a commit (its token has limited uses) or an external call.
             Ok(decided) if !decided.plan.txn.is_empty() || decided.is_blocked() => {
                 // A decision on a stale state must not be reused as one that was made behind a read barrier.
@@ -139,7 +139,7 @@ impl Service {
 
     /// Returns the age of this node's state if the node is cut off, and may answer reads that name no
     /// consistency from that state.
-    pub(super) fn fallback_age(&self, cluster: &Cluster) -> Option<Duration> {
+    pub(crate) fn fallback_age(&self, cluster: &Cluster) -> Option<Duration> {
         let bound = Some(self.node.config.stale_fallback).filter(|bound| !bound.is_zero())?;
         let age = age(cluster, bound).ok().filter(|age| *age >= FALLBACK_AGE_MIN)?;
         let is_cut_off = cluster.is_cut_off() || cluster.deadlines.is_isolated();
@@ -149,7 +149,7 @@ impl Service {
     /// Gets the read index for a caller that accepts stale reads. Returns `None` if this node is
     /// disconnected, and only then may it serve its own state. Stale reads are checked against stale
     /// policies, so at a connected node a client could use them to keep a permission that was revoked.
-    pub(super) async fn try_read_index(&self, cluster: &Cluster) -> Result<Option<ReadIndex>, Failure> {
+    pub(crate) async fn try_read_index(&self, cluster: &Cluster) -> Result<Option<ReadIndex>, Failure> {
         // Over a slow link, no confirmation may arrive within the shorter wait. So a confirmation that has
         // arrived since the last timeout also ends the cut-off.
         let is_cut_off = self.cut_off.load(Ordering::Relaxed)
@@ -200,7 +200,7 @@ impl Service {
 }
 
 /// Returns the maximum age of this node's state, or fails if that is unknown or exceeds `bound`.
-pub(super) fn age(cluster: &Cluster, bound: Duration) -> Result<Duration, Failure> {
+pub(crate) fn age(cluster: &Cluster, bound: Duration) -> Result<Duration, Failure> {
     let age = cluster.read_index.age();
     age.filter(|age| *age <= bound || planted::is(Bug::StaleBoundIgnored))
         .ok_or(Failure::TooStale { age, bound })

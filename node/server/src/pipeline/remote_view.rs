@@ -25,7 +25,7 @@ struct SentRecord {
 }
 
 /// The leader's answer to [`Question::Records`].
-pub(super) fn records(cluster: &Cluster, keys: &[Vec<u8>]) -> Result<Value, Failure> {
+pub fn records(cluster: &Cluster, keys: &[Vec<u8>]) -> Result<Value, Failure> {
     if keys.len() > KEYS_MAX {
         return Err(Failure::invalid("too many records are asked for"));
     }

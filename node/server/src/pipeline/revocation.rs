@@ -27,7 +27,7 @@ impl Service {
     ///
     /// # Errors
     /// As other writes. [`Error::Upstream`]: a secret could not be revoked.
-    pub(super) async fn revoke_below(
+    pub(crate) async fn revoke_below(
         &self,
         cluster: &Arc<Cluster>,
         route: &'static Route,

@@ -8,7 +8,7 @@ use conclave_runtime::clock::wall_clock_ms;
 use conclave_storage::{StorageError, Store, durable};
 use serde::{Deserialize, Serialize};
 
-use super::StartError;
+use crate::failure::StartError;
 
 pub const PREFIX: &str = "superseded-";
 /// Releases up to 0.5.0 named a folder by its cause, and wrote no [`Note`].

@@ -11,9 +11,9 @@ use conclave_proto::peer::Epoch;
 use conclave_storage::{DirectoryLock, Opened, StorageError, durable, format, marker};
 use serde::{Deserialize, Serialize};
 
-use super::StartError;
 use super::aside::{self, EARLIER_DAMAGED_PREFIX, EARLIER_WITHDRAWN_PREFIX, Note};
 use crate::certificates::IdentityStore;
+use crate::failure::StartError;
 use crate::raft::roster::epoch;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::{Fence, PeerBook, RaftError};
@@ -72,7 +72,7 @@ enum StoredCause {
 }
 
 /// The data of a node that does not take part.
-pub enum Data {
+pub(crate) enum Data {
     Open(Box<Opened>),
     /// The data must not be used. It is kept until the cluster offers other data.
     Kept(#[expect(dead_code, reason = "holds the directory's lock")] DirectoryLock),
@@ -205,7 +205,7 @@ impl Loss {
 ///
 /// # Errors
 /// Those of [`Store::open`]. Damage is an error only if the node cannot rejoin by itself.
-pub fn open_storage(
+pub(crate) fn open_storage(
     data_dir: &Path,
     open: impl Fn() -> Result<Box<Opened>, StorageError>,
 ) -> Result<(Data, Option<Loss>), StartError> {

@@ -9,10 +9,10 @@ use conclave_proto::peer::Recovery;
 use conclave_system::doctor::shown;
 use conclave_system::seal;
 
-use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::cluster::cuts::Cuts;
 use crate::failure::Failure;
+use crate::membership::registry::Registry;
 use crate::raft::roster::epoch::number_of;
 use crate::seal::Unsealed;
 

@@ -1,4 +1,4 @@
-//! The record of the recoveries that a data directory has had ([`crate::recover`]).
+//! The record of the recoveries that a data directory has had ([`crate::recovery::command::recover`]).
 
 use std::io::Write as _;
 use std::path::Path;

@@ -17,16 +17,14 @@ use conclave_system::audit::{self, Enabled};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::doctor::allowances;
 use crate::audit::settings::options::remove_idle;
 use crate::audit::{AuditLog, probe};
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
+use crate::doctor::routes::allowances;
 use crate::failure::Failure;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::write::too_many_conflicts;
-use crate::service::{Service, plan};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::write::too_many_conflicts;
+use crate::pipeline::{Answer, Call, Service, plan};
 
 /// Maximum number of plans for one change, when concurrent changes conflict with it.
 const PLANS_MAX: usize = 8;

@@ -5,23 +5,23 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_access::policy::{Acl, Right};
 use conclave_access::token::{accessor_in, live};
 use conclave_api::system::AuditRows;
 use conclave_kernel::credential::{CredentialType, Tracking};
-use conclave_kernel::{Context, Error, MountTable, Operation};
+use conclave_kernel::{Context, Error, Operation};
 use conclave_runtime::blocking::run_blocking;
 use conclave_system::audit::Salt;
-use conclave_system::credentials::{Credentials, own_types};
+use conclave_system::credentials::own_types;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::audit::search::{Coverage, Issuing, Leads, Provenance, SaltSource};
+use crate::audit::search::{Coverage, Issuing, Leads, Provenance};
 use crate::cluster::Cluster;
+use crate::pipeline::Service;
+use crate::pipeline::question::Question;
 use crate::registry::{ENGINES, METHODS};
-use crate::service::Service;
-use crate::service::question::Question;
+use crate::routes::questions::ask_members;
 
 /// How long the members may take to follow a name or a credential.
 pub const FOLLOWING_TIME: Duration = Duration::from_secs(20);
@@ -30,26 +30,6 @@ pub const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// What an answer lacks: the names of nodes, each with a reason.
 pub type Lacking = Vec<(String, String)>;
-
-impl Service {
-    pub(in crate::service) fn audit_salts(&self) -> Result<SaltSource, String> {
-        let unsealed =
-            self.node().cluster().and_then(|cluster| cluster.seal.unsealed()).ok_or("the node is sealed")?;
-        Ok(Arc::new(move |device: &str| Salt::of_device(&unsealed.barrier, device)))
-    }
-}
-
-pub fn credentials(mounts: &MountTable) -> Credentials<'_> {
-    Credentials { engines: ENGINES, methods: METHODS, mounts, grants: conclave_teams::GRANT_TYPES }
-}
-
-pub fn listing_accessors() -> Right {
-    Right::new(Operation::List, "auth/token/accessors/").with_sudo(true)
-}
-
-pub fn may_list_accessors(acl: &Acl) -> bool {
-    acl.could(&listing_accessors())
-}
 
 /// Lists all kinds of requests that issue credentials. They are identified by the mount's type, because the
 /// mount itself may be gone by now.
@@ -88,7 +68,7 @@ pub async fn follow(
         let time = deadline.saturating_duration_since(Instant::now());
         let question = Question::AuditProvenance { leads: Box::new(leads.clone()), time };
         let mut lacking = Lacking::new();
-        for (name, answer) in service.ask_members(cluster, &question, time + ANSWER_TIME).await {
+        for (name, answer) in ask_members(service, cluster, &question, time + ANSWER_TIME).await {
             let reason = run_blocking(|| match parse::<(Provenance, Coverage)>(answer) {
                 Ok((provenance, mut coverage)) => {
                     let is_cut = provenance.has_grown && Instant::now() >= deadline;

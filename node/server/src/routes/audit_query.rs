@@ -33,19 +33,17 @@ use conclave_teams::rename::ENDPOINTS;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::audit_provenance::{self, ANSWER_TIME, FOLLOWING_TIME, Lacking, credentials, parse};
+use super::audit_provenance::{self, ANSWER_TIME, FOLLOWING_TIME, Lacking, parse};
 use crate::audit::search::{Coverage, Found, Identities, Leads, Query, named_object};
-use crate::cluster::Cluster;
-use crate::cluster::long_read;
-use crate::envelope::Shape;
+use crate::cluster::{Cluster, long_read};
 use crate::failure::Failure;
 use crate::fair::Resource;
-use crate::registry::{METHODS, RECORD_TYPES};
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::question::Question;
-use crate::service::queueing::caller_of;
-use crate::service::{Service, plan};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::question::Question;
+use crate::pipeline::queueing::caller_of;
+use crate::pipeline::{Answer, Call, Service, plan};
+use crate::registry::{METHODS, RECORD_TYPES, credentials};
+use crate::routes::questions::ask_members;
 
 /// How long the members search, following names included. Clients wait for a minute.
 pub(super) const SEARCH_TIME: Duration = Duration::from_secs(45);
@@ -91,7 +89,8 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     if let Some(name) = query.by.clone().filter(|_| added.knows_name || !added.knows_credential) {
         let time = followed_by.saturating_duration_since(Instant::now());
         let answers =
-            service.ask_members(cluster, &Question::AuditIdentities { name, time }, time + ANSWER_TIME).await;
+            ask_members(service, cluster, &Question::AuditIdentities { name, time }, time + ANSWER_TIME)
+                .await;
         added.knows_name |= run_blocking(|| follow(answers, &mut query, &mut lacking));
     }
 
@@ -128,7 +127,7 @@ pub(super) struct Search {
 
 impl Search {
     /// Has all members search their audit files, and returns the merged rows with `nodes` and `lacking`.
-    pub(super) async fn find(
+    pub(crate) async fn find(
         self,
         service: &Arc<Service>,
         cluster: &Cluster,
@@ -142,11 +141,11 @@ impl Search {
 
         let time = deadline.saturating_duration_since(Instant::now());
         let question = Question::AuditQuery { query: Box::new(query.clone()), time };
-        let answers = service.ask_members(cluster, &question, time + ANSWER_TIME).await;
+        let answers = ask_members(service, cluster, &question, time + ANSWER_TIME).await;
 
         let shows_accessors =
             plan::look_up_token(cluster, call.token()?, call.client.map(|client| client.ip()))
-                .is_ok_and(|caller| audit_provenance::may_list_accessors(caller.identity.acl()));
+                .is_ok_and(|caller| crate::pipeline::access::may_list_accessors(caller.identity.acl()));
         let shown = scan(cluster, call, |ctx| {
             let members = answers.iter().map(|(name, _)| name.as_str()).collect();
             let removed = removed_nodes(ctx, &members, query.since_ns)?;

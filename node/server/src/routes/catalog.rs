@@ -10,8 +10,8 @@ use conclave_schema::response::Schema;
 use conclave_schema::{Object, Response};
 use conclave_system::cubbyhole;
 
-use crate::envelope::Shape;
-use crate::service::route::routes;
+use crate::pipeline::envelope::Shape;
+use crate::routes::TABLE;
 
 /// Some operations at one path.
 pub struct Row {
@@ -33,7 +33,7 @@ pub struct Row {
 
 /// Returns the rows for the paths that are not below a mount.
 pub fn server_rows() -> Vec<Row> {
-    let routes = routes().map(|route| Row {
+    let routes = TABLE.rows().map(|route| Row {
         mount_type: "",
         pattern: route.pattern.to_owned(),
         operations: route.operations.to_vec(),

@@ -4,9 +4,9 @@ use conclave_kernel::time::time_text;
 use conclave_schema::Response;
 
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
-use crate::service::answer::Answer;
-use crate::service::write::AttemptError;
+use crate::pipeline::Answer;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::write::AttemptError;
 
 #[derive(Response)]
 pub struct AcceptedClock {

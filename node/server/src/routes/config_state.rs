@@ -5,9 +5,9 @@ use conclave_schema::Response;
 
 use crate::config::ApiTls;
 use crate::config::listener::ListenerSettings;
-use crate::logging::LogFormat;
 use crate::node::Node;
 use crate::raft::ReadProof;
+use crate::telemetry::logging::LogFormat;
 
 const NS_PER_S: u64 = 1_000_000_000;
 

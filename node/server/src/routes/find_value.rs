@@ -12,8 +12,8 @@ use conclave_kv::WipedValue;
 use conclave_kv::search::{Scope, has_text};
 use conclave_system::credentials::Credentials;
 
+use crate::pipeline::plan::Permitted;
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
-use crate::service::plan::Permitted;
 
 pub fn find(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let caller = request.rights(ctx)?;

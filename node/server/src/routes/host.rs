@@ -6,10 +6,9 @@ use conclave_runtime::clock::wall_clock_ms;
 use conclave_schema::Response;
 
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::Service;
-use crate::service::answer::Answer;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::{Answer, Service};
 
 #[derive(Response)]
 pub struct HostInfo {

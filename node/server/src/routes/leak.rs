@@ -25,15 +25,16 @@ use conclave_system::leak::{Extent, Leak};
 use conclave_system::lease::credential::{LEASE, ONLY_THE_LEASE};
 use tokio::time::Instant;
 
-use super::audit_provenance::{self, FOLLOWING_TIME, Lacking, credentials, listing_accessors};
+use super::audit_provenance::{self, FOLLOWING_TIME, Lacking};
 use super::audit_query::{self, LIMIT_MAX, SEARCH_TIME, Search};
 use crate::audit::search::{Leads, Provenance, Query};
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::{Service, plan};
+use crate::pipeline::access::listing_accessors;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::{Answer, Call, Service, plan};
+use crate::registry::credentials;
+use crate::routes::TABLE;
 
 /// A sweep revokes credentials for this long, but runs at least `STEPS_MIN` steps however long these take.
 /// Then the answer says how many credentials remain.
@@ -65,7 +66,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     let deadline = Instant::now() + SEARCH_TIME;
     cluster.learn_format().await;
 
-    let begun = plan::as_caller(cluster, call, |ctx, caller, mounts| {
+    let begun = plan::as_caller(&TABLE, cluster, call, |ctx, caller, mounts| {
         let acl = caller.identity.acl();
         acl.require(&listing_accessors())?;
         acl.require(&Right::new(Operation::Write, "sys/audit-query").with_sudo(true))?;
@@ -175,7 +176,7 @@ impl Incident<'_> {
     }
 
     async fn step(&self, leak: &Leak, is_known: bool) -> Result<(Extent, Txn), Failure> {
-        let planned = plan::as_caller(self.cluster, self.call, |ctx, caller, mounts| {
+        let planned = plan::as_caller(&TABLE, self.cluster, self.call, |ctx, caller, mounts| {
             let extent = leak.extent(ctx, credentials(mounts))?;
             if !self.revokes || (extent.is_empty() && !is_known) {
                 return Ok((extent, Txn::default()));

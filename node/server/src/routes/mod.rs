@@ -1,50 +1,28 @@
-//! The `sys` paths, by subject. Answers have the shape that OpenBao 2.7 gives them.
+//! What the pipeline serves: the table of all routes, the handlers that belong to no subject, and the answers
+//! to other members. Answers have the shape that OpenBao 2.7 gives them.
 
-pub mod admission;
 pub mod audit;
 pub mod audit_provenance;
 pub mod audit_query;
-pub mod autopilot;
 mod catalog;
 pub mod clock;
-pub mod cluster_ca;
 pub mod config_state;
-pub mod doctor;
-pub(super) mod find_value;
-pub mod handshake;
+mod find_value;
 pub mod host;
-pub mod init;
-pub mod join;
-pub mod keys;
 pub mod leak;
-pub mod loggers;
-pub mod lost;
-pub mod membership;
-pub mod metrics;
-pub mod monitor;
 pub mod mounts;
-pub mod node_key;
+pub(crate) mod objects;
 pub mod offboard;
 pub mod openapi;
 pub mod path_help;
-pub mod peer_unseal;
-pub mod placement;
+pub mod peer;
 pub mod plugins;
-pub mod promoted;
-pub mod promotion;
-pub mod readmission;
+pub(crate) mod questions;
 pub mod receivers;
-pub mod recovery;
-pub mod registry;
-pub mod root_key;
-pub mod root_recovery;
-pub mod seal_admission;
-pub mod seal_join;
-pub mod seals;
-pub mod snapshot;
 pub mod status;
-pub mod strict_mode;
 pub mod subscribe;
-pub(super) mod trash;
-pub mod unseal;
+mod table;
+mod trash;
 pub mod version_history;
+
+pub use self::table::TABLE;

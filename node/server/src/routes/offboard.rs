@@ -11,11 +11,9 @@ use tokio::time::Instant;
 
 use super::audit_query::SEARCH_TIME;
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::{Route, Service};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::{Answer, Call, Route, Service};
 
 const READS_INCOMPLETE: &str =
     "The audit logs could not be searched in full, so this person may have read more secrets";

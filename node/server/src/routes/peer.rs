@@ -19,9 +19,11 @@ use conclave_storage::types::Node as Member;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::Service;
-use super::forward::Unanswered;
-use super::sys::{node_key, peer_unseal, readmission};
+use crate::membership::routes::node_key;
+use crate::pipeline::Service;
+use crate::pipeline::forward::Unanswered;
+use crate::recovery::routes::readmission;
+use crate::seal::routes::peer_unseal;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -176,7 +178,8 @@ impl ClusterHandler for PeerService {
     async fn ask(&self, _peer: u64, request: AskRequest) -> Result<AskResponse, Status> {
         let question = serde_json::from_slice(&request.question)
             .map_err(|_| Status::unimplemented("this node does not know the question"))?;
-        let answer = self.0.answer_question(question).await.map_err(Status::failed_precondition)?;
+        let answer =
+            super::questions::answer(&self.0, question).await.map_err(Status::failed_precondition)?;
         Ok(AskResponse { answer: answer.to_string().into() })
     }
 

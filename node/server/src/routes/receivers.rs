@@ -9,9 +9,9 @@ use conclave_system::alert::outbox::{Queue, Rejection, api};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::Answer;
+use crate::pipeline::Answer;
+use crate::pipeline::envelope::Shape;
 
 const TIMEOUT: Duration = Duration::from_secs(11);
 

@@ -8,13 +8,11 @@ use conclave_system::hold;
 use conclave_system::seal::SealConfig;
 use conclave_system::seal::slot::STATIC;
 
-use crate::auto_seal::{Seal, SealError};
 use crate::cluster::Cluster;
+use crate::doctor::health::{self, Problem};
 use crate::failure::{Failure, STATUS_REMOVED};
-use crate::health::{self, Problem};
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
+use crate::pipeline::{Answer, Call, Service};
+use crate::seal::auto::{Seal, SealError};
 use crate::version::{self, API_VERSION};
 
 /// Returns the version of the API followed by that of the build, for clients that choose their requests by
@@ -144,8 +142,8 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         .and_then(|cluster| service.fallback_age(cluster))
         .filter(|_| problems.iter().all(allows_reads));
     let rejoining = service.node().rejoining();
-    let is_starting =
-        service.node().is_starting() || super::seal_join::awaited_shares(service.node()).is_some();
+    let is_starting = service.node().is_starting()
+        || crate::membership::routes::seal_join::awaited_shares(service.node()).is_some();
 
     let status = match &cluster {
         None if rejoining.is_some() || is_starting => sealed_code,
@@ -212,7 +210,9 @@ pub fn seal_status(service: &Service) -> Answer {
         cluster: cluster.as_ref().filter(|_| !sealed).map(|cluster| identity(service, cluster)),
     };
 
-    if let Some((shares, threshold, progress)) = super::seal_join::awaited_shares(service.node()) {
+    if let Some((shares, threshold, progress)) =
+        crate::membership::routes::seal_join::awaited_shares(service.node())
+    {
         body = SealStatus { initialized: true, sealed: true, shares, threshold, progress, ..body };
     }
     if let (Some(cluster), Some(config)) = (&cluster, &config) {
@@ -265,8 +265,9 @@ fn warnings(service: &Service) -> Vec<String> {
     let mut all =
         Vec::from_iter(node.api_certificates().iter().find_map(|certificate| certificate.warning()));
     if let Some(cluster) = node.cluster() {
-        let present =
-            crate::warnings::ALL.iter().filter(|warning| !warning.findings(node, &cluster).is_empty());
+        let present = crate::doctor::warnings::ALL
+            .iter()
+            .filter(|warning| !warning.findings(node, &cluster).is_empty());
         all.extend(present.map(|warning| format!("{}: run 'conclave doctor'", warning.summary)));
     }
     all

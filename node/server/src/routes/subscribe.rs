@@ -16,10 +16,11 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::cuts::{public_index, split_index};
-use crate::cluster::watchers::{Filter, Message, Notification, Step, WATCHERS_MAX, Watchers};
+use crate::cluster::watchers::{Filter, Message, Notification, Step, WATCHERS_MAX, Watchers, event_id};
 use crate::failure::Failure;
-use crate::service::answer::{Body, Streamed};
-use crate::service::{Answer, Call, plan};
+use crate::pipeline::answer::{Body, Streamed};
+use crate::pipeline::plan::Subscriber;
+use crate::pipeline::{Answer, Call, plan};
 
 /// How often it is checked that the caller may still watch, while nothing happens.
 const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
@@ -40,14 +41,6 @@ pub struct SubscribeRequest {
     path: Option<String>,
     /// Resume after the event with this ID, or after this `X-Conclave-Index`.
     since: Option<String>,
-}
-
-/// The credentials of a subscription, kept to check its rights again for each event.
-pub struct Subscriber {
-    pub token: Secret<String>,
-    pub origin: conclave_access::policy::iam::Origin,
-    /// The path of the subscription itself.
-    pub path: String,
 }
 
 /// Answers with the events from now on, or after the position that the client names.
@@ -264,12 +257,6 @@ impl Subscription {
         let streamed = Streamed { id: event_id(self.epoch, at), text };
         self.sender.send(streamed).await.map_err(|_| Ended)
     }
-}
-
-/// Returns the ID of the event at a position. An event has the same ID at every node.
-pub fn event_id(epoch: u64, at: Position) -> String {
-    let at = Position { index: public_index(epoch, at.index), ..at };
-    if at == Position::end_of(at.index) { at.index.to_string() } else { format!("{}.{}", at.index, at.write) }
 }
 
 #[cfg(test)]

@@ -12,7 +12,8 @@ use conclave_system::mount::{protection, trash as mounts};
 use conclave_system::undo::{self, Batch};
 use conclave_teams::project::audience;
 
-use crate::service::plan::Permitted;
+use crate::pipeline::plan::Permitted;
+use crate::routes::objects::find_undo;
 
 pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let caller = request.rights(ctx)?;
@@ -24,7 +25,9 @@ pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Erro
     mounts::list(caller.acl(), table, ctx.now_ms, prefix, &mut page);
     secrets::list(ctx, caller, table, prefix, &mut page)?;
     for path in table.iter().map(Mount::path).chain(["sys"]) {
-        request.undo(ctx, path)?.0.each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry))?;
+        find_undo(ctx, request, path)?
+            .0
+            .each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry))?;
     }
     let Rows { rows, total, next } = page.into_rows();
     Ok(Reply::legacy(&TrashList { entries: rows, retention: table.trash_retention_s, total, next }).into())
@@ -51,7 +54,7 @@ fn plan_purge(
     let purged = meant_mounts(ctx, table, path, selection)?;
 
     if purged.is_empty() && means_objects(ctx, request, selection)? {
-        let (undo, below) = request.undo(ctx, path)?;
+        let (undo, below) = find_undo(ctx, request, path)?;
         return undo.purge(ctx, below, selection).map(answer_objects);
     }
     if purged.is_empty() {
@@ -81,7 +84,7 @@ pub fn set_protected(
     request: &Permitted<'_>,
     is_protected: bool,
 ) -> Result<Plan, Error> {
-    let (undo, below) = request.undo(ctx, request.captured)?;
+    let (undo, below) = find_undo(ctx, request, request.captured)?;
     let object =
         if below.is_empty() { None } else { undo.realm.resolve(ctx, &undo.canonical(ctx, below))? };
     let path = undo.realm.full_path(object.as_deref().unwrap_or(below));
@@ -110,7 +113,7 @@ fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, 
 
     let found = meant_mounts(ctx, table, path, selection)?;
     if found.is_empty() && means_objects(ctx, request, selection)? {
-        let (undo, below) = request.undo(ctx, path)?;
+        let (undo, below) = find_undo(ctx, request, path)?;
         let batch = undo.restore(ctx, below, &restore)?;
         if to.is_some() {
             return Err(Error::invalid(
@@ -166,7 +169,7 @@ fn means_objects(
     request: &Permitted<'_>,
     selection: &TrashSelection,
 ) -> Result<bool, Error> {
-    let (undo, below) = request.undo(ctx, request.captured)?;
+    let (undo, below) = find_undo(ctx, request, request.captured)?;
     Ok(!undo.realm.mount.is_some_and(Mount::is_kv) || undo.has_entry(ctx, below, selection.id.as_deref())?)
 }
 

@@ -9,9 +9,9 @@ use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ns;
 use conclave_schema::list::KeysWithInfo;
 
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::Answer;
+use crate::pipeline::Answer;
+use crate::pipeline::envelope::Shape;
 use crate::version;
 
 /// The history file. It has a line for each release, with its version and the time of its first start.

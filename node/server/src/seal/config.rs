@@ -8,9 +8,9 @@ use conclave_proto::secret::Secret;
 use conclave_system::seal::slot::{SLOTS_MAX, STATIC, is_name};
 use conclave_vault_storage::Unwrap;
 
-use super::block::{Block, ConfigError};
-use crate::auto_seal::KeySource;
-pub use crate::auto_seal::Seal;
+use crate::config::block::{Block, ConfigError};
+use crate::seal::auto::KeySource;
+pub use crate::seal::auto::Seal;
 
 const SHAMIR: &str = "shamir";
 const KEY_ID_BYTES_MAX: usize = 128;
@@ -47,7 +47,7 @@ pub fn of_vault(paths: &[PathBuf], kind: &str) -> Result<Unwrap, String> {
 
     let read = || -> Result<Vec<Seal>, ConfigError> {
         let (mut blocks, mut seals) = (Vec::new(), Vec::new());
-        for (name, text) in super::files::read(paths)? {
+        for (name, text) in crate::config::files::read(paths)? {
             blocks.extend(Block::from_hcl(&name, &text)?.blocks("seal")?);
         }
         blocks.retain(|block| fits(&block.label().unwrap_or_default().to_ascii_lowercase()));

@@ -3,8 +3,12 @@
 //! The root key and the keyring live here, in memory, while the node is unsealed, and nowhere else. A node that an
 //! operator sealed stays sealed over restarts until an operator unseals it: peers must not undo that.
 
+pub mod auto;
+pub mod config;
 mod folders;
 mod proofs;
+pub mod routes;
+pub(crate) mod task;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,10 +30,10 @@ use conclave_system::seal::{self, Progress, SealConfig, StaticKey, UnsealProgres
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::auto::Seal;
 use self::folders::Folders;
 pub use self::proofs::{Proof, Proofs};
 use crate::audit::Salts;
-use crate::auto_seal::Seal;
 use crate::backup::slot::RestoreMarker;
 
 /// Marks, in the data directory, that an operator sealed this node.

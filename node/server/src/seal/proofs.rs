@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use conclave_system::seal::Slot;
 use parking_lot::Mutex;
 
-use crate::auto_seal::SealError;
+use crate::seal::auto::SealError;
 
 /// The name of the configured seal that opened a slot, or why none did.
 pub type Proof = Result<String, SealError>;

@@ -19,12 +19,12 @@ use crate::audit::{ClientActivity, Reads};
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::cluster::reported::{WAITING_MAX, WHAT};
-use crate::jobs::{Job, JobError};
-use crate::metrics;
 use crate::node::Node;
+use crate::pipeline::known_mounts;
 use crate::registry::ENGINES;
 use crate::seal::Unsealed;
-use crate::service::known_mounts;
+use crate::telemetry::jobs::{Job, JobError};
+use crate::telemetry::metrics;
 
 /// Pause between reports.
 const PAUSE: Duration = Duration::from_secs(1);

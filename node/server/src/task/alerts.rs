@@ -24,10 +24,10 @@ use crate::audit::Records;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
 use crate::failure::Failure;
-use crate::jobs::{Job, JobError};
-use crate::metrics;
 use crate::node::Node;
 use crate::seal::Unsealed;
+use crate::telemetry::jobs::{Job, JobError};
+use crate::telemetry::metrics;
 
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);

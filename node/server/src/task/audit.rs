@@ -12,8 +12,8 @@ use super::background_job::commit;
 use crate::audit::AuditLog;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
-use crate::jobs::Job;
-use crate::service::{Service, plan};
+use crate::pipeline::{Service, plan};
+use crate::telemetry::jobs::Job;
 
 /// Interval at which heads are saved. Only the hash chain itself protects lines that were written since the
 /// last time.

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
-use crate::jobs::{Job, JobError};
 use crate::registry::{ENGINES, METHODS};
 use crate::seal::Unsealed;
+use crate::telemetry::jobs::{Job, JobError};
 
 /// The pause after a failure. It doubles with each consecutive failure, up to `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(400);
@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn pauses_grow_while_it_fails_and_end_when_it_does_not() {
-        let mut job = BackgroundJob::new(crate::jobs::Jobs::default().of_leader("testing"), |_| Ok(None));
+        let mut job =
+            BackgroundJob::new(crate::telemetry::jobs::Jobs::default().of_leader("testing"), |_| Ok(None));
         let now = Instant::now();
         let mut pauses = Vec::new();
         for _ in 0..40 {

@@ -7,7 +7,7 @@ use conclave_faults::{Bug, planted};
 use tokio::time::timeout;
 
 use crate::cluster::Cluster;
-use crate::service::question::{Question, ask_leader};
+use crate::pipeline::question::{Question, ask_leader};
 
 /// A node is behind if it takes longer than this to apply what the leader has applied.
 const LAG_MAX: Duration = Duration::from_millis(500);

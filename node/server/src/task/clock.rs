@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::cluster::clock::{ACCEPT_COMMAND, ACCEPTED_AFTER_MS, RecordedJump};
 use crate::cluster::pace::Pace;
 use crate::failure::Failure;
-use crate::jobs::Job;
+use crate::telemetry::jobs::Job;
 
 const PAUSE: Duration = Duration::from_millis(250);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);

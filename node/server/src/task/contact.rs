@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::cluster::contacts::SILENCE_MAX;
 use crate::cluster::pace::tick;
-use crate::health::{self, Problem};
+use crate::doctor::health::{self, Problem};
 use crate::node::Node;
 use crate::raft::Member;
 

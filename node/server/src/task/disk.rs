@@ -10,8 +10,8 @@ use conclave_storage::reclaim;
 use crate::cluster::pace::tick;
 use crate::cluster::space::{NO_INODES, spare_bytes};
 use crate::disk::{MIB, Supply, Unit};
-use crate::jobs::{Job, JobError};
 use crate::node::{Node, ballast};
+use crate::telemetry::jobs::{Job, JobError};
 
 /// Pause between checks.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -1,8 +1,8 @@
 //! Processes due work at the leader: above all, expired leases of secrets, which are revoked in their
 //! external systems.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use conclave_drivers::external_client::ExternalClient;
@@ -14,23 +14,23 @@ use conclave_kernel::{Context, Error};
 use conclave_kv::written::{self, WrittenVersion};
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::bulk_revocation::{BulkRevocation, Revoked};
 use super::due_queue::DueQueue;
-use super::due_shares::Shares;
 use super::leadership;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
 use crate::failure::Failure;
 use crate::fair::Caller;
-use crate::jobs::{Job, JobError};
+use crate::pipeline::Service;
+use crate::pipeline::effects::EffectRunner;
 use crate::registry::ENGINES;
-use crate::service::Service;
-use crate::service::effects::EffectRunner;
+use crate::telemetry::jobs::{Job, JobError};
 
 /// Pause between looks at the index.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -302,5 +302,27 @@ impl DueWork {
             versions = written::versions(ctx, txn)?;
         }
         Ok((step, versions))
+    }
+}
+
+/// The most changes that are under way in one system. The system's pool bounds the connections, and joins
+/// changes into transactions.
+const CHANGES_MAX: usize = 64;
+
+/// Each system has a share of the due work to itself, so that one that hangs or is slow delays no other.
+#[derive(Default)]
+struct Shares(Mutex<BTreeMap<String, Weak<Semaphore>>>);
+
+impl Shares {
+    /// Returns the share of the system that `effect` changes, or `None` if it changes no other system.
+    fn of(&self, effect: &Effect) -> Option<Arc<Semaphore>> {
+        let Effect::Change(change) = effect else { return None };
+        let mut shares = self.0.lock();
+        shares.get(&change.system.id).and_then(Weak::upgrade).or_else(|| {
+            let share = Arc::new(Semaphore::new(CHANGES_MAX));
+            shares.retain(|_, known| known.strong_count() > 0);
+            shares.insert(change.system.id.clone(), Arc::downgrade(&share));
+            Some(share)
+        })
     }
 }

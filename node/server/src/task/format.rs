@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::jobs::{Job, JobError};
+use crate::telemetry::jobs::{Job, JobError};
 
 /// The pause between rounds in which all members are asked. It starts short, because a new node gets no vote
 /// before it has their answers.

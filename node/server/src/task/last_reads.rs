@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::jobs::Job;
+use crate::telemetry::jobs::Job;
 
 /// The pause between commits. A node that dies forgets the reads since its last commit.
 const PAUSE: Duration = Duration::from_secs(60);

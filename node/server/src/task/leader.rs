@@ -9,14 +9,14 @@ use conclave_proto::log::Txn;
 use conclave_system::seal::{self, SEALS_RESERVED_AT_ONCE};
 
 use super::background_job::{BackgroundJob, commit, try_commit};
+use crate::backup::task::sweep::Sweep;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
-use crate::cluster::sweep::Sweep;
-use crate::jobs::{Job, JobError};
 use crate::raft::MembershipError;
+use crate::recovery::promoted;
 use crate::seal::Unsealed;
-use crate::service::sys::keys::Rotation;
-use crate::service::sys::promoted;
+use crate::seal::routes::keys::Rotation;
+use crate::telemetry::jobs::{Job, JobError};
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(200);

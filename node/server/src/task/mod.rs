@@ -1,41 +1,29 @@
-//! Background work: unsealing itself, asking the others for their status, and the leader's tasks.
+//! Background work: starts all tasks, and has those that belong to no subject. A subject has its tasks in
+//! `SUBJECT/task/`.
 //!
 //! Each task is a loop of its own that survives every failure, notes it in its [`Job`], and tries again. None holds
 //! state that matters: all of it can be lost with the process.
 
-mod activity;
+pub(crate) mod activity;
 mod alerts;
 mod audit;
-mod autopilot;
-mod background_job;
-mod backup;
+pub(crate) mod background_job;
 mod behind;
 mod bulk_revocation;
-mod certificates;
 mod clock;
 mod contact;
 mod disk;
 mod due;
 mod due_queue;
-mod due_shares;
-mod failing;
-mod findings;
 mod format;
-mod formation;
-mod initialize;
-mod introductions;
 mod last_reads;
 mod leader;
-mod leadership;
-mod lost_revocations;
+pub(crate) mod leadership;
 mod mount_defaults;
-mod outbox;
-mod replica;
-mod seals;
+pub(crate) mod outbox;
 mod service_registration;
 pub(crate) mod storage;
 mod tenure;
-mod unseal;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -45,10 +33,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
-use crate::discovery;
-use crate::jobs::Job;
+use crate::membership::discovery;
+use crate::membership::task::{autopilot, certificates, formation, initialize, introductions, replica};
 use crate::node::Node;
-use crate::service::Service;
+use crate::pipeline::Service;
+use crate::recovery::task::lost_revocations;
+use crate::seal::task::{seals, unseal};
+use crate::telemetry::jobs::Job;
+use crate::{backup, doctor, telemetry};
 
 /// Running tasks. Each is started with a job, so that no task can fail or crash unnoticed.
 #[derive(Default)]
@@ -160,12 +152,12 @@ fn begin_for_member(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     tasks.spawn(own("recording the clocks"), |job| clock::run(job, cluster()));
     tasks.spawn(own("reporting client activity"), |job| activity::run(job, node(), cluster()));
     tasks.spawn(own("saving the node's address"), |job| replica::run(job, node(), cluster()));
-    tasks.spawn(own("starting backups"), |job| backup::run(job, node(), cluster()));
+    tasks.spawn(own("starting backups"), |job| backup::task::schedule::run(job, node(), cluster()));
     tasks.spawn(own("trying the seals"), |job| seals::run(job, service(), cluster()));
     tasks.spawn(own("adopting the storage format"), |job| format::run(job, cluster()));
     tasks.spawn(own("saving the heads of audit logs"), |job| audit::run(job, service(), cluster()));
     tasks.spawn(own("saving last reads"), |job| last_reads::run(job, cluster()));
-    tasks.spawn(own("updating metrics"), |job| failing::run(job, cluster()));
+    tasks.spawn(own("updating metrics"), |job| telemetry::task::run(job, cluster()));
     tasks.spawn(own("reporting copies of nodes"), |job| certificates::report_copies(job, cluster()));
     tasks.spawn(own("replacing the node's key"), |job| certificates::run(job, service(), cluster()));
 
@@ -173,7 +165,7 @@ fn begin_for_member(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     tasks.spawn(leaders("recording the leader's tenure"), |job| tenure::run(job, cluster()));
     tasks.spawn(leaders("raising alerts"), |job| alerts::run(job, node(), cluster()));
     tasks.spawn(leaders("serving the receivers"), |job| outbox::run(job, cluster(), console));
-    tasks.spawn(leaders("announcing findings"), |job| findings::run(job, service(), cluster()));
+    tasks.spawn(leaders("announcing findings"), |job| doctor::task::run(job, service(), cluster()));
     tasks.spawn(leaders("reporting moved keys"), |job| certificates::report_moved_disk_keys(job, cluster()));
     tasks.spawn(leaders("autopilot"), |job| autopilot::run(job, cluster()));
     tasks.spawn(leaders("deleting expired records"), |job| leader::run(job, cluster()));
@@ -192,7 +184,7 @@ async fn find_moved_members(node: Arc<Node>, cluster: Arc<Cluster>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::Jobs;
+    use crate::telemetry::jobs::Jobs;
 
     #[tokio::test]
     async fn a_task_that_panics_is_a_failing_job() {

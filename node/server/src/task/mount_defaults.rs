@@ -11,8 +11,8 @@ use super::leadership::unsealed_leader;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
-use crate::jobs::Job;
 use crate::node::Node;
+use crate::telemetry::jobs::Job;
 
 /// Pause between two looks at the table.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -16,10 +16,10 @@ use super::background_job::{Failed, commit};
 use super::leadership::unsealed_leader;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
-use crate::jobs::Job;
-use crate::metrics;
+use crate::routes::receivers::post;
 use crate::seal::Unsealed;
-use crate::service::sys::receivers::post;
+use crate::telemetry::jobs::Job;
+use crate::telemetry::metrics;
 
 /// The pause between rounds. After consecutive failures, a sender's pause doubles up to `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -194,7 +194,7 @@ impl Sender {
 
 /// Sends a message directly, for when nothing can be queued: without a majority, or before an upgrade is
 /// finished. The future yields whether any receiver accepted it.
-pub(super) fn send_unqueued(
+pub(crate) fn send_unqueued(
     cluster: &Cluster,
     unsealed: &Unsealed,
     settings: &Settings,

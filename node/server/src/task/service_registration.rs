@@ -8,10 +8,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::ServiceRegistration;
-use crate::jobs::JobError;
-use crate::kubernetes::{Kubernetes, Method};
+use crate::membership::kubernetes::{Kubernetes, Method};
 use crate::node::Node;
-use crate::service::sys::status;
+use crate::routes::status;
+use crate::telemetry::jobs::JobError;
 
 /// How often the node's state is checked. A check needs no request to Kubernetes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);

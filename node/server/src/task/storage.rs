@@ -11,8 +11,8 @@ use tokio::task::spawn_blocking;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::disk::Supply;
-use crate::jobs::{Job, JobError};
 use crate::node::Node;
+use crate::telemetry::jobs::{Job, JobError};
 
 const GUARD_PAUSE: Duration = Duration::from_secs(1);
 const RECLAIM_PAUSE: Duration = Duration::from_secs(4);

@@ -10,7 +10,7 @@ use super::leadership;
 use crate::cluster::pace::Pace;
 use crate::cluster::{Cluster, history};
 use crate::failure::Failure;
-use crate::jobs::Job;
+use crate::telemetry::jobs::Job;
 
 const PAUSE: Duration = Duration::from_millis(250);
 const IDLE_PERIOD: Duration = Duration::from_secs(4);

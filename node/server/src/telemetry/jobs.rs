@@ -1,5 +1,5 @@
 //! The one record of how a node's periodic jobs fare. `doctor` and the receivers of findings report a job that
-//! keeps failing (`service/sys/doctor/jobs.rs`).
+//! keeps failing (`doctor/routes/jobs.rs`).
 //!
 //! Every task is started with a [`Job`], and notes each outcome there instead of logging it.
 
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::failure::Failure;
-use crate::metrics;
 use crate::raft::{MembershipError, PeerError, ProposeError};
+use crate::telemetry::metrics;
 
 /// How long a job must go on failing before it is reported.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -15,8 +15,9 @@ use tokio::sync::watch;
 use crate::config::{Config, ServerArgs};
 use crate::http::Listener;
 use crate::node::Node;
-use crate::service::peer::PeerService;
-use crate::service::{Service, sys};
+use crate::pipeline::Service;
+use crate::routes::TABLE;
+use crate::routes::peer::PeerService;
 use crate::task;
 
 pub struct TestNode {
@@ -48,7 +49,7 @@ impl TestNode {
         let config = Config::load(ServerArgs::parse_from(flags.split(' '))).unwrap();
         let node = Node::open(config, PrometheusBuilder::new().build_recorder().handle()).unwrap();
         let listener = Listener::bind(&node.config.listeners[0], None).await.unwrap();
-        let service = Arc::new(Service::new(Arc::clone(&node)));
+        let service = Arc::new(Service::new(Arc::clone(&node), &TABLE));
         node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
         let (stop, stopping) = watch::channel(false);
         tokio::spawn(listener.serve(Arc::clone(&service), stopping.clone()));
@@ -81,7 +82,7 @@ impl TestCluster {
         let root_token = made["root_token"].as_str().unwrap().to_owned();
         let join = leader.write(&root_token, "sys/cluster/join-token", json!({})).await;
         let join = JoinToken::parse(join["data"]["token"].as_str().unwrap()).unwrap();
-        sys::join::join_at(follower.service.node(), &leader.url, &join).await.unwrap();
+        crate::membership::routes::join::join_at(follower.service.node(), &leader.url, &join).await.unwrap();
         let is_unsealed = || follower.service.cluster().is_ok_and(|cluster| !cluster.seal.is_sealed());
         let unsealed = async {
             while !is_unsealed() {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::cluster::TestCluster;
 use crate::failure::Failure;
-use crate::service::{Call, Service};
+use crate::pipeline::{Call, Service};
 
 async fn answer(service: &Arc<Service>, client: SocketAddr, line: &str) -> String {
     match read_password(service, client, line).await {

@@ -99,7 +99,7 @@ fn recover_as_advised(cluster: &Cluster, nodes: &[usize]) -> usize {
 }
 
 fn folders_aside(cluster: &Cluster, node: usize) -> Vec<String> {
-    conclave_server::node::aside::folders(&cluster.nodes[node].data_dir).unwrap()
+    conclave_server::recovery::aside::folders(&cluster.nodes[node].data_dir).unwrap()
 }
 
 async fn token(cluster: &Cluster) -> String {

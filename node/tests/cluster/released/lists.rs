@@ -161,7 +161,10 @@ async fn metrics(cluster: &Cluster) -> List {
         }
     }
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for text in ["src", "audit/src", "raft/src"].iter().flat_map(|folder| program(&node.join(folder))) {
+    for text in ["server/src", "outside/audit/src", "cluster/raft/src"]
+        .iter()
+        .flat_map(|folder| program(&node.join(folder)))
+    {
         let names = text.split('"').skip(1).filter(|word| word.starts_with("conclave_"));
         let is_name = |name: &&str| name.bytes().all(|sign| sign.is_ascii_lowercase() || sign == b'_');
         found.extend(names.filter(is_name).filter(|name| !name.ends_with('_')).map(str::to_owned));
@@ -175,7 +178,7 @@ fn program(folder: &Path) -> Vec<String> {
     for entry in std::fs::read_dir(folder).expect("the sources") {
         let path = entry.expect("the sources").path();
         // Its names of crates look like those of metrics.
-        if path.ends_with("logging/loggers.rs") {
+        if path.ends_with("telemetry/logging/loggers.rs") {
             continue;
         }
         if path.is_dir() {

@@ -19,8 +19,9 @@ use conclave_proto::log::Txn;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use conclave_server::failure::Failure;
 use conclave_server::http::parse_head;
+use conclave_server::pipeline::Call;
 use conclave_server::registry::ENGINES;
-use conclave_server::service::{Call, route};
+use conclave_server::routes::TABLE;
 use conclave_system::mount;
 use http::{HeaderMap, Method, Uri};
 use rand::SeedableRng as _;
@@ -220,7 +221,7 @@ impl Script {
     }
 
     fn plan(&mut self, call: &Call, body: &Map<String, Value>) -> Result<Plan, Failure> {
-        let route = route::find(call.operation, &call.path)?;
+        let route = TABLE.find(call.operation, &call.path)?;
         let captured = route.capture(&call.path).expect("the route was found by this path");
         let table = self.table();
         let permit = root(call.operation);

@@ -2,7 +2,7 @@
 //!
 //! The whole file is verified first. Then [`Staging`] writes it to the spare slot and switches slots. Before
 //! the switch nothing has changed, and after it every node has the whole backup. The replaced state is kept
-//! for the trash's retention, and then deleted (`cluster/sweep.rs`).
+//! for the trash's retention, and then deleted (`backup/task/sweep.rs`).
 //!
 //! A backup that this cluster's keys do not open replaces them with its own keys. Every node is then sealed,
 //! and the cluster's own records wait until the backup's keys are unsealed ([`crate::backup::handover`]). A
@@ -39,17 +39,17 @@ use super::upload::{self, is_own, newest_keys};
 use crate::backup::slot::RestoreMarker;
 use crate::backup::{self, Contents, Excerpt, room};
 use crate::cluster::cuts::Cuts;
-use crate::cluster::{Cluster, long_read, sweep};
-use crate::envelope::Shape;
+use crate::cluster::{Cluster, long_read};
 use crate::failure::Failure;
 use crate::fair::Resource;
+use crate::membership::routes::node_key::KeySettings;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::queueing::caller_of;
+use crate::pipeline::{Answer, Call, Service, plan};
+use crate::recovery::promoted;
 use crate::registry::{METHODS, RECORD_TYPES};
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::queueing::caller_of;
-use crate::service::sys::node_key::KeySettings;
-use crate::service::sys::promoted;
-use crate::service::{Service, plan};
+use crate::routes::TABLE;
+use crate::seal::auto::open_backup;
 
 const PATH: &str = "sys/storage/raft/snapshot";
 /// Copies of the state that must fit on the disk: the restored records, and their log entries.
@@ -217,7 +217,7 @@ fn mode_of(options: &RestoreOptions) -> Mode {
 /// Requires the right to write to the restore's path. Undo and dry run have paths of their own, but they do
 /// or show what a restore does.
 async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
-    plan::as_caller(cluster, call, |_, caller, _| {
+    plan::as_caller(&TABLE, cluster, call, |_, caller, _| {
         caller.identity.acl().require(&Right::new(Operation::Write, PATH))
     })
     .await
@@ -339,7 +339,7 @@ impl Job {
         Ok(self
             .cluster
             .plan_on(restored, now_ms, &unsealed.barrier, new)?
-            .with_probes(plan::probes_of)
+            .with_probes(|ctx, path, mounts, caller| plan::probes_of(&TABLE, ctx, path, mounts, caller))
             .with_restored_names(conclave_teams::project::moved::plan_restored_names))
     }
 
@@ -379,7 +379,7 @@ impl Job {
 
     async fn run(&mut self, source: Source) -> Result<RestoreReport, Failure> {
         let cluster = Arc::clone(&self.cluster);
-        sweep::merge_after_earlier_release(&cluster).await.map_err(nothing_changed)?;
+        super::merge_after_earlier_release(&cluster).await.map_err(nothing_changed)?;
         let kept = if let Source::Kept { revision } = source { Some(revision) } else { None };
         let mut staging = Staging::begin(&cluster, std::mem::take(&mut self.marker), kept).await?;
         let report = self.stage_and_switch(&mut staging, source).await;
@@ -445,7 +445,7 @@ impl Job {
 /// Returns whether the caller's token and policies still allow the request. A token whose last use was this
 /// request is no longer valid.
 fn is_still_authorized(cluster: &Cluster, call: &Call) -> bool {
-    plan::authorize(cluster, call).is_ok_and(|(_, verdict)| verdict.is_ok())
+    plan::authorize(&TABLE, cluster, call).is_ok_and(|(_, verdict)| verdict.is_ok())
 }
 
 /// Refuses a backup that this cluster's keys do not open, if it can be restored only where it was made, or if
@@ -476,7 +476,7 @@ async fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), 
     if cluster.seal_config().is_some_and(|config| config.shares() > 0) {
         return Ok(());
     }
-    contents.opening_seal(&cluster.seal.configured).await.map(drop).map_err(|why| {
+    open_backup(&cluster.seal.configured, contents).await.map(drop).map_err(|why| {
         Failure::invalid(format!(
             "this cluster has no key shares, which would be needed to undo the restore if the backup cannot \
              be unsealed ({why}): start its nodes with a copy of the key file or of the seal block that \

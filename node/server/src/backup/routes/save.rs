@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use crate::backup::{Draft, DraftError};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::service::Service;
-use crate::service::answer::{Answer, Body};
+use crate::pipeline::answer::Body;
+use crate::pipeline::{Answer, Service};
 
 /// The maximum number of pieces of the answer that may wait for a slow client.
 const PIECES_WAITING_MAX: usize = 8;

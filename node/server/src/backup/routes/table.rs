@@ -10,46 +10,40 @@ use conclave_kernel::{Context, Error, Plan};
 use conclave_system::backup_schedule::api::{self, BackupRequest as B};
 use conclave_system::backup_schedule::{self, BackupSchedule};
 
-use super::super::Label::Sys;
-use super::super::row::Format::Any;
-use super::super::row::{Route, route};
-use crate::service::plan::Permitted;
-use crate::service::sys::snapshot::{self, Variant};
+use super::Variant;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Any;
+use crate::pipeline::route::row::{Route, route};
 
-pub(super) const ROUTES: &[Route] = &[
+pub(crate) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/storage/raft/snapshot", "Download a backup.")
-        .local(|service, cluster, _, _| Box::pin(snapshot::save(service, cluster)))
+        .local(|service, cluster, _, _| Box::pin(super::save(service, cluster)))
         .raw_answer(),
     route(Sys, &[Write], "sys/storage/raft/snapshot", "Restore a backup.")
-        .local(|service, cluster, call, _| {
-            Box::pin(snapshot::restore(service, cluster, call, Variant::Plain))
-        })
+        .local(|service, cluster, call, _| Box::pin(super::restore(service, cluster, call, Variant::Plain)))
         .upload()
         .parameters(&[RestoreQuery::FIELDS])
         .returns::<RestoreReport>(),
     route(Sys, &[Write], "sys/storage/raft/snapshot-force", "Restore a backup.")
-        .local(|service, cluster, call, _| {
-            Box::pin(snapshot::restore(service, cluster, call, Variant::Forced))
-        })
+        .local(|service, cluster, call, _| Box::pin(super::restore(service, cluster, call, Variant::Forced)))
         .upload()
         .parameters(&[RestoreQuery::FIELDS])
         .returns::<RestoreReport>(),
     route(Sys, &[Write], "sys/storage/raft/snapshot-dry-run", "Report what restoring a backup would do.")
-        .local(|service, cluster, call, _| {
-            Box::pin(snapshot::restore(service, cluster, call, Variant::DryRun))
-        })
+        .local(|service, cluster, call, _| Box::pin(super::restore(service, cluster, call, Variant::DryRun)))
         .upload()
         .parameters(&[RestoreDryRunQuery::FIELDS])
         .returns::<RestoreReport>(),
     route(Sys, &[Read], UNDO, "Read until when the last restore can be undone.")
-        .reply(|ctx, _| snapshot::read_kept_state(ctx))
-        .returns::<snapshot::KeptState>(),
+        .reply(|ctx, _| super::read_kept_state(ctx))
+        .returns::<super::KeptState>(),
     route(Sys, &[Write], UNDO, "Bring back the state that the last restore replaced.")
-        .local(|_, cluster, call, _| Box::pin(snapshot::undo(cluster, call)))
+        .local(|_, cluster, call, _| Box::pin(super::undo(cluster, call)))
         .fields(&[RestoreOptions::FIELDS])
         .returns::<RestoreReport>(),
     route(Sys, &[Delete], UNDO, "Delete the state that the last restore replaced.")
-        .plan(Any, |ctx, _| snapshot::drop_kept_state(ctx))
+        .plan(Any, |ctx, _| super::drop_kept_state(ctx))
         .sudo()
         .returns::<KeptStateDeletion>(),
     route(Sys, &[List], "sys/storage/raft/snapshot-auto/config", "List all backup schedules.")
@@ -105,7 +99,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/storage/raft/snapshot-part/{path}",
         "Restore one mount, secret, folder or object from a backup of this cluster.",
     )
-    .local(|service, cluster, call, path| Box::pin(snapshot::restore_part(service, cluster, call, path)))
+    .local(|service, cluster, call, path| Box::pin(super::restore_part(service, cluster, call, path)))
     .upload()
     .parameters(&[PART_PATH, PartRestoreQuery::FIELDS])
     .returns::<RestoredPart>(),

@@ -12,10 +12,9 @@ use tokio::time::timeout;
 use crate::backup::{self, Contents, FormatError};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::pipeline::Unread;
+use crate::pipeline::{Call, Service};
 use crate::seal::Unsealed;
-use crate::service::Service;
-use crate::service::call::Call;
-use crate::service::unread::Unread;
 
 /// The size of the largest file that is accepted.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;

@@ -14,12 +14,12 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::backup_schedule::{Job, Stop};
+use super::job::{Job, Stop};
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
-use crate::jobs;
 use crate::node::Node;
 use crate::raft::ProposeError;
+use crate::telemetry::jobs;
 
 /// Pause between looks at the schedules.
 const PAUSE: Duration = Duration::from_secs(1);

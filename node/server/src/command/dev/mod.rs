@@ -20,8 +20,8 @@ use serde_json::Value;
 
 use self::certificates::Certificates;
 use crate::config::{ApiTls, DevArgs};
-use crate::node::StartError;
-use crate::service::{Call, Service};
+use crate::failure::StartError;
+use crate::pipeline::{Call, Service};
 use crate::version;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);

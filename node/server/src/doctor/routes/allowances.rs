@@ -19,7 +19,7 @@ use crate::cluster::space::spare_bytes;
 use crate::disk::{MIB, Space};
 use crate::failure::Failure;
 use crate::node::Node;
-use crate::service::plan;
+use crate::pipeline::plan;
 
 const SUGGESTED_FILES: u64 = 10;
 const SUGGESTED_FILE_BYTES_MAX: u64 = 1 << 30;

@@ -1,4 +1,4 @@
-//! The findings about periodic jobs that keep failing ([`crate::jobs`]).
+//! The findings about periodic jobs that keep failing ([`crate::telemetry::jobs`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,9 +7,10 @@ use conclave_kernel::finding::{Finding, shown};
 
 use super::ANSWER_TIMEOUT;
 use crate::cluster::Cluster;
-use crate::jobs::{JobFailure, JobStatus};
-use crate::service::Service;
-use crate::service::question::Question;
+use crate::pipeline::Service;
+use crate::pipeline::question::Question;
+use crate::routes::questions::ask_members;
+use crate::telemetry::jobs::{JobFailure, JobStatus};
 
 /// Stands for the node in the label of a leader's job, so that an election does not make it another job.
 const LEADER: &str = "the leader";
@@ -29,7 +30,7 @@ impl JobSurvey {
     pub async fn take(service: &Arc<Service>, cluster: &Cluster) -> Self {
         let mut survey = Self::default();
         let leader = cluster.leader().map(|leader| cluster.membership.name(leader));
-        for (node, answer) in service.ask_members(cluster, &Question::Jobs, ANSWER_TIMEOUT).await {
+        for (node, answer) in ask_members(service, cluster, &Question::Jobs, ANSWER_TIMEOUT).await {
             match answer.ok().and_then(|answer| serde_json::from_value::<Vec<JobStatus>>(answer).ok()) {
                 Some(statuses) => statuses.into_iter().for_each(|status| survey.add(&node, status)),
                 // Other findings say why a member does not answer.

@@ -5,6 +5,7 @@ mod jobs;
 mod node_keys;
 mod placement;
 mod resources;
+pub(crate) mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,24 +26,24 @@ use serde_json::{Value, json};
 
 use self::allowances::with_rotation;
 pub use self::jobs::JobSurvey;
-use super::node_key::KeySettings;
-use super::recovery;
 use crate::audit::settings::Target;
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
+use crate::doctor::health;
 use crate::failure::Failure;
 use crate::fair::HeavyCaller;
-use crate::health;
+use crate::membership::routes::node_key::KeySettings;
 use crate::node::Node;
+use crate::pipeline::access::caller_of;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::question::Question;
+use crate::pipeline::route::Route;
+use crate::pipeline::{Answer, Call, Service, plan};
 use crate::raft::membership::guard::STATUS_TIMEOUT;
 use crate::raft::{Member, Role};
+use crate::recovery::routes::recover;
 use crate::registry::{METHODS, RECORD_TYPES};
-use crate::service::access::{caller_of, place_of};
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::question::Question;
-use crate::service::route::Route;
-use crate::service::{Service, plan};
+use crate::routes::objects::place_of;
+use crate::routes::questions::ask_members;
 
 /// How long the members may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -154,7 +155,7 @@ async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     all.findings.extend(of_lost_majority(cluster, &members).await);
     all.findings.extend(placement::examine(cluster));
 
-    for (name, answer) in service.ask_members(cluster, &Question::Doctor, ANSWER_TIMEOUT).await {
+    for (name, answer) in ask_members(service, cluster, &Question::Doctor, ANSWER_TIMEOUT).await {
         let Some(member) = members.iter().find(|member| member.node.name == name) else { continue };
         match answer.and_then(|answer| Findings::deserialize(answer).map_err(|error| error.to_string())) {
             Ok(own) => own.findings.into_iter().for_each(|finding| all.add_of(&name, finding)),
@@ -199,7 +200,7 @@ fn of_voters(voters: usize) -> Option<Finding> {
 async fn unanswered(node: &Node, cluster: &Cluster, member: &Member, reason: &str) -> Finding {
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     let (status, waiting) =
-        tokio::join!(cluster.status_of(member.node_id, deadline), recovery::of_waiting_member(node, member));
+        tokio::join!(cluster.status_of(member.node_id, deadline), recover::of_waiting_member(node, member));
     if let Some(finding) = waiting {
         return finding;
     }
@@ -238,7 +239,7 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
     // Catch up first, so that an audit device that was enabled a moment ago counts. A failure is ignored,
     // since a node without a leader has a finding for that.
     let (_unconfirmed, of_seals) =
-        tokio::join!(service.try_read_index(&cluster), super::seals::examine(&cluster));
+        tokio::join!(service.try_read_index(&cluster), crate::seal::routes::seals::examine(&cluster));
     service.adopt_audit_devices().await;
 
     let node = Arc::clone(service.node());
@@ -279,7 +280,7 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     };
     let mut findings: Vec<_> = health::problems(node).into_iter().map(not_serving).collect();
     findings.extend(resources::examine(node, cluster));
-    findings.extend(crate::warnings::ALL.iter().flat_map(|warning| warning.findings(node, cluster)));
+    findings.extend(crate::doctor::warnings::ALL.iter().flat_map(|warning| warning.findings(node, cluster)));
     findings.extend(of_remote_audit(node, cluster));
     findings.extend(node.config.max_storage_format.map(|max| of_kept_format(max, cluster.storage_format())));
 

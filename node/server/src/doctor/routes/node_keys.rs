@@ -6,8 +6,8 @@ use conclave_kernel::shell::quoted;
 
 use crate::certificates::KeyPin;
 use crate::cluster::Cluster;
+use crate::membership::routes::node_key::{DiskKey, KeySettings};
 use crate::raft::Member;
-use crate::service::sys::node_key::{DiskKey, KeySettings};
 
 /// The age from which a key is reported. A key is normally replaced after one day.
 const KEY_AGE_MS_MAX: u64 = 2 * 86_400_000;

@@ -4,7 +4,7 @@ use conclave_api::cluster::members::Zone;
 use conclave_system::doctor::{Finding, quoted};
 
 use crate::cluster::Cluster;
-use crate::service::sys::autopilot::Settings;
+use crate::membership::autopilot::Settings;
 
 pub fn examine(cluster: &Cluster) -> Vec<Finding> {
     let zones = cluster.zones();

@@ -6,10 +6,10 @@ use std::time::Duration;
 use conclave_system::doctor::Finding;
 
 use crate::cluster::Cluster;
-use crate::connections::{OPEN_FILES_ADVISED, open_files_max};
 use crate::disk::{Disk, FREE_INODES, MIB, Supply, Unit};
+use crate::doctor::warnings::what_grows;
 use crate::node::Node;
-use crate::warnings::what_grows;
+use crate::node::connections::{OPEN_FILES_ADVISED, open_files_max};
 
 /// These thresholds match the alert rules that Conclave ships.
 const FREE_PERCENT_MIN: u64 = 10;

@@ -16,8 +16,8 @@ use super::error::{Api, AwsError, Reason};
 use super::secrets_manager::Signed;
 use crate::failure::Failure;
 use crate::http::wire_api::Exchange;
-use crate::request_syntax::parse_query;
-use crate::service::Body;
+use crate::pipeline::Body;
+use crate::pipeline::request_syntax::parse_query;
 
 const ACTION: &str = "GetSecretValue";
 

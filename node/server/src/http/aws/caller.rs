@@ -15,7 +15,7 @@ use hyper::http::request::Parts;
 use super::error::{Api, AwsError, Reason};
 use crate::failure::Failure;
 use crate::http::wire_api::Exchange;
-use crate::service::{Call, single_use_key};
+use crate::pipeline::{Call, single_use_key};
 
 const SESSION_TOKEN: &str = "x-amz-security-token";
 

@@ -7,7 +7,7 @@ use conclave_kv::cloud::Refusal;
 use conclave_system::cloud_api::signature::Rejected;
 
 use crate::failure::Failure;
-use crate::service::REPLAYED;
+use crate::pipeline::REPLAYED;
 
 const UNKNOWN_OUTCOME: &str = "The change may or may not have been made: read it back, or repeat the request with \
                                the same ClientRequestToken.";

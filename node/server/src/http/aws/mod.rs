@@ -16,7 +16,7 @@ use hyper::{Method, Request, Response};
 use self::error::{Api, AwsError};
 use super::response::Payload;
 use super::wire_api::{Exchange, Responding};
-use crate::service::REPLAYED;
+use crate::pipeline::REPLAYED;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 /// The pause before a replay is refused. Signatures have their time in seconds, so an SDK gives equal

@@ -10,7 +10,7 @@ use super::caller::Caller;
 use super::error::{Api, AwsError, Reason};
 use crate::failure::Failure;
 use crate::http::wire_api::Exchange;
-use crate::service::Body;
+use crate::pipeline::Body;
 
 pub const TARGET: &str = "x-amz-target";
 pub const CONTENT_TYPE: &str = "application/x-amz-json-1.1";

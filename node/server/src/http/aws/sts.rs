@@ -13,7 +13,7 @@ use super::caller::{Caller, Principal};
 use super::error::{Api, AwsError, Reason};
 use crate::failure::Failure;
 use crate::http::wire_api::Exchange;
-use crate::request_syntax::decode_form;
+use crate::pipeline::request_syntax::decode_form;
 
 pub const CONTENT_TYPE: &str = "text/xml";
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::http::bearer::{self, JSON, Refused, UNAUTHORIZED};
 use crate::http::response::Payload;
 use crate::http::wire_api::Exchange;
-use crate::request_syntax::parse_query;
+use crate::pipeline::request_syntax::parse_query;
 
 const DISCOVERY: &str = "/adfs/.well-known/openid-configuration";
 const TOKEN: &str = "/adfs/oauth2/token";

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::bearer::{self, BODY_BYTES_MAX, Refused, UNAUTHORIZED};
 use super::response::Payload;
 use super::wire_api::{Exchange, Responding};
-use crate::request_syntax::parse_query;
+use crate::pipeline::request_syntax::parse_query;
 
 /// The path in the audit records of requests that name no secret yet.
 const API: &str = "azure:keyvault";

@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::service::Unread;
+use crate::pipeline::Unread;
 
 /// Long enough for anything that must happen, on a machine busy with other tests.
 const PATIENCE: Duration = Duration::from_secs(20);

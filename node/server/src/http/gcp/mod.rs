@@ -14,8 +14,8 @@ use serde_json::json;
 use super::bearer::{self, BODY_BYTES_MAX, Refused};
 use super::mounted::is_mounted;
 use super::wire_api::{Exchange, Responding};
-use crate::request_syntax::parse_query;
-use crate::service::Service;
+use crate::pipeline::Service;
+use crate::pipeline::request_syntax::parse_query;
 
 /// The path in the audit records of requests that name no secret yet.
 const API: &str = "gcp:secretmanager";

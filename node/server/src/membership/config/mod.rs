@@ -3,10 +3,12 @@
 pub mod initialize;
 mod source;
 mod target;
+#[cfg(test)]
+mod tests;
 
 pub use self::initialize::Step;
 pub use self::target::{Pem, Target};
-use super::block::{Block, ConfigError};
+use crate::config::block::{Block, ConfigError};
 
 /// The most `retry_join` blocks. There is a limit because each round of discovery contacts all listed nodes.
 pub const LISTED_MAX: usize = 32;
@@ -163,6 +165,3 @@ fn read_founding(mut block: Block, formation: &mut Formation) -> Result<(), Conf
 fn refuse_the_rest(block: &Block) -> Result<(), ConfigError> {
     block.keys().first().map_or(Ok(()), |key| Err(block.error(key, "this key is not supported")))
 }
-
-#[cfg(test)]
-mod tests;

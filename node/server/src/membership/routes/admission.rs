@@ -21,23 +21,22 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
 use super::autopilot::PLACEMENT_SINCE_FORMAT;
-use super::membership::load_ca;
-use super::registry::{Registry, name_is_taken};
+use super::members::load_ca;
 use crate::certificates::{Authorities, IdentityError, NodeKey, Possession, public_key_of_request};
 use crate::cluster::Cluster;
 use crate::config::{ZONE_SYNTAX, is_node_name, is_zone};
 use crate::failure::Failure;
-use crate::formation::patience;
+use crate::membership::patience;
+use crate::membership::registry::{Registry, name_is_taken};
 use crate::node::Node;
+use crate::pipeline::write::AttemptError;
+use crate::pipeline::{Answer, Call};
 use crate::seal::Unsealed;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::write::AttemptError;
 
 /// Largest request to join, in bytes. Its sender is not authenticated yet.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of names in one certificate.
-pub(super) const NAMES_MAX: usize = 16;
+pub(crate) const NAMES_MAX: usize = 16;
 /// Longest address of a node, in bytes.
 const ADDRESS_BYTES_MAX: usize = 512;
 /// The maximum number of plans for one change, when concurrent admissions conflict with it.
@@ -165,7 +164,7 @@ pub struct JoinResponse {
     pub ca: String,
 }
 
-pub(super) fn address_is_bounded(addr: &str) -> bool {
+pub(crate) fn address_is_bounded(addr: &str) -> bool {
     addr.len() <= ADDRESS_BYTES_MAX
 }
 
@@ -201,7 +200,7 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
 /// Adds a node as a learner. If it takes the place of `former_ids`, they are removed first, and it inherits
 /// their suffrage, because its own configuration knows nothing of later promotions and demotions. The caller
 /// holds [`Cluster::admitting`].
-pub(super) async fn seat(
+pub(crate) async fn seat(
     cluster: &Cluster,
     node_id: u64,
     mut address: Address,
@@ -250,7 +249,7 @@ pub(super) async fn forget_excluded(
     unsealed: &Unsealed,
     data_dir: &Path,
 ) -> Result<(), AttemptError> {
-    let mut excluded = crate::recoveries::excluded_ids(data_dir);
+    let mut excluded = crate::recovery::record::excluded_ids(data_dir);
     // A recovery is noted before it is done, and may have failed.
     excluded.retain(|node_id| cluster.node(*node_id).is_none());
     if excluded.is_empty() {
@@ -338,7 +337,7 @@ pub async fn commit<T>(
     plan: impl Fn() -> Result<(Txn, T), Failure>,
 ) -> Result<T, AttemptError> {
     // Settle a promotion first. Otherwise an ID could be given out that the superseded site has used.
-    super::promoted::settle(cluster).await?;
+    crate::recovery::promoted::settle(cluster).await?;
 
     for _ in 0..PLANS_MAX {
         let (txn, result) = plan()?;

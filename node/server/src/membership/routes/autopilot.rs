@@ -1,9 +1,8 @@
 //! `sys/storage/raft/autopilot/`: when a member is healthy, when a new one votes, when a dead one is replaced or removed,
 //! and which zone leads.
-//! `task/autopilot.rs` acts on it.
+//! `membership/task/autopilot.rs` acts on it.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use conclave_api::cluster::autopilot::{
     AutopilotConfig, AutopilotConfigRequest, AutopilotServer, AutopilotState, AutopilotZone, NodeStatus,
@@ -13,87 +12,29 @@ use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::duration::format_s;
 use conclave_proto::peer::StatusResponse;
 use conclave_storage::types::Suffrage;
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
-use super::membership::zone_of;
-use super::registry::Registry;
+use super::members::zone_of;
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
-use crate::health::failure_tolerance;
-use crate::raft::membership::guard::{STATUS_TIMEOUT, SYNC_HUNG, is_disk_full, sync_latency};
+use crate::doctor::health::failure_tolerance;
+use crate::membership::autopilot::Settings;
+use crate::membership::registry::Registry;
+use crate::pipeline::Answer;
+use crate::pipeline::envelope::Shape;
+use crate::raft::membership::guard::STATUS_TIMEOUT;
 use crate::raft::{Member, Role};
-use crate::service::answer::Answer;
 
 /// `QUORUM_MIN` and `DEAD_AFTER_S_MIN` are the lowest settings with which dead servers may be removed, as in
 /// Vault.
 const QUORUM_MIN: u64 = 3;
 const DEAD_AFTER_S_MIN: u64 = 60;
 
-/// The default time before a spare replaces a dead voter. It is longer than a restart takes.
-const SPARE_AFTER_S: u64 = 30;
 /// The storage format that placement needs. Earlier releases would drop zones, suffrages and the settings for
 /// them, and give every node a vote.
 pub const PLACEMENT_SINCE_FORMAT: u32 = 8;
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Settings {
-    pub cleanup_dead_servers: bool,
-    pub dead_after_s: u64,
-    pub last_contact_s: u64,
-    pub max_trailing_logs: u64,
-    pub min_quorum: u64,
-    pub stabilization_s: u64,
-    /// The zone that should lead. If empty, any zone may lead.
-    pub leader_zone: String,
-    pub spare_after_s: u64,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            cleanup_dead_servers: false,
-            dead_after_s: 24 * 3600,
-            last_contact_s: 10,
-            max_trailing_logs: 1_000,
-            min_quorum: 0,
-            stabilization_s: 0,
-            leader_zone: String::new(),
-            spare_after_s: SPARE_AFTER_S,
-        }
-    }
-}
-
 impl Settings {
-    /// Loads the settings from this node's state.
-    pub fn of(cluster: &Cluster) -> Result<Self, Error> {
-        let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Self::unread()) };
-        cluster.plan(&unsealed, |ctx| Self::load(ctx))
-    }
-
-    /// Returns the settings for a leader that cannot read the stored ones. Such a leader may need a new voter
-    /// to hand over to, but it replaces and removes no voter.
-    pub fn unread() -> Self {
-        Self { spare_after_s: u64::MAX, ..Self::default() }
-    }
-
-    fn load(ctx: &Context<'_>) -> Result<Self, Error> {
-        Ok(Registry::load(ctx)?.0.autopilot.unwrap_or_default())
-    }
-
-    /// Returns whether a member with this status is healthy, and keeps up with a log that ends at
-    /// `last_index`.
-    pub fn is_healthy(&self, member: &Member, status: Option<&StatusResponse>, last_index: u64) -> bool {
-        status.is_some_and(|status| {
-            sync_latency(status) < Some(SYNC_HUNG)
-                && !is_disk_full(&status.reasons)
-                && member.last_contact <= Some(Duration::from_secs(self.last_contact_s))
-                && last_index.saturating_sub(status.last_log_index) <= self.max_trailing_logs
-        })
-    }
-
     fn with(&self, request: &AutopilotConfigRequest) -> Result<Self, Error> {
         // Vault's client for Go sends 0 for what its caller has not set.
         let or = |given: Option<u64>, present| given.filter(|given| *given > 0).unwrap_or(present);

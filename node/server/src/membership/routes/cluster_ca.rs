@@ -10,18 +10,17 @@ use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_schema::Request;
 
-use super::membership::{load_ca, put_ca};
+use super::members::{load_ca, put_ca};
 use super::node_key::KeySettings;
-use super::seals::ANSWER_TIMEOUT;
 use crate::certificates::authorities::{Replacement, Stage};
 use crate::certificates::{Authorities, ClusterCa};
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::question::Question;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::question::Question;
+use crate::pipeline::{Answer, Call, Service};
+use crate::routes::questions::ask_members;
+use crate::seal::routes::seals::ANSWER_TIMEOUT;
 
 /// How long the API keeps certificates of the old CA, unless the request says otherwise.
 pub const OVERLAP_S: u64 = 30 * 86_400;
@@ -36,7 +35,7 @@ pub struct OverlapRequest {
 /// Has each member bring its keys in line with the state. Returns the members that have not done so, each
 /// with its reason.
 pub async fn unconfirmed_members(service: &Arc<Service>, cluster: &Cluster) -> Vec<String> {
-    let answers = service.ask_members(cluster, &Question::RefreshKey, ANSWER_TIMEOUT).await;
+    let answers = ask_members(service, cluster, &Question::RefreshKey, ANSWER_TIMEOUT).await;
     answers.into_iter().filter_map(|(member, answer)| Some(format!("{member}: {}", answer.err()?))).collect()
 }
 

@@ -1,4 +1,4 @@
-//! Requests between nodes that share no certificate authority yet, proven by a MAC ([`crate::formation::proof`]).
+//! Requests between nodes that share no certificate authority yet, proven by a MAC ([`crate::membership::proof`]).
 //!
 //! The caller fetches a [`Challenge`], which proves nothing. Its request then has a MAC over the challenge's
 //! nonce, a nonce of its own, the path and the message. The answer has a MAC over all that and its own
@@ -14,18 +14,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use crate::auto_seal::Seal;
 use crate::certificates::ClusterId;
-use crate::config::formation::{LISTED_MAX, Target};
 use crate::config::is_node_name;
 use crate::failure::Failure;
-use crate::formation::patience;
-use crate::formation::proof::{MESSAGE_BYTES_MAX, Offer, Role, SharedKey, random_text};
-use crate::formation::transport::Transport;
-use crate::formation::vote::Vote;
+use crate::membership::config::{LISTED_MAX, Target};
+use crate::membership::patience;
+use crate::membership::proof::{MESSAGE_BYTES_MAX, Offer, Role, SharedKey, random_text};
+use crate::membership::transport::Transport;
+use crate::membership::vote::Vote;
 use crate::node::Node;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
+use crate::pipeline::{Answer, Call};
+use crate::seal::auto::Seal;
 
 const PATH: &str = "sys/cluster/handshake";
 /// How long a node may take to answer. This is longer than the node waits for its KMS.

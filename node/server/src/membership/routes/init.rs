@@ -21,18 +21,16 @@ use conclave_system::seal::{self, Initialized, NewSlot, Parameters};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
+use super::members::put_ca;
 use crate::certificates::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity};
 use crate::cluster::Cluster;
 use crate::cluster::clock::RecordedJump;
 use crate::failure::Failure;
-use crate::formation::patience;
+use crate::membership::patience;
+use crate::membership::registry::Registry;
 use crate::node::{Bootstrap, Node};
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::sys::membership::put_ca;
-use crate::service::sys::registry::Registry;
-use crate::service::sys::seals::refusal;
+use crate::pipeline::{Answer, Call, Service};
+use crate::seal::routes::seals::refusal;
 
 /// The founding node's id in the Raft group.
 pub const FIRST_NODE_ID: u64 = 1;

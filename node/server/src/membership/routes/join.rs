@@ -19,14 +19,12 @@ use crate::certificates::ca::certificates_in;
 use crate::certificates::tls::pinned_client;
 use crate::certificates::{CaFingerprint, Identity, NodeKey, PeerIdentity, certificate_der};
 use crate::cluster::Cluster;
-use crate::config::formation::NO_AUTO_JOIN;
 use crate::failure::Failure;
-use crate::formation::patience;
-use crate::member_api::{self, MemberApiError};
+use crate::membership::config::NO_AUTO_JOIN;
+use crate::membership::member_api::{self, MemberApiError};
+use crate::membership::patience;
 use crate::node::Node;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
+use crate::pipeline::{Answer, Call, Service};
 
 pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let request = RaftJoinRequest::parse(call.json()?)?;

@@ -21,25 +21,21 @@ use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::admission;
-use super::registry::Registry;
 use crate::certificates::ClusterCa;
 use crate::certificates::authorities::{self, Authorities, Replacement};
 use crate::cluster::Cluster;
 use crate::cluster::contacts::Contact;
-use crate::discovery::MemberAddress;
-use crate::envelope::Shape;
+use crate::doctor::health::Problem;
 use crate::failure::Failure;
-use crate::health::Problem;
+use crate::membership::discovery::MemberAddress;
+use crate::membership::registry::Registry;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::write::AttemptError;
+use crate::pipeline::{Answer, Call, Service};
 use crate::raft::membership::guard::STATUS_TIMEOUT;
 use crate::raft::{Member, MembershipError, Role};
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::write::AttemptError;
 use crate::version;
 
-/// How long a client waits for a change: the guard, a handover and the change are up to eight commits in a row.
-pub const CHANGE_WAIT: Duration = Duration::from_secs(45);
 /// How long a leader that steps down waits for its last write. Its own disk may be the one that hangs.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the answer to a removal waits for the removed node to notice that it is no longer a member.
@@ -188,7 +184,7 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         path: "sys/storage/raft/remove-peer".to_owned(),
         uri: "/v1/sys/storage/raft/remove-peer".to_owned(),
         query: conclave_kernel::query::Query::default(),
-        headers: crate::service::CallHeaders {
+        headers: crate::pipeline::CallHeaders {
             token: call.headers.token.clone(),
             all_warnings: call.headers.all_warnings,
             ..Default::default()
@@ -267,15 +263,6 @@ impl From<MembershipError> for AttemptError {
                 Failure::Internal(format!("the membership could not be changed: {message}"))
             }
         })
-    }
-}
-
-/// Reports a timeout as "pending" if a membership change is in the log. The change may still commit, so the
-/// request must not look refused.
-pub fn or_pending(cluster: &Cluster, failure: Failure) -> Failure {
-    match cluster.membership.pending_text().filter(|_| failure.bound() == Some("time")) {
-        Some(change) => Failure::Pending(MembershipError::Pending(change).to_string()),
-        None => failure,
     }
 }
 

@@ -9,15 +9,15 @@ use std::time::{Duration, SystemTime};
 use conclave_proto::peer::{RenewCertificateRequest, RenewCertificateResponse};
 use tokio::time::Instant;
 
-use super::membership::load_ca;
-use super::registry::{FormerMember, Registry};
+use super::members::load_ca;
 use crate::certificates::ca::{NODE_VALIDITY, Terms, Usage};
 use crate::certificates::{Authorities, KeyOrigin, KeyPin, certificate_der, public_key_of_request};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::membership::registry::{FormerMember, Registry};
 use crate::node::Node;
+use crate::pipeline::question::{Question, ask_peer};
 use crate::raft::Member;
-use crate::service::question::{Question, ask_peer};
 
 const KEY_LIFETIME_MS: u64 = 24 * 3_600_000;
 /// How long the leader may take for a step.

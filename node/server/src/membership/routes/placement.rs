@@ -1,7 +1,7 @@
 //! An operator moves votes: that of one member, or all to one zone.
 //!
 //! The request records what the members are meant to be, and then makes the changes. If it is interrupted after the first step,
-//! `task/autopilot.rs` does the rest.
+//! `membership/task/autopilot.rs` does the rest.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +14,11 @@ use tokio::time::{Instant, sleep};
 use super::admission::change_registry;
 use super::autopilot::{PLACEMENT_SINCE_FORMAT, members_in};
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::write::AttemptError;
+use crate::pipeline::{Answer, Call};
 use crate::raft::{Member, MembershipError, Role};
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::write::AttemptError;
 
 /// With fewer voters, the loss of one stops the cluster.
 const TOLERANT_VOTERS: usize = 3;

@@ -17,24 +17,22 @@ use tokio::time::Instant;
 
 use super::admission::{self, JoinRequest, JoinResponse, commit};
 use super::handshake::{Verified, greet};
-use super::membership::load_ca;
+use super::members::load_ca;
 use super::node_key::KeySettings;
-use super::registry::Registry;
-use crate::auto_seal::Seal;
 use crate::certificates::ClusterId;
 use crate::cluster::Cluster;
-use crate::config::formation::Target;
 use crate::config::is_node_name;
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::formation::patience;
+use crate::membership::config::Target;
+use crate::membership::patience;
+use crate::membership::registry::Registry;
 use crate::node::Node;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::question::{Question, ask_peer};
+use crate::pipeline::write::{AttemptError, read_barrier};
+use crate::pipeline::{Answer, Call, Service};
 use crate::raft::Member;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::question::{Question, ask_peer};
-use crate::service::write::{AttemptError, read_barrier};
+use crate::seal::auto::Seal;
 
 /// The path for admissions. The node's name follows it, so that the audit log has the name in clear.
 pub const PATH: &str = "sys/cluster/admit/";

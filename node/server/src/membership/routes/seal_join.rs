@@ -14,15 +14,13 @@ use tokio::time::Instant;
 use super::admission::{JoinRequest, JoinResponse};
 use super::handshake::{Basis, Challenge, Credential, enabled_seals, fetch_challenge};
 use super::seal_admission::{self, Application};
-use crate::certificates::NodeKey;
-use crate::certificates::{ClusterId, Identity, PeerIdentity, Possession};
+use crate::certificates::{ClusterId, Identity, NodeKey, PeerIdentity, Possession};
 use crate::cluster::Cluster;
-use crate::config::formation::{Pem, Target};
 use crate::failure::Failure;
-use crate::formation::PendingJoin;
-use crate::formation::patience;
-use crate::formation::proof::SharedKey;
-use crate::formation::vote::Vote;
+use crate::membership::config::{Pem, Target};
+use crate::membership::proof::SharedKey;
+use crate::membership::vote::Vote;
+use crate::membership::{PendingJoin, patience};
 use crate::node::Node;
 
 /// How long a member may take to admit: it greets this node, and then asks the leader.

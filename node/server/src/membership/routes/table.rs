@@ -1,35 +1,40 @@
-//! The members of the cluster, and how nodes join and leave it.
+//! The rows for founding a cluster, for joining and leaving it, and for its members and their CA.
 
 use std::sync::Arc;
 
 use conclave_api::cluster::autopilot::{AutopilotConfig, AutopilotConfigRequest, AutopilotState};
+use conclave_api::cluster::init::{InitRequest, InitResult, InitStatus};
 use conclave_api::cluster::join::{
     BarredNodes, JoinTokenRequest, NewJoinToken, RaftJoinRequest, RaftJoinResult,
 };
 use conclave_api::cluster::members::{
     ClusterMembers, DemotePeerRequest, HaStatus, PromotePeerRequest, RaftConfiguration, RemovePeerRequest,
 };
-use conclave_api::cluster::site::{
-    ClusterRecovery, ClusterRecoveryRequest, ZonePromotion, ZonePromotionCredential, ZonePromotionRequest,
-    ZoneSwitch, ZoneSwitchRequest,
-};
+use conclave_api::cluster::seals::ClusterCaStatus;
+use conclave_api::cluster::site::{ZoneSwitch, ZoneSwitchRequest};
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::Reply;
 use conclave_kernel::backend::schema::{Field, integer, secret, text, texts};
 use conclave_schema::Object;
 
-use super::super::Label::Sys;
-use super::super::row::Format::Any;
-use super::super::row::{Answering, Route, Special, ready, route};
+use super::{admission, autopilot, cluster_ca, handshake, init, join, members, placement, seal_admission};
 use crate::cluster::Cluster;
-use crate::discovery::MemberAddress;
-use crate::envelope::Shape;
-use crate::service::sys::{
-    admission, autopilot, clock, handshake, join, membership, placement, promotion, recovery, seal_admission,
-};
-use crate::service::{Call, Service};
+use crate::membership::discovery::MemberAddress;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Any;
+use crate::pipeline::route::row::{Answering, Route, Special, ready, route};
+use crate::pipeline::{Call, Service};
 
-pub(super) const ROUTES: &[Route] = &[
+pub(crate) const ROUTES: &[Route] = &[
+    route(Sys, &[Read], "sys/init", "Report whether the node is initialized: it belongs to a cluster.")
+        .when_sealed(|service, _| ready(Ok(init::status(service))))
+        .unrecorded()
+        .returns_bare::<InitStatus>(),
+    route(Sys, &[Write], "sys/init", "Initialize a new cluster with this node.")
+        .when_sealed(|service, call| Box::pin(init::init(service, call)))
+        .unchecked_fields(&[InitRequest::FIELDS])
+        .returns_bare::<InitResult>(),
     route(Sys, &[Write], "sys/storage/raft/join", "Join this node to a cluster.")
         .when_sealed(|service, call| Box::pin(join::join(service, call)))
         .unchecked_fields(&[RaftJoinRequest::FIELDS])
@@ -41,7 +46,7 @@ pub(super) const ROUTES: &[Route] = &[
         .unchecked_fields(&[ADMISSION])
         .returns::<admission::JoinResponse>(),
     route(Sys, &[Read], "sys/cluster/address", "Report the address at which other members reach this node.")
-        .when_sealed(|service, _| ready(membership::address(service)))
+        .when_sealed(|service, _| ready(members::address(service)))
         .unrecorded()
         .returns_bare::<MemberAddress>(),
     route(
@@ -82,76 +87,35 @@ pub(super) const ROUTES: &[Route] = &[
     .sudo(),
     route(Sys, &[Write], "sys/cluster/join-token", "Create a join token.")
         .decide(Any, |ctx, request| {
-            Ok(membership::plan_join_token(request.decision.cluster, ctx, request.fields)?.into())
+            Ok(members::plan_join_token(request.decision.cluster, ctx, request.fields)?.into())
         })
         .fields(&[JoinTokenRequest::FIELDS])
         .sudo()
         .returns::<NewJoinToken>(),
     route(Sys, &[Read], "sys/cluster/members", "List the cluster's nodes.")
-        .reply(|_, request| Ok(Reply::legacy(&membership::members(request.decision.cluster))))
+        .reply(|_, request| Ok(Reply::legacy(&members::members(request.decision.cluster))))
         .special(Special::ListsMembers)
         .returns::<ClusterMembers>(),
     route(Sys, &[Write], "sys/cluster/leave", "Remove this node from the cluster.")
-        .local(|service, _, call, _| Box::pin(membership::leave(service, call)))
+        .local(|service, _, call, _| Box::pin(members::leave(service, call)))
         .no_fields()
         .sudo(),
-    route(
-        Sys,
-        &[Write],
-        crate::service::plan::PROMOTION_PATH,
-        "Make this node's zone the cluster, when the voters are gone.",
-    )
-    .local(|_, cluster, call, _| Box::pin(promotion::promote(cluster, call)))
-    .special(Special::EndsOutage)
-    .unchecked_fields(&[ZonePromotionRequest::FIELDS])
-    .sudo()
-    .returns::<ZonePromotion>(),
-    route(
-        Sys,
-        &[Write],
-        crate::service::plan::RECOVERY_PATH,
-        "Go on with the newest data that is left, when most voters are lost.",
-    )
-    .local(|service, _, call, _| Box::pin(recovery::recover(service.node(), call)))
-    .special(Special::EndsOutage)
-    .unchecked_fields(&[ClusterRecoveryRequest::FIELDS])
-    .sudo()
-    .returns::<ClusterRecovery>(),
-    route(
-        Sys,
-        &[Write],
-        "sys/recover-root/promote",
-        "Promote this node's zone without a token: by key shares, or by its data and seal.",
-    )
-    .when_sealed(|service, call| Box::pin(promotion::promote_without_token(service, call)))
-    .unchecked_fields(&[ZonePromotionRequest::FIELDS, ZonePromotionCredential::FIELDS])
-    .returns::<ZonePromotion>(),
-    route(
-        Sys,
-        &[Write],
-        "sys/clock/accept",
-        "Confirm that the nodes' clocks are right, after they have jumped.",
-    )
-    .at_leader(|_, cluster, _, _| Box::pin(clock::accept(cluster)))
-    .no_fields()
-    .sudo()
-    .returns::<clock::AcceptedClock>(),
     route(Sys, &[Write], "sys/step-down", "Transfer leadership to another node.")
-        .at_leader(|_, cluster, _, _| Box::pin(membership::step_down(cluster)))
+        .at_leader(|_, cluster, _, _| Box::pin(members::step_down(cluster)))
         .middleware(change_members)
         .no_fields()
         .sudo(),
     route(Sys, &[Read], "sys/ha-status", "List the cluster's nodes in Vault's format.")
-        .reply(|_, request| Ok(Reply::legacy(&membership::ha_status(request.decision.cluster))))
+        .reply(|_, request| Ok(Reply::legacy(&members::ha_status(request.decision.cluster))))
         .special(Special::ListsMembers)
         .shape(Shape::Doubled)
         .returns::<HaStatus>(),
     route(Sys, &[Read], "sys/storage/raft/configuration", "Read the Raft configuration.")
-        .reply(|_, request| Ok(Reply::legacy(&membership::raft_configuration(request.decision.cluster))))
+        .reply(|_, request| Ok(Reply::legacy(&members::raft_configuration(request.decision.cluster))))
         .special(Special::ListsMembers)
         .returns::<RaftConfiguration>(),
     route(Sys, &[Write], "sys/storage/raft/remove-peer", "Remove a node from the cluster permanently.")
-        .at_leader(|_, cluster, call, _| Box::pin(membership::remove_peer(cluster, call)))
+        .at_leader(|_, cluster, call, _| Box::pin(members::remove_peer(cluster, call)))
         .middleware(change_members)
         .unchecked_fields(&[RemovePeerRequest::FIELDS])
         .sudo(),
@@ -190,6 +154,11 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .plan(Any, |ctx, request| autopilot::configure(request.decision.cluster, ctx, request.fields))
     .fields(&[AutopilotConfigRequest::FIELDS]),
+    route(Sys, &[Read, Write], "sys/cluster/ca", "Read the cluster's CA, or move the end of its overlap.")
+        .local(|service, cluster, call, _| Box::pin(cluster_ca::answer(service, cluster, call)))
+        .fields(&[cluster_ca::OverlapRequest::FIELDS])
+        .sudo()
+        .returns::<ClusterCaStatus>(),
 ];
 
 /// The fields of [`admission::JoinRequest`], a message between nodes.

@@ -11,13 +11,14 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
-use crate::jobs::Job;
+use crate::membership::autopilot::Settings;
+use crate::membership::routes::autopilot::members_in;
+use crate::membership::routes::members;
+use crate::pipeline::write::AttemptError;
 use crate::raft::membership::guard::{STATUS_TIMEOUT, is_disk_full};
 use crate::raft::membership::placement::spare_for;
 use crate::raft::{Member, MembershipError, Role};
-use crate::service::sys::autopilot::{Settings, members_in};
-use crate::service::sys::membership;
-use crate::service::write::AttemptError;
+use crate::telemetry::jobs::Job;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -34,7 +35,7 @@ pub async fn run(job: Job, cluster: Arc<Cluster>) {
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
-        if cluster.leader() != Some(cluster.node_id) || crate::health::lacks_majority(&cluster) {
+        if cluster.leader() != Some(cluster.node_id) || crate::doctor::health::lacks_majority(&cluster) {
             (leads_since, healthy_since) = (None, BTreeMap::new());
             cluster.membership.prefer_leaders(BTreeSet::new());
             continue;
@@ -192,7 +193,7 @@ async fn clean_up(cluster: &Arc<Cluster>, settings: &Settings, member: &Member) 
     }
 
     let name = member.node.name.as_str();
-    match membership::remove(cluster, member).await {
+    match members::remove(cluster, member).await {
         Ok(()) => tracing::warn!(member = name, "autopilot has removed a dead member"),
         Err(AttemptError::Failed(failure)) => {
             tracing::warn!(member = name, %failure, "autopilot cannot remove a dead member");

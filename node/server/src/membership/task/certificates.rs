@@ -8,17 +8,18 @@ use conclave_kernel::format;
 use conclave_proto::peer::RenewCertificateRequest;
 use tokio::time::Instant;
 
-use super::background_job::Failed;
-use super::leadership::unsealed_leader;
 use crate::certificates::{KeyPin, validity_of};
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::failure::Failure;
-use crate::jobs::{Job, JobError};
+use crate::membership::routes::cluster_ca;
+use crate::membership::routes::node_key::{self, KeySettings, is_certificate_due};
 use crate::node::Node;
-use crate::service::Service;
-use crate::service::sys::node_key::{self, KeySettings, is_certificate_due};
-use crate::service::sys::{cluster_ca, peer_unseal};
+use crate::pipeline::Service;
+use crate::seal::routes::peer_unseal;
+use crate::task::background_job::Failed;
+use crate::task::leadership::unsealed_leader;
+use crate::telemetry::jobs::{Job, JobError};
 
 /// The pause between checks for due renewals.
 const PAUSE: Duration = Duration::from_secs(5);

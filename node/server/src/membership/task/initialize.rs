@@ -17,15 +17,15 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
-use crate::config::formation::Step;
-use crate::config::formation::initialize::Evaluated;
 use crate::failure::Failure;
-use crate::formation::mark::Mark;
-use crate::formation::progress::{Progress, REQUEST_ID_PREFIX};
-use crate::formation::proof::random_text;
-use crate::jobs::{Job, JobError};
+use crate::membership::config::Step;
+use crate::membership::config::initialize::Evaluated;
+use crate::membership::mark::Mark;
+use crate::membership::progress::{Progress, REQUEST_ID_PREFIX};
+use crate::membership::proof::random_text;
 use crate::node::Node;
-use crate::service::{Call, Service};
+use crate::pipeline::{Call, Service};
+use crate::telemetry::jobs::{Job, JobError};
 
 /// Pause between looks at the record.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::service::sys::node_key::KeySettings;
+use crate::membership::routes::node_key::KeySettings;
 
 /// The pause between introductions. It is needed because a member of an earlier release keeps refusing.
 const PAUSE: Duration = Duration::from_millis(500);

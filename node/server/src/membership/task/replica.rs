@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
-use crate::jobs::{Job, JobError};
+use crate::membership::routes::autopilot::PLACEMENT_SINCE_FORMAT;
 use crate::node::Node;
 use crate::raft::Rejection;
 use crate::raft::roster::is_quorum;
-use crate::service::sys::autopilot::PLACEMENT_SINCE_FORMAT;
+use crate::telemetry::jobs::{Job, JobError};
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -30,9 +30,9 @@ use super::call::Call;
 use super::route::{Route, Scope};
 use super::{Service, names, plan};
 use crate::audit::{Devices, Offered, Records, Salts};
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::limit::RateLimited;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::limit::RateLimited;
 use crate::seal::Unsealed;
 
 /// How long the audit record of an action may wait for this node to catch up, if the token is unknown here.
@@ -111,7 +111,7 @@ pub struct Trace {
 impl Service {
     /// Starts the trace for a request's audit records. Returns `None` if the route is not audited, or if
     /// there is no audit device.
-    pub(super) async fn trace(&self, lookup: &RouteLookup) -> Option<Trace> {
+    pub(crate) async fn trace(&self, lookup: &RouteLookup) -> Option<Trace> {
         if lookup.as_ref().is_ok_and(|route| !route.recorded) {
             return None;
         }
@@ -150,7 +150,7 @@ impl Service {
     }
 
     /// Answers a request, and writes its audit records if there is an audit log.
-    pub(super) async fn recorded(self: &Arc<Self>, lookup: &RouteLookup, call: &Call) -> Answer {
+    pub(crate) async fn recorded(self: &Arc<Self>, lookup: &RouteLookup, call: &Call) -> Answer {
         let acts = lookup.as_ref().is_ok_and(|route| route.scope() != Scope::Replicated);
         let mut watched =
             call.trace.as_ref().map(|trace| AuditGuard { service: self, call, trace, is_answered: false });
@@ -230,7 +230,7 @@ impl Service {
 
     /// Writes the request's audit record, unless that is already done. Must be called before any step that
     /// may have an effect. Does nothing for a request without a trace.
-    pub(super) async fn record_before_effect(&self, call: &Call) -> Result<(), Failure> {
+    pub(crate) async fn record_before_effect(&self, call: &Call) -> Result<(), Failure> {
         let Some(trace) = call.trace.as_ref().filter(|trace| trace.records.get().is_none()) else {
             return Ok(());
         };
@@ -282,7 +282,7 @@ impl Service {
 
     /// Writes both audit records of a request that reaches no route. Returns `false` if no required device
     /// has accepted them.
-    pub(super) async fn record_undecided(&self, rejected: &RejectedRequest<'_>, answer: &Answer) -> bool {
+    pub(crate) async fn record_undecided(&self, rejected: &RejectedRequest<'_>, answer: &Answer) -> bool {
         let &RejectedRequest { id, client, operation, path } = rejected;
         let asked = AuditedRequest { id, operation, path, client, ..AuditedRequest::default() };
         self.record_both(&asked, answer).await
@@ -350,7 +350,8 @@ impl Service {
         if trace.salts.is_none() || trace.seen.lock().is_some() {
             return;
         }
-        let seen = self.node.cluster().and_then(|cluster| plan::look_up_caller(&cluster, call).ok());
+        let seen =
+            self.node.cluster().and_then(|cluster| plan::look_up_caller(self.routes, &cluster, call).ok());
         *trace.seen.lock() = seen;
     }
 

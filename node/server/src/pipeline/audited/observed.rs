@@ -5,10 +5,10 @@ use conclave_kernel::Operation;
 
 use super::Trace;
 use crate::audit::{Observed, RequestKind, Sender};
-use crate::formation::progress::REQUEST_ID_PREFIX;
+use crate::membership::progress::REQUEST_ID_PREFIX;
 use crate::node::Node;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
+use crate::pipeline::answer::Answer;
+use crate::pipeline::call::Call;
 
 /// Reads below these paths are not counted as reads of secrets: they hold no secrets of others, and clients
 /// read them all the time.

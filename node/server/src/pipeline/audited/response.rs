@@ -6,8 +6,8 @@ use conclave_kernel::cloud_apis::VERSION_HEADER;
 use conclave_runtime::clock::wall_clock_ns;
 use conclave_system::audit::{self, AuditedResponse, Record, Salt};
 
-use crate::envelope::{self, Shape};
-use crate::service::answer::{Answer, Body, JSON};
+use crate::pipeline::answer::{Answer, Body, JSON};
+use crate::pipeline::envelope::{self, Shape};
 
 /// The data for the audit record of a response.
 pub(super) struct Response<'a> {

@@ -6,7 +6,7 @@
 
 mod counter;
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,7 +17,8 @@ use conclave_system::quota::{Quotas, record_key};
 
 use self::counter::Counter;
 use crate::cluster::Cluster;
-use crate::metrics;
+use crate::node::connections::network_of;
+use crate::telemetry::metrics;
 
 /// The shortest time between two lookups of the rules.
 const LOOK_UP_INTERVAL: Duration = Duration::from_millis(100);
@@ -182,30 +183,4 @@ fn changed(cluster: &Cluster, revision: u64) -> Result<Option<(Quotas, u64)>, Er
         }
         Quotas::load(view, &unsealed.barrier).map(Some)
     })
-}
-
-/// Returns the network that a client is counted as. For IPv6 that is its /64, because a client with one
-/// address has 2^64 of them (RFC 6177).
-pub fn network_of(client: IpAddr) -> IpAddr {
-    match client.to_canonical() {
-        IpAddr::V6(address) => {
-            let [a, b, c, d, ..] = address.segments();
-            IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
-        }
-        address => address,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_of_one_network_are_one_client() {
-        let network = |text: &str| network_of(text.parse().unwrap());
-        assert_eq!(network("2001:db8:1:2:3::4"), network("2001:db8:1:2:ffff::1"));
-        assert_ne!(network("2001:db8:1:2::1"), network("2001:db8:1:3::1"));
-        assert_eq!(network("::ffff:10.1.2.3"), network("10.1.2.3"));
-        assert_ne!(network("10.1.2.3"), network("10.1.2.4"));
-    }
 }

@@ -14,19 +14,22 @@ use serde_json::Map;
 
 use super::review::{ONLY_LISTED, Readable, review, shared_readable_by};
 use super::{Permitted, probes};
-use crate::service::sys::audit_provenance::{credentials, may_list_accessors};
+use crate::pipeline::access::may_list_accessors;
+use crate::pipeline::route::Table;
+use crate::registry::credentials;
 
 /// Handles `sys/access/who`: lists who can read or change a path, also through replicas and references.
 pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
     let rights = request.rights(ctx)?;
     let &Permitted { mounts, captured, fields, .. } = request;
-    let mut all = probes::of(ctx, captured, mounts, rights)?;
+    let routes = request.decision.routes;
+    let mut all = probes::of(routes, ctx, captured, mounts, rights)?;
     let mut warnings = Vec::new();
 
     // Readers of a replica can read the same values.
     for replica in replicas(ctx, mounts, captured)? {
         let Some(read) =
-            probes::of(ctx, &replica, mounts, rights)?.into_iter().find(|probe| probe.verb == "read")
+            probes::of(routes, ctx, &replica, mounts, rights)?.into_iter().find(|probe| probe.verb == "read")
         else {
             continue;
         };
@@ -46,7 +49,13 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
         read.referrers = references::referring_paths(ctx, mounts, &read.right.path)?;
     }
 
-    warnings.extend(follow_references(ctx, &Rights { caller: rights, table: mounts }, captured, &mut all)?);
+    warnings.extend(follow_references(
+        routes,
+        ctx,
+        &Rights { caller: rights, table: mounts },
+        captured,
+        &mut all,
+    )?);
 
     let mut reply = who::answer(ctx, review(request), &all, fields)?;
     match no_secret_warning(ctx, mounts, rights, captured)? {
@@ -66,6 +75,7 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
 /// Makes the read probes in `all` depend on the targets of the secret's references. Returns notes about those
 /// targets, and about the secrets that refer to this one.
 fn follow_references(
+    routes: &Table,
     ctx: &Context<'_>,
     rights: &Rights<'_>,
     typed: &str,
@@ -79,7 +89,7 @@ fn follow_references(
     );
     for target in targets.unwrap_or_default() {
         for read in all.iter_mut().filter(|probe| matches!(probe.verb, "read" | "read-replica")) {
-            let probes = probes::of(ctx, &target.path, table, caller)?;
+            let probes = probes::of(routes, ctx, &target.path, table, caller)?;
             let found = probes.into_iter().find(|probe| probe.verb == "read");
             read.targets.extend(found.map(|probe| (probe, target.keys.clone())));
         }

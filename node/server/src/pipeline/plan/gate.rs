@@ -13,8 +13,8 @@ use conclave_schema::Request;
 use conclave_system::gate::Gate;
 
 use super::{Decision, Permitted};
+use crate::pipeline::route::Special;
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
-use crate::service::route::{self, Special};
 
 /// What the requests that pass the gate have in common. Their own types describe it.
 #[derive(Request)]
@@ -124,7 +124,7 @@ impl Decision<'_> {
 
         let visible = table.iter().filter(|mount| caller.identity.acl().reaches_below(mount.path()));
         let gained = acl.gained_routes(visible, &|operation, path| {
-            let route = route::find(operation, path).ok()?;
+            let route = self.routes.find(operation, path).ok()?;
             match ENGINES.resolve(table, path) {
                 Some(_) => Some(ENGINES.endpoint(table, operation, path)?.sudo.contains(&operation)),
                 None => (!route.is_engine()).then_some(route.sudo),

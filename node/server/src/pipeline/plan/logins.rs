@@ -6,11 +6,11 @@ use conclave_access::token::Identified;
 use conclave_kernel::{Context, MountTable, PlanOutcome, Request};
 use serde_json::{Map, Value};
 
-use super::super::access::requester;
-use super::super::decided::Decided;
 use super::{Decision, mounts, not_wrappable};
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::access::requester;
+use crate::pipeline::decided::Decided;
+use crate::pipeline::envelope::Shape;
 use crate::registry::METHODS;
 
 impl Decision<'_> {

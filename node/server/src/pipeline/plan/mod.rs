@@ -1,16 +1,17 @@
 //! Deciding a request on one view: the caller's identity, their permissions, and the effect of the request.
 //! Everything here is synchronous and reads nothing but the view; a plan names the records it was decided from (I7).
 
-pub(super) mod access_review;
+pub(crate) mod access_review;
 mod advice;
-mod gate;
+pub(crate) mod gate;
 mod lockouts;
 mod logins;
 mod moved;
 mod objects;
 mod probes;
+pub(crate) mod public_mounts;
 mod references;
-pub(super) mod review;
+pub(crate) mod review;
 mod secrets;
 mod side_effects;
 mod statements;
@@ -37,24 +38,23 @@ use conclave_system::seal::ceremony;
 use conclave_teams::project::names;
 use serde_json::{Map, Value};
 
-pub(super) use self::gate::gate;
-pub(super) use self::probes::of as probes_of;
-pub(super) use self::system::Permitted;
-pub use self::watching::{current_mounts, may_see, notification, watched_path};
+pub(crate) use self::gate::gate;
+pub(crate) use self::probes::of as probes_of;
+pub(crate) use self::system::Permitted;
+pub use self::watching::{Subscriber, current_mounts, may_see, notification, watched_path};
 use super::access::{Target, permit};
 use super::audited::{AuditCaller, AuditContext, Trace};
 use super::call::Call;
 use super::decided::{Decided, envelope};
 use super::idempotency::{Name, REPLAYED, Recalled};
 use super::queueing;
-use super::route::{Handler, Route, Special};
-use super::sys;
+use super::route::{Handler, Route, Special, Table};
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::long_read::{self, StepLimitedView};
-use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::fair::Resource;
+use crate::pipeline::envelope::Shape;
 use crate::registry::{ENGINES, METHODS};
 use crate::seal::Unsealed;
 
@@ -93,6 +93,7 @@ fn mounts(
 /// Decides `call` on this node's current view. The decision's time is `read_at_ms`, the time of the read
 /// index, or else the cluster's time as this node knows it.
 pub async fn decide(
+    routes: &'static Table,
     cluster: &Cluster,
     route: &'static Route,
     call: &Call,
@@ -114,6 +115,7 @@ pub async fn decide(
                 loaded_mounts.take();
                 let view = &StepLimitedView::new(view, steps_max);
                 let decision = Decision {
+                    routes,
                     cluster,
                     unsealed,
                     route,
@@ -160,6 +162,7 @@ pub async fn decide(
 /// Runs one step of a request that has several, away from the threads that answer. The caller's current
 /// rights are checked first.
 pub async fn as_caller<T>(
+    routes: &Table,
     cluster: &Cluster,
     call: &Call,
     step: impl Fn(&mut Context<'_>, &Identified, &MountTable) -> Result<T, Error>,
@@ -168,7 +171,7 @@ pub async fn as_caller<T>(
     let run = |unsealed: &Unsealed| {
         cluster.plan(unsealed, |ctx| {
             let caller = identify(ctx.view, unsealed, ctx.now_ms, call)?;
-            permit(&caller.identity, call, &built_in_target(ctx, unsealed, call)?)?;
+            permit(routes, &caller.identity, call, &built_in_target(ctx, unsealed, call)?)?;
             let table = mounts(ctx.view, unsealed, &LoadedMounts::default())?;
             Ok(step(ctx, &caller, &table)?)
         })
@@ -189,13 +192,17 @@ fn map_to_slot(view: &dyn View, txn: Txn) -> Result<Txn, Failure> {
 /// Checks only the caller's token and policies, for actions outside the replicated state. Returns a
 /// transaction and the verdict. The transaction, if there is one, counts the use of a token with limited
 /// uses, and must be committed whatever the verdict is.
-pub fn authorize(cluster: &Cluster, call: &Call) -> Result<(Option<Txn>, Result<(), Failure>), Failure> {
+pub fn authorize(
+    routes: &Table,
+    cluster: &Cluster,
+    call: &Call,
+) -> Result<(Option<Txn>, Result<(), Failure>), Failure> {
     with_fresh_keys(cluster, |unsealed| {
         cluster.optimistic_at(time_of_rights(cluster, call), |view, now_ms| {
             let identified = identify(view, unsealed, now_ms, call)?;
             let target = cluster
                 .plan_on(view, now_ms, &unsealed.barrier, |ctx| built_in_target(ctx, unsealed, call))?;
-            let verdict = permit(&identified.identity, call, &target).map(drop);
+            let verdict = permit(routes, &identified.identity, call, &target).map(drop);
             let mut txn = Txn::default();
             cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| charge(ctx, identified, &mut txn))?;
             Ok((Some(map_to_slot(view, txn)?).filter(|txn| !txn.is_empty()), verdict))
@@ -212,8 +219,8 @@ fn built_in_target(ctx: &Context<'_>, unsealed: &Unsealed, call: &Call) -> Resul
     Ok(Target::at(&names::resolve(ctx, &table, call.operation, &call.path)?))
 }
 
-pub(super) const PROMOTION_PATH: &str = "sys/cluster/promote";
-pub(super) const RECOVERY_PATH: &str = "sys/cluster/recover";
+pub(crate) const PROMOTION_PATH: &str = "sys/cluster/promote";
+pub(crate) const RECOVERY_PATH: &str = "sys/cluster/recover";
 
 /// Returns the time at which the caller's token must have been valid, or `None` for now. Without a leader
 /// nobody can renew a token or log in, so the requests that end an outage use the time at which this node
@@ -237,7 +244,7 @@ fn charge(ctx: &mut Context<'_>, by: Identified, txn: &mut Txn) -> Result<(), Fa
 
 /// Looks up the caller and the mounts in this node's state, for the audit record of a request that is not
 /// decided from the state.
-pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Failure> {
+pub fn look_up_caller(routes: &Table, cluster: &Cluster, call: &Call) -> Result<AuditContext, Failure> {
     with_fresh_keys(cluster, |unsealed| {
         let loaded_mounts = LoadedMounts::default();
         let seen = cluster.optimistic_at(time_of_rights(cluster, call), |view, now_ms| {
@@ -250,12 +257,19 @@ pub fn look_up_caller(cluster: &Cluster, call: &Call) -> Result<AuditContext, Fa
                         .plan_on(view, now_ms, &unsealed.barrier, |ctx| {
                             let table = mounts.as_ref()?;
                             let path = names::resolve(ctx, table, call.operation, &call.path).ok()?;
-                            let found =
-                                Target::find(ctx, &caller, &OnceCell::new(), table, call, &path, false);
+                            let found = Target::find(
+                                ctx,
+                                &caller,
+                                &OnceCell::new(),
+                                (routes, table),
+                                call,
+                                &path,
+                                false,
+                            );
                             found.ok().map(|(target, _)| target)
                         })
                         .unwrap_or_default();
-                    let allowed = permit(&caller.identity, call, &target).is_ok();
+                    let allowed = permit(routes, &caller.identity, call, &target).is_ok();
                     Some(AuditCaller::of(&caller, call, allowed, &target))
                 }
                 Err(failure) if failure.is_denial() => None,
@@ -347,7 +361,8 @@ fn identify_token(
 }
 
 /// One attempt to decide a request.
-pub(super) struct Decision<'a> {
+pub(crate) struct Decision<'a> {
+    pub routes: &'static Table,
     pub cluster: &'a Cluster,
     pub unsealed: &'a Unsealed,
     pub route: &'static Route,
@@ -369,7 +384,7 @@ impl Decision<'_> {
             let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
             return Ok(envelope(
-                Reply::legacy(&sys::mounts::visible_to_all(&table, &self.call.query)?).into(),
+                Reply::legacy(&public_mounts::visible_to_all(&table, &self.call.query)?).into(),
             ));
         }
         if let (Handler::Ceremony(step, form), None) = (self.route.handler, &self.call.headers.token) {
@@ -455,8 +470,9 @@ impl Decision<'_> {
         }
 
         let creates = self.creates(ctx, caller, table)?;
-        let (target, secret) = Target::find(ctx, caller, &self.caller, table, self.call, path, creates)?;
-        let permit = permit(&caller.identity, self.call, &target);
+        let (target, secret) =
+            Target::find(ctx, caller, &self.caller, (self.routes, table), self.call, path, creates)?;
+        let permit = permit(self.routes, &caller.identity, self.call, &target);
         self.trace(Some((caller, permit.is_ok())), table, &target);
         let permit = permit?;
         path.check_name_allowed(self.call.operation)?;

@@ -10,9 +10,9 @@ use conclave_kernel::{Context, Error, MountTable, Operation, Reply, ResolvedPath
 use conclave_system::event::Event;
 use conclave_teams::project::{advice, names};
 
-use super::super::decided::Decided;
 use super::{Decision, system};
 use crate::failure::Failure;
+use crate::pipeline::decided::Decided;
 
 /// Returns a copy of the event for each former path of its secret.
 pub(super) fn former_events(table: &MountTable, event: &Event) -> Vec<Event> {

@@ -4,10 +4,10 @@ use conclave_access::token::Identified;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, MountTable, PlanOutcome};
 use conclave_proto::log::Txn;
-use conclave_system::undo::{Realm, Tracker, Undo, VersionCause};
+use conclave_system::undo::{Realm, Tracker, VersionCause};
 
-use super::super::access::{place_of, requester};
-use super::{Decision, Permitted};
+use super::Decision;
+use crate::pipeline::access::requester;
 use crate::registry::RECORD_TYPES;
 
 impl Decision<'_> {
@@ -53,12 +53,4 @@ fn is_declared(ctx: &Context<'_>, table: &MountTable, path: &str, txn: &Txn) -> 
                     .any(|row| write.key.starts_with(&row.prefix(ctx.barrier, Some(mount))))
         })
     })
-}
-
-impl Permitted<'_> {
-    /// Returns the `Undo` for the objects at a full API path, and the part of that path below their mount.
-    pub fn undo<'p>(&self, ctx: &Context<'_>, path: &'p str) -> Result<(Undo<'_>, &'p str), Error> {
-        let (realm, below) = Realm::of(RECORD_TYPES, self.mounts, path);
-        Ok((Undo { realm, caller: self.rights(ctx)?, author: self.author(), place_of }, below))
-    }
 }

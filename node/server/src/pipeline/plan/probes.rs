@@ -9,8 +9,8 @@ use conclave_kv::Location;
 use conclave_kv::statements::Lookup;
 use conclave_teams::project::names;
 
-use super::super::access::{only_updates, place_of};
-use super::super::route;
+use crate::pipeline::access::{only_updates, place_of};
+use crate::pipeline::route::Table;
 use crate::registry::ENGINES;
 
 /// One way to use a path: the verb that a review shows, the engine's folder, the operation, and whether it
@@ -48,7 +48,13 @@ const PLAIN: &[Way] = &[
 
 /// Returns a probe for each way to read or change `typed`, which is a secret as `kv get` takes it, or any
 /// other path of the API.
-pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -> Result<Vec<Probe>, Error> {
+pub fn of(
+    routes: &Table,
+    ctx: &Context<'_>,
+    typed: &str,
+    table: &MountTable,
+    caller: &Caller,
+) -> Result<Vec<Probe>, Error> {
     let versioned = Location::find(table, typed).ok().filter(|location| location.mount.is_versioned());
     let other = names::resolve(ctx, table, Read, typed)?;
     let (ways, mount, rest) = match &versioned {
@@ -58,10 +64,10 @@ pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -
 
     let probe = |&(verb, folder, operation, creates): &Way| {
         let path = format!("{mount}{folder}{rest}");
-        let place = place_of(ctx, operation, &path, table, caller);
+        let place = place_of(routes, ctx, operation, &path, table, caller);
         // Unlike `explain`, a review also covers the mounts that its caller cannot reach.
         let can_create = place.distinguishes_create && !only_updates(ctx, table, &path);
-        let is_possible = (can_create || !creates) && is_served(operation, &path, table);
+        let is_possible = (can_create || !creates) && is_served(routes, operation, &path, table);
         let right = Right {
             own_route: OwnRoute::below_mount(table, &path, None),
             operation,
@@ -95,7 +101,7 @@ pub fn of(ctx: &Context<'_>, typed: &str, table: &MountTable, caller: &Caller) -
     scoped.collect()
 }
 
-fn is_served(operation: Operation, path: &str, table: &MountTable) -> bool {
-    route::find(operation, path).is_ok()
+fn is_served(routes: &Table, operation: Operation, path: &str, table: &MountTable) -> bool {
+    routes.find(operation, path).is_ok()
         && (ENGINES.resolve(table, path).is_none() || ENGINES.endpoint(table, operation, path).is_some())
 }

@@ -14,8 +14,8 @@ use conclave_system::offboard;
 use serde_json::{Map, Value};
 
 use super::Permitted;
+use crate::pipeline::names::rule_warnings;
 use crate::registry::{ENGINES, METHODS};
-use crate::service::names::rule_warnings;
 
 pub(super) const ONLY_LISTED: &str = "Only secrets that you may list are named";
 const UNFINISHED: &str = "The person is locked out, and not everything is removed yet: repeat the request.";
@@ -186,7 +186,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         knows,
         moved,
         renamed: (!renamed.is_empty()).then(|| renamed.into_iter().collect()),
-        // The middleware in `sys::offboard` fills this in.
+        // The middleware in `routes/offboard.rs` fills this in.
         to_rotate: None,
         dry_run,
         revoke_created,

@@ -11,12 +11,12 @@ use conclave_kv::{dialects, rollback, statements};
 use conclave_system::{cubbyhole, dispatch};
 use serde_json::{Map, Value};
 
-use super::super::access::{self, Target, permit_read, requester};
-use super::super::decided::Decided;
 use super::references::Reader;
 use super::{Decision, not_wrappable};
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::access::{self, Target, permit_read, requester};
+use crate::pipeline::decided::Decided;
+use crate::pipeline::envelope::Shape;
 use crate::registry::ENGINES;
 
 impl Decision<'_> {
@@ -55,7 +55,7 @@ impl Decision<'_> {
             let creates = engine.creates(ctx, mount, rest)?;
             let scope = Scope::from_path(&table.resolve_path(&self.call.path));
             let target = Target { creates, scope, root_protected: true, ..Target::default() };
-            access::permit(&caller.identity, self.call, &target)
+            access::permit(self.routes, &caller.identity, self.call, &target)
                 .map_err(|_| Error::refused(format!("permission denied: {what} needs sudo")))?;
         }
 

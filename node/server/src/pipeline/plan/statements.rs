@@ -10,8 +10,8 @@ use conclave_kv::{references, statements};
 use conclave_teams::project::names;
 use serde_json::{Map, Value};
 
-use super::super::access::{caller_of, place_of};
 use super::{Decision, moved};
+use crate::pipeline::access::{caller_of, place_of};
 
 const UNDOING_ROUTES: [&str; 2] = ["sys/trash/restore/", "sys/history/rollback/"];
 
@@ -61,7 +61,7 @@ impl Decision<'_> {
             mounts: table,
             resolve: names::resolve,
             may_learn_name: &|operation, path| moved::may_learn_name(ctx, by, table, operation, path),
-            place_of: &|operation, path| place_of(ctx, operation, path, table, caller),
+            place_of: &|operation, path| place_of(self.routes, ctx, operation, path, table, caller),
             equivalent: &|action, path, members| statements::equivalent(table, action, path, members),
             scope: &|caller, path, access, action| statements::scope(ctx, caller, path, access, action),
             targets: &|path| {

@@ -9,15 +9,15 @@ use conclave_system::seal::ceremony::{self, Ceremony, Step};
 use conclave_teams::Actor;
 use serde_json::{Map, Value};
 
-use super::super::access::requester;
-use super::super::call::Call;
-use super::super::decided::Decided;
 use super::{Decision, mounts, not_wrappable};
 use crate::failure::Failure;
+use crate::pipeline::access::requester;
+use crate::pipeline::call::Call;
+use crate::pipeline::decided::Decided;
 use crate::registry::RECORD_TYPES;
 
 /// A request that the caller's policies allow.
-pub(in crate::service) struct Permitted<'a> {
+pub(crate) struct Permitted<'a> {
     pub decision: &'a Decision<'a>,
     pub call: &'a Call,
     pub permit: &'a Permit,

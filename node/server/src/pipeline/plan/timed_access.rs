@@ -9,9 +9,9 @@ use conclave_teams::project::Project;
 use conclave_teams::project::audience::Destination;
 use conclave_teams::request::reads::RecordingView;
 
-use super::super::decided::Decided;
 use super::Decision;
 use crate::failure::Failure;
+use crate::pipeline::decided::Decided;
 
 impl Decision<'_> {
     /// Like [`Decision::allowed`], but records the values that a caller with time-limited access reads.

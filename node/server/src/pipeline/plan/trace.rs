@@ -7,8 +7,8 @@ use conclave_kernel::MountTable;
 
 use super::Decision;
 use crate::failure::Failure;
-use crate::service::access::Target;
-use crate::service::audited::{AuditCaller, AuditContext};
+use crate::pipeline::access::Target;
+use crate::pipeline::audited::{AuditCaller, AuditContext};
 
 impl Decision<'_> {
     /// Notes the caller, the mounts and the target of this decision for the audit records.

@@ -18,11 +18,11 @@ use conclave_system::warnings;
 use conclave_teams::project::advice;
 use serde_json::{Map, Value};
 
-use super::super::route::Special;
 use super::Decision;
 use super::system::actor;
 use crate::cluster::long_read::StepLimitedView;
 use crate::failure::Failure;
+use crate::pipeline::route::Special;
 use crate::registry::{ENGINES, METHODS};
 
 /// Limits the count of the credentials that a revocation leaves valid. The revocation waits for that count,
@@ -189,7 +189,7 @@ impl Decision<'_> {
 
     fn known_fields(&self, table: &MountTable) -> Option<Fields> {
         if !self.route.is_below_mount() {
-            return self.route.known_fields();
+            return self.routes.known_fields(self.route);
         }
         if self.call.cloud.is_some() {
             return None;

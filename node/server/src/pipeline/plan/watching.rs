@@ -5,6 +5,7 @@ use std::sync::Arc;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{MountTable, Operation, ResolvedPath, View};
 use conclave_kv::{references, statements};
+use conclave_proto::secret::Secret;
 use conclave_runtime::blocking::run_blocking;
 use conclave_storage::Change;
 use conclave_system::event::{Event, SealedChange};
@@ -13,12 +14,19 @@ use super::{LoadedMounts, identify_token, mounts, moved, with_fresh_keys};
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::long_read::{STEPS_MAX, StepLimitedView};
-use crate::cluster::watchers::Notification;
+use crate::cluster::watchers::{Notification, event_id};
 use crate::failure::Failure;
+use crate::pipeline::access::{caller_of, permit_read};
 use crate::registry::ENGINES;
 use crate::seal::Unsealed;
-use crate::service::access::{caller_of, permit_read};
-use crate::service::sys::subscribe::{Subscriber, event_id};
+
+/// The credentials of a subscription, kept to check its rights again for each event.
+pub struct Subscriber {
+    pub token: Secret<String>,
+    pub origin: conclave_access::policy::iam::Origin,
+    /// The path of the subscription itself.
+    pub path: String,
+}
 
 /// Decrypts a change into its notification; `None` if it concerns no watcher.
 ///

@@ -1,27 +1,25 @@
-//! The route table. One row says all about a route of the server's own: its handler, its fields, the rights that it needs, where it
-//! is decided, its label in the metrics, and the storage format of its records. Code that needs any of that asks the row.
+//! Routes, and how a request finds its own. One row says all about a route of the server's own: its handler, its
+//! fields, the rights that it needs, where it is decided, its label in the metrics, and the storage format of its
+//! records. Code that needs any of that asks the row. `routes/table/mod.rs` lists the rows.
 //!
-//! A path that is neither here nor below a mount does not exist. The tests walk the table.
+//! A path that is neither in the table nor below a mount does not exist.
 
 mod label;
-mod row;
-mod table;
-#[cfg(test)]
-mod tests;
+pub(crate) mod row;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::LazyLock;
+use std::sync::Arc;
 
 use conclave_kernel::Operation;
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::backend::schema::{Body, Fields};
+use futures::future::BoxFuture;
 
-use self::label::Label;
+pub(crate) use self::label::Label;
 pub use self::row::Route;
-pub(super) use self::row::{Handler, Special};
-pub use self::table::routes;
-use self::table::{ENGINE, LOGIN_METHOD};
+pub(crate) use self::row::{Handler, Special};
+use super::{Answer, Call, Service};
 use crate::failure::Failure;
 
 /// Where a request is decided.
@@ -38,49 +36,87 @@ pub enum Scope {
 /// The fixed part of `auth/`; all other paths in it are below a mount.
 const TOKEN_PATHS: &str = "auth/token";
 
-/// Finds the route of a canonical path. Below `sys/`, `auth/token/` and `identity/` only the table's paths exist.
-pub fn find(operation: Operation, path: &str) -> Result<&'static Route, Failure> {
-    if !is_reserved(path) {
-        return Ok(&ENGINE);
-    }
+/// Answers a request for the metrics, and decides whether it needs a token and audit records.
+type MetricsFn =
+    for<'a> fn(&'a Arc<Service>, &'a Result<&'static Route, Failure>, &'a mut Call) -> BoxFuture<'a, Answer>;
 
-    let path = path.trim_end_matches('/');
-    let mut known = false;
-    for route in beside(path).filter(|route| route.matches(path)) {
-        if route.operations.contains(&operation) {
-            return Ok(route);
-        }
-        known = true;
-    }
-
-    if is_below_auth_mount(path) {
-        return if LOGIN_METHOD.operations.contains(&operation) {
-            Ok(&LOGIN_METHOD)
-        } else {
-            Err(Failure::Unsupported)
-        };
-    }
-    Err(if known { Failure::Unsupported } else { Failure::NoRoute { path: path.to_owned() } })
+/// The routes that a [`Service`] serves. It is given the table, so that the pipeline names no handler.
+pub struct Table {
+    rows: &'static [&'static [Route]],
+    /// The rows by the first two segments of their patterns.
+    by_beginning: HashMap<&'static str, Vec<&'static Route>>,
+    /// The route of all paths below the mounts of secrets engines.
+    engine: &'static Route,
+    /// The route of all paths below the mounts of login methods.
+    login_method: &'static Route,
+    pub(super) answer_metrics: MetricsFn,
 }
 
-/// Whether a request may send more than fits in memory.
-pub fn takes_upload(operation: Operation, path: &str) -> bool {
-    let takes_it =
-        |route: &Route| route.takes_upload() && route.operations.contains(&operation) && route.matches(path);
-    is_reserved(path) && beside(path).any(takes_it)
-}
-
-/// Returns the routes that begin with the same two segments as `path`. No other route can match, since no
-/// pattern has a variable part there.
-fn beside(path: &str) -> impl Iterator<Item = &'static Route> {
-    static BY_BEGINNING: LazyLock<HashMap<&str, Vec<&Route>>> = LazyLock::new(|| {
+impl Table {
+    pub(crate) fn new(
+        rows: &'static [&'static [Route]],
+        engine: &'static Route,
+        login_method: &'static Route,
+        answer_metrics: MetricsFn,
+    ) -> Self {
         let mut by_beginning = HashMap::<_, Vec<_>>::new();
-        for route in routes() {
+        for route in rows.iter().copied().flatten() {
             by_beginning.entry(beginning(route.pattern)).or_default().push(route);
         }
-        by_beginning
-    });
-    BY_BEGINNING.get(beginning(path)).into_iter().flatten().copied()
+        Self { rows, by_beginning, engine, login_method, answer_metrics }
+    }
+
+    /// Returns all routes of `sys`, `auth` and `identity`.
+    pub fn rows(&self) -> impl Iterator<Item = &'static Route> + use<> {
+        self.rows.iter().copied().flatten()
+    }
+
+    /// Finds the route of a canonical path. Below `sys/`, `auth/token/` and `identity/` only the table's paths exist.
+    pub fn find(&self, operation: Operation, path: &str) -> Result<&'static Route, Failure> {
+        if !is_reserved(path) {
+            return Ok(self.engine);
+        }
+
+        let path = path.trim_end_matches('/');
+        let mut known = false;
+        for route in self.beside(path).filter(|route| route.matches(path)) {
+            if route.operations.contains(&operation) {
+                return Ok(route);
+            }
+            known = true;
+        }
+
+        if is_below_auth_mount(path) {
+            return if self.login_method.operations.contains(&operation) {
+                Ok(self.login_method)
+            } else {
+                Err(Failure::Unsupported)
+            };
+        }
+        Err(if known { Failure::Unsupported } else { Failure::NoRoute { path: path.to_owned() } })
+    }
+
+    /// Whether a request may send more than fits in memory.
+    pub fn takes_upload(&self, operation: Operation, path: &str) -> bool {
+        let takes_it = |route: &Route| {
+            route.takes_upload() && route.operations.contains(&operation) && route.matches(path)
+        };
+        is_reserved(path) && self.beside(path).any(takes_it)
+    }
+
+    /// Returns the fields that a body for `route` is checked against. A deletion uses the fields of the write
+    /// to the same path.
+    pub fn known_fields(&self, route: &Route) -> Option<Fields> {
+        self.beside(route.pattern)
+            .filter(|row| row.pattern == route.pattern)
+            .find_map(|row| row.body.checked())
+    }
+
+    /// Returns the routes that begin with the same two segments as `path`. No other route can match, since no
+    /// pattern has a variable part there.
+    fn beside(&self, path: &str) -> impl Iterator<Item = &'static Route> {
+        self.by_beginning.get(beginning(path)).into_iter().flatten().copied()
+    }
 }
 
 fn beginning(path: &str) -> &str {
@@ -125,7 +161,7 @@ impl Route {
         self.is_engine() || self.is_login_method()
     }
 
-    pub(super) fn is(&self, special: Special) -> bool {
+    pub(crate) fn is(&self, special: Special) -> bool {
         self.special == Some(special)
     }
 
@@ -142,14 +178,6 @@ impl Route {
     /// bodies are read before anything is decided, within limits of size and time.
     pub fn takes_upload(&self) -> bool {
         matches!(self.body, Body::Raw(_))
-    }
-
-    /// Returns the fields that a body is checked against. A deletion uses the fields of the write to the same
-    /// path.
-    pub fn known_fields(&self) -> Option<Fields> {
-        beside(self.pattern)
-            .filter(|route| route.pattern == self.pattern)
-            .find_map(|route| route.body.checked())
     }
 
     /// Whether a write depends on all records below a path. A transaction cannot require that no further

@@ -21,14 +21,13 @@ use serde_json::{Map, Value};
 
 use super::Label;
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::node::Node;
-use crate::service::decided::Decided;
-use crate::service::plan::{Decision, Permitted};
-use crate::service::sys::strict_mode;
-use crate::service::write::AttemptError;
-use crate::service::{Answer, Call, Service};
+use crate::pipeline::decided::Decided;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::plan::{Decision, Permitted};
+use crate::pipeline::write::AttemptError;
+use crate::pipeline::{Answer, Call, Service};
 
 /// Some operations at one path.
 pub struct Route {
@@ -65,18 +64,18 @@ pub struct Route {
     /// Whether a request reads very many records. If so, it is decided away from the threads that answer, on
     /// a view that does not change.
     pub scans: bool,
-    pub(in crate::service) label: Label,
-    pub(in crate::service) format: Format,
-    pub(in crate::service) handler: Handler,
+    pub(crate) label: Label,
+    pub(crate) format: Format,
+    pub(crate) handler: Handler,
     /// Runs at the node that was asked, in place of the plain read or write, and calls one of them.
-    pub(in crate::service) middleware: Option<MiddlewareFn>,
-    pub(super) special: Option<Special>,
+    pub(crate) middleware: Option<MiddlewareFn>,
+    pub(crate) special: Option<Special>,
 }
 
 /// Who decides a request, and what has been checked by then. Unless a variant says otherwise, the token and
 /// its policies have been checked.
 #[derive(Clone, Copy)]
-pub(in crate::service) enum Handler {
+pub(crate) enum Handler {
     /// The mount's engine decides, by its own endpoints.
     Engine,
     /// The mount's login method decides, by its own endpoints. The method also says which requests are
@@ -110,7 +109,7 @@ pub(in crate::service) enum Handler {
 }
 
 // In these signatures, a `&str` is the variable part of the path.
-pub(super) type Answering<'a, E = Failure> = BoxFuture<'a, Result<Answer, E>>;
+pub(crate) type Answering<'a, E = Failure> = BoxFuture<'a, Result<Answer, E>>;
 type PermittedFn<T, E> = fn(&mut Context<'_>, &Permitted<'_>) -> Result<T, E>;
 type AnyTokenFn = fn(&MountTable, &Caller, &str) -> Result<Reply, Failure>;
 type PersonalFn = fn(&mut Context<'_>, &Actor<'_>, &Map<String, Value>) -> Result<Plan, Error>;
@@ -123,7 +122,7 @@ type MiddlewareFn = for<'a> fn(&'a Arc<Service>, &'a Arc<Cluster>, &'static Rout
 /// The storage format that all members must read before a plan is committed: an earlier release would misread or lose its
 /// records. It has no default, because no test of a single release would notice a missing one.
 #[derive(Clone, Copy)]
-pub(in crate::service) enum Format {
+pub(crate) enum Format {
     /// All releases know the records.
     Any,
     Since(u32),
@@ -144,7 +143,7 @@ impl Format {
 
 /// The routes that a step of the pipeline treats differently, before or after their handler.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::service) enum Special {
+pub(crate) enum Special {
     /// Partly answered without a token, and without audit records.
     Metrics,
     /// Operators need it when most nodes are lost: a disconnected node answers from its own state, marked as stale, even to
@@ -177,14 +176,14 @@ pub(in crate::service) enum Special {
 }
 
 /// A row that has no handler yet.
-pub(super) struct Unhandled {
+pub(crate) struct Unhandled {
     label: Label,
     operations: &'static [Operation],
     pattern: &'static str,
     summary: &'static str,
 }
 
-pub(super) const fn route(
+pub(crate) const fn route(
     label: Label,
     operations: &'static [Operation],
     pattern: &'static str,
@@ -205,18 +204,6 @@ impl Unhandled {
 
     pub const fn decide(self, format: Format, handler: PermittedFn<PlanOutcome, Failure>) -> Route {
         self.handled(format, Handler::Decide(handler))
-    }
-
-    pub const fn ceremony(self, step: Step, form: ceremony::Form) -> Route {
-        let route = self.handled(Format::OfCeremony(step), Handler::Ceremony(step, form));
-        match step {
-            Step::RekeyInit(_) | Step::RekeyUpdate(_) | Step::RekeyVerify(_) => {
-                route.middleware(|service, cluster, route, call| {
-                    Box::pin(strict_mode::rekey(service, cluster, route, call))
-                })
-            }
-            _ => route,
-        }
     }
 
     pub const fn any_token(self, handler: AnyTokenFn) -> Route {
@@ -280,77 +267,77 @@ impl Unhandled {
 }
 
 impl Route {
-    pub(super) const fn fields(self, groups: Groups) -> Self {
+    pub(crate) const fn fields(self, groups: Groups) -> Self {
         Self { body: Body::Checked(Fields(groups)), ..self }
     }
 
-    pub(super) const fn unchecked_fields(self, groups: Groups) -> Self {
+    pub(crate) const fn unchecked_fields(self, groups: Groups) -> Self {
         Self { body: Body::Unchecked(Fields(groups)), ..self }
     }
 
-    pub(super) const fn no_fields(self) -> Self {
+    pub(crate) const fn no_fields(self) -> Self {
         Self { body: Body::Empty, ..self }
     }
 
-    pub(super) const fn any_fields(self) -> Self {
+    pub(crate) const fn any_fields(self) -> Self {
         Self { body: Body::Any, ..self }
     }
 
-    pub(super) const fn upload(self) -> Self {
+    pub(crate) const fn upload(self) -> Self {
         Self { body: Body::Raw("application/octet-stream"), ..self }
     }
 
-    pub(super) const fn parameters(self, groups: Groups) -> Self {
+    pub(crate) const fn parameters(self, groups: Groups) -> Self {
         Self { parameters: Fields(groups), ..self }
     }
 
     /// Declares the type of the response's `data`. A list needs this only if it has more than `keys`.
-    pub(super) const fn returns<T: Response>(self) -> Self {
+    pub(crate) const fn returns<T: Response>(self) -> Self {
         Self { response: Some(T::SCHEMA), ..self }
     }
 
     /// Declares the response's type for a handler that makes the whole answer and leaves out the envelope.
-    pub(super) const fn returns_bare<T: Response>(self) -> Self {
+    pub(crate) const fn returns_bare<T: Response>(self) -> Self {
         Self { has_bare_answer: true, ..self.returns::<T>() }
     }
 
-    pub(super) const fn shape(self, shape: Shape) -> Self {
+    pub(crate) const fn shape(self, shape: Shape) -> Self {
         Self { shape, ..self }
     }
 
-    pub(super) const fn raw_answer(self) -> Self {
+    pub(crate) const fn raw_answer(self) -> Self {
         Self { has_raw_answer: true, ..self }
     }
 
-    pub(super) const fn open(self) -> Self {
+    pub(crate) const fn open(self) -> Self {
         Self { open: true, ..self }
     }
 
-    pub(super) const fn sudo(self) -> Self {
+    pub(crate) const fn sudo(self) -> Self {
         Self { sudo: true, ..self }
     }
 
-    pub(super) const fn in_lower_case(self) -> Self {
+    pub(crate) const fn in_lower_case(self) -> Self {
         Self { lower_case: true, ..self }
     }
 
-    pub(super) const fn unrecorded(self) -> Self {
+    pub(crate) const fn unrecorded(self) -> Self {
         Self { recorded: false, ..self }
     }
 
-    pub(super) const fn without_recorded_data(self) -> Self {
+    pub(crate) const fn without_recorded_data(self) -> Self {
         Self { records_data: false, ..self }
     }
 
-    pub(super) const fn scanning(self) -> Self {
+    pub(crate) const fn scanning(self) -> Self {
         Self { scans: true, ..self }
     }
 
-    pub(super) const fn middleware(self, middleware: MiddlewareFn) -> Self {
+    pub(crate) const fn middleware(self, middleware: MiddlewareFn) -> Self {
         Self { middleware: Some(middleware), ..self }
     }
 
-    pub(super) const fn special(self, special: Special) -> Self {
+    pub(crate) const fn special(self, special: Special) -> Self {
         assert!(self.special.is_none(), "a second one would replace the first");
         Self { special: Some(special), ..self }
     }
@@ -358,6 +345,6 @@ impl Route {
 
 /// Wraps a finished answer in a future, for a synchronous handler in a place that expects an asynchronous
 /// one.
-pub(super) fn ready<'a>(answer: Result<Answer, Failure>) -> Answering<'a> {
+pub(crate) fn ready<'a>(answer: Result<Answer, Failure>) -> Answering<'a> {
     Box::pin(std::future::ready(answer))
 }

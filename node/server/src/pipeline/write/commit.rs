@@ -27,14 +27,14 @@ use super::{AttemptError, PLANS_MAX, growth, read_barrier};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::fair::{Resource, Turn};
+use crate::pipeline::answer::Answer;
+use crate::pipeline::call::Call;
+use crate::pipeline::decided::Decided;
+use crate::pipeline::queueing::caller_of;
+use crate::pipeline::route::{Route, Special};
+use crate::pipeline::{Service, known_endpoint, known_mounts, plan, relay};
 use crate::raft::ProposeError;
 use crate::registry::ENGINES;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::decided::Decided;
-use crate::service::queueing::caller_of;
-use crate::service::route::{Route, Special};
-use crate::service::{Service, known_endpoint, known_mounts, plan, relay};
 
 /// A decision that takes longer has computed something, such as a new key.
 const LONG_DECISION: Duration = Duration::from_secs(1);
@@ -135,7 +135,7 @@ impl PendingWrite<'_> {
         let began = Instant::now();
         let decided = match first {
             Some(first) => Ok(*first),
-            None => plan::decide(self.cluster, self.route, self.call, None).await,
+            None => plan::decide(self.service.routes, self.cluster, self.route, self.call, None).await,
         };
         if began.elapsed() >= LONG_DECISION {
             self.extend_deadline();

@@ -19,10 +19,10 @@ use crate::cluster::Cluster;
 use crate::cluster::writers::Writer;
 use crate::disk::Shortage;
 use crate::failure::Failure;
-use crate::service::call::Call;
-use crate::service::queueing::caller_of;
-use crate::service::route::Route;
-use crate::service::{known_endpoint, known_mounts, quotas};
+use crate::pipeline::call::Call;
+use crate::pipeline::queueing::caller_of;
+use crate::pipeline::route::Route;
+use crate::pipeline::{known_endpoint, known_mounts, quotas};
 
 const LARGE_BYTES: usize = 64 * 1024;
 /// How many bytes a deletion or revocation may add, for example for its record in the trash.

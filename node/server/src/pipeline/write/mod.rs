@@ -24,12 +24,15 @@ use super::call::Call;
 use super::decided::Decided;
 use super::forward::{ATTEMPT_ID_BYTES, Forwarded};
 use super::route::{Handler, Route, Scope};
-use super::{Service, plan, relay, sys};
+use super::{Service, plan, relay};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::raft::MembershipError;
 use crate::raft::proposer::ProposeError;
 use crate::raft::read_index::ReadIndexError;
 
+/// How long a client waits for a change: the guard, a handover and the change are up to eight commits in a row.
+const CHANGE_WAIT: Duration = Duration::from_secs(45);
 /// The maximum number of plans for one write. The leader has the shortest way to the log, so its plans
 /// conflict least.
 const PLANS_MAX: usize = 32;
@@ -76,7 +79,7 @@ impl From<conclave_kernel::Error> for AttemptError {
 impl Service {
     /// Plans and commits a write, or passes it to the leader. If a read has turned out to change something,
     /// `first` is its decision, made behind a read barrier.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &self,
         cluster: &Arc<Cluster>,
         route: &'static Route,
@@ -138,21 +141,17 @@ impl Service {
 
     /// Has the leader change the members or the leadership. While a majority answers, the deadline leaves
     /// time for all steps of the change.
-    pub(super) async fn change_members(
+    pub(crate) async fn change_members(
         &self,
         cluster: &Arc<Cluster>,
         route: &'static Route,
         call: &Call,
     ) -> Result<Answer, Failure> {
-        let wait = if crate::health::lacks_majority(cluster) {
-            Duration::ZERO
-        } else {
-            sys::membership::CHANGE_WAIT
-        };
+        let wait = if crate::doctor::health::lacks_majority(cluster) { Duration::ZERO } else { CHANGE_WAIT };
 
         let deadline = Instant::now() + wait.max(self.node.config.request_wait);
         let changed = self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
-        changed.map_err(|failure| sys::membership::or_pending(cluster, failure))
+        changed.map_err(|failure| or_pending(cluster, failure))
     }
 
     /// Takes a request that changes another system to the leader, with extra time for that system.
@@ -234,7 +233,7 @@ impl Service {
                 }
             }
 
-            let is_hopeless = began.elapsed() >= waited && crate::health::lacks_majority(cluster);
+            let is_hopeless = began.elapsed() >= waited && crate::doctor::health::lacks_majority(cluster);
             if is_hopeless || cluster.deadlines.has_passed(deadline - TRY_TIME) {
                 return Err(if may_be_applied {
                     Failure::Unknown
@@ -272,14 +271,14 @@ impl Service {
 
     /// Checks the caller's token and policies for an action outside the replicated state, and commits the use
     /// of a token with limited uses.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         cluster: &Cluster,
         call: &Call,
         deadline: Instant,
     ) -> Result<(), Failure> {
         for _ in 0..PLANS_MAX {
-            let (used, verdict) = plan::authorize(cluster, call)?;
+            let (used, verdict) = plan::authorize(self.routes, cluster, call)?;
             let Some(used) = used else { return verdict };
 
             self.record_before_effect(call).await?;
@@ -300,7 +299,7 @@ impl Service {
 }
 
 /// Makes sure that this node's state is as new as the cluster's.
-pub(super) async fn read_barrier(cluster: &Cluster, deadline: Instant) -> Result<(), AttemptError> {
+pub(crate) async fn read_barrier(cluster: &Cluster, deadline: Instant) -> Result<(), AttemptError> {
     match cluster.read_index.catch_up(deadline).await {
         Ok(_) => Ok(()),
         Err(ReadIndexError::Fenced) => Err(Failure::Fenced.into()),
@@ -322,7 +321,7 @@ impl From<ProposeError> for AttemptError {
     }
 }
 
-pub(super) fn too_many_conflicts() -> Failure {
+pub(crate) fn too_many_conflicts() -> Failure {
     Failure::Overloaded("concurrent changes kept conflicting with this one: try again in a moment".to_owned())
 }
 
@@ -331,4 +330,13 @@ pub(super) fn too_many_conflicts() -> Failure {
 fn unknown_unless_definitive(failure: Failure, may_be_applied: bool) -> Failure {
     let is_decision = failure.is_denial() || matches!(failure, Failure::Rule(_) | Failure::NoRoute { .. });
     if may_be_applied && !is_decision { Failure::Unknown } else { failure }
+}
+
+/// Reports a timeout as "pending" if a membership change is in the log. The change may still commit, so the
+/// request must not look refused.
+fn or_pending(cluster: &Cluster, failure: Failure) -> Failure {
+    match cluster.membership.pending_text().filter(|_| failure.bound() == Some("time")) {
+        Some(change) => Failure::Pending(MembershipError::Pending(change).to_string()),
+        None => failure,
+    }
 }

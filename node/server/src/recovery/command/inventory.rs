@@ -13,10 +13,11 @@ use serde_json::Value;
 
 use crate::certificates::{Identity, IdentityStore, PeerIdentity};
 use crate::cluster::history;
-use crate::node::aside::{self, Note};
-use crate::node::{Loss, ballast};
+use crate::node::ballast;
 use crate::raft::comparison::{recovery, timeline};
 use crate::raft::roster::epoch;
+use crate::recovery::aside::{self, Note};
+use crate::recovery::loss::Loss;
 
 /// A member's data directory, locked until this is dropped.
 pub struct StoppedNode<'a> {

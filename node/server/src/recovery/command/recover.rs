@@ -4,8 +4,6 @@
 //! member that it would exclude still answers: that one could go on without this node, and there would be two
 //! clusters. The recovery is recorded in the directory, and logged at every later start.
 
-pub mod inventory;
-
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
@@ -21,16 +19,16 @@ use serde_json::Value;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
-use self::inventory::StoppedNode;
+use super::inventory::StoppedNode;
 use crate::certificates::{Identity, Link, LiveTls};
-use crate::node::aside::{self, Note};
-use crate::node::{LOSS_FILE, Loss};
 use crate::raft::comparison::Route;
 use crate::raft::comparison::recovery::has_withdrawn;
 use crate::raft::roster::epoch;
 use crate::raft::roster::peer_book::PeerBook;
 use crate::raft::transport::dial;
-use crate::recoveries::{RECOVERIES_FILE, note};
+use crate::recovery::aside::{self, Note};
+use crate::recovery::loss::{LOSS_FILE, Loss};
+use crate::recovery::record::{RECOVERIES_FILE, note};
 
 /// How long each of the other members is given to answer, all at once.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,6 +1,6 @@
 //! `conclave operator recover-root`: proves to a running node that the caller has its data and its seal.
 //!
-//! It only reads the node's files. The node's side, and the protocol, are in `service/sys/root_recovery.rs`.
+//! It only reads the node's files. The node's side, and the protocol, are in `recovery/routes/root_token.rs`.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,18 +16,18 @@ use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::auto_seal::Seal;
 use crate::certificates::IdentityStore;
-use crate::config::formation::{Pem, Target};
 use crate::config::{ApiTls, Config, ServerArgs};
-use crate::formation::patience;
-use crate::formation::proof::{Offer, random_text};
-use crate::formation::transport::Http;
-use crate::service::sys::handshake::send;
-use crate::service::sys::root_recovery::{
+use crate::membership::config::{Pem, Target};
+use crate::membership::patience;
+use crate::membership::proof::{Offer, random_text};
+use crate::membership::routes::handshake::send;
+use crate::membership::transport::Http;
+use crate::recovery::routes::root_token::{
     CHALLENGE_PATH, CONTEXT, Challenge, EncryptedRootToken, PROMOTION_PATH, Proof, ProofKey, TOKEN_PATH,
     promotion_text,
 };
+use crate::seal::auto::Seal;
 
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -8,15 +8,13 @@ use conclave_proto::peer::Promotion;
 use conclave_schema::field::Fields;
 use serde_json::{Map, Value};
 
-use super::root_recovery;
+use super::root_token;
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::{Answer, Call, Service};
 use crate::raft::Member;
 use crate::raft::promotion::PromotionError;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
 
 /// What the lost nodes may have done after the cut, and what follows from their loss.
 pub(super) const MAY_BE_LOST: [&str; 6] = [
@@ -43,7 +41,7 @@ pub async fn promote_without_token(service: &Service, call: &Call) -> Result<Ans
 
     match (credential.keys, credential.proof) {
         (Some(Value::String(keys)), None) => check_shares(&cluster, keys)?,
-        (None, Some(proof)) => root_recovery::check_promotion(service.node(), proof, &body)?,
+        (None, Some(proof)) => root_token::check_promotion(service.node(), proof, &body)?,
         _ => return Err(Failure::invalid("this request needs either keys or proof")),
     }
     run(&cluster, &body).await
@@ -79,7 +77,7 @@ async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Fai
 
     if !dry_run {
         // Settle now, so that an activation right after this answer finds the hold.
-        super::promoted::settle(cluster).await.map_err(|failure| {
+        crate::recovery::promoted::settle(cluster).await.map_err(|failure| {
             Failure::Pending(format!("the zone is promoted, and scheduled jobs wait, but its hold is not recorded yet ({failure}): repeat the command"))
         })?;
     }

@@ -1,4 +1,4 @@
-//! Readmits a node that lost its data: the leader's side of [`crate::rejoin`].
+//! Readmits a node that lost its data: the leader's side of [`crate::recovery::task::rejoin`].
 //!
 //! The caller's certificate proves that it is the node itself. Its old id is removed first, which the others must be able
 //! to commit without it; then it is added as a learner under an id that no node has had. Each step can be repeated, by
@@ -13,16 +13,16 @@ use conclave_storage::types::Node as Address;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::admission::{NAMES_MAX, address_is_bounded, commit, seat};
-use super::membership::load_ca;
-use super::node_key::KeySettings;
-use super::registry::Registry;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::formation::patience;
+use crate::membership::patience;
+use crate::membership::registry::Registry;
+use crate::membership::routes::admission::{NAMES_MAX, address_is_bounded, commit, seat};
+use crate::membership::routes::members::load_ca;
+use crate::membership::routes::node_key::KeySettings;
+use crate::pipeline::write::AttemptError;
 use crate::raft::Role;
 use crate::seal::Unsealed;
-use crate::service::write::AttemptError;
 
 /// The length of the ID that identifies one loss of data.
 const ATTEMPT_ID_BYTES: usize = 16;

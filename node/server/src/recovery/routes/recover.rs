@@ -1,5 +1,5 @@
 //! `POST sys/cluster/recover`: lets the cluster go on without the voters that are lost, from the newest data of the
-//! others. The request only gives the order. The nodes carry it out by themselves ([`crate::rejoin`]).
+//! others. The request only gives the order. The nodes carry it out by themselves ([`crate::recovery::task::rejoin`]).
 
 use conclave_api::cluster::site::{ClusterRecovery, ClusterRecoveryRequest, RemainingData};
 use conclave_proto::peer::DataReport;
@@ -7,14 +7,13 @@ use conclave_schema::field::Fields;
 use conclave_system::doctor::{Finding, quoted, shown};
 
 use super::promotion::MAY_BE_LOST;
-use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::node::Node;
 use crate::node::comparison::ANSWER_TIMEOUT;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::{Answer, Call};
 use crate::raft::Member;
 use crate::raft::comparison::recovery::has_withdrawn;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
 
 pub async fn recover(node: &Node, call: &Call) -> Result<Answer, Failure> {
     // Refuse unknown fields, so that a misspelt `dry_run` does not recover.

@@ -21,15 +21,13 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-use super::handshake::parse;
-use crate::auto_seal;
 use crate::certificates::NodeKey;
 use crate::failure::Failure;
-use crate::formation::proof::{Offer, Role, SharedKey};
+use crate::membership::proof::{Offer, Role, SharedKey};
+use crate::membership::routes::handshake::parse;
 use crate::node::Node;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
+use crate::pipeline::{Answer, Call, Service};
+use crate::seal::auto;
 
 pub const CHALLENGE_PATH: &str = "sys/recover-root/challenge";
 pub const TOKEN_PATH: &str = "sys/recover-root/token";
@@ -151,8 +149,8 @@ async fn offer(
     slot: &Slot,
     secret: &Secret<[u8; 32]>,
 ) -> Result<Offer, String> {
-    let failed = |error: auto_seal::SealError| format!("The seal {}: {error}. ", slot.name);
-    let (seal, _) = auto_seal::open_slot(&node.config.seals, config, slot).await.map_err(failed)?;
+    let failed = |error: auto::SealError| format!("The seal {}: {error}. ", slot.name);
+    let (seal, _) = auto::open_slot(&node.config.seals, config, slot).await.map_err(failed)?;
     let wrapped = seal.wrap(CONTEXT, secret).await.map_err(failed)?;
     Ok(Offer { seal: seal.name().to_owned(), wrapped })
 }

@@ -1,14 +1,62 @@
-//! The data that a superseded site has set aside.
+//! The rows for promotions, recoveries and recovered root tokens, and for the data that nodes have set aside.
 
-use conclave_api::cluster::site::{LostChanges, LostFolderQuery, LostFolders};
-use conclave_kernel::Operation::{Delete, Read};
+use conclave_api::cluster::site::{
+    ClusterRecovery, ClusterRecoveryRequest, LostChanges, LostFolderQuery, LostFolders, ZonePromotion,
+    ZonePromotionCredential, ZonePromotionRequest,
+};
+use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::sorted_page::PageRequest;
+use conclave_schema::Object;
 
-use super::super::Label::Sys;
-use super::super::row::{Route, route};
-use crate::service::sys::lost;
+use super::{lost, promotion, recover, root_token};
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::{Route, Special, route};
 
-pub(super) const ROUTES: &[Route] = &[
+pub(crate) const ROUTES: &[Route] = &[
+    route(
+        Sys,
+        &[Write],
+        crate::pipeline::plan::PROMOTION_PATH,
+        "Make this node's zone the cluster, when the voters are gone.",
+    )
+    .local(|_, cluster, call, _| Box::pin(promotion::promote(cluster, call)))
+    .special(Special::EndsOutage)
+    .unchecked_fields(&[ZonePromotionRequest::FIELDS])
+    .sudo()
+    .returns::<ZonePromotion>(),
+    route(
+        Sys,
+        &[Write],
+        crate::pipeline::plan::RECOVERY_PATH,
+        "Go on with the newest data that is left, when most voters are lost.",
+    )
+    .local(|service, _, call, _| Box::pin(recover::recover(service.node(), call)))
+    .special(Special::EndsOutage)
+    .unchecked_fields(&[ClusterRecoveryRequest::FIELDS])
+    .sudo()
+    .returns::<ClusterRecovery>(),
+    route(
+        Sys,
+        &[Write],
+        "sys/recover-root/promote",
+        "Promote this node's zone without a token: by key shares, or by its data and seal.",
+    )
+    .when_sealed(|service, call| Box::pin(promotion::promote_without_token(service, call)))
+    .unchecked_fields(&[ZonePromotionRequest::FIELDS, ZonePromotionCredential::FIELDS])
+    .returns::<ZonePromotion>(),
+    route(
+        Sys,
+        &[Write],
+        "sys/recover-root/challenge",
+        "Prove this node's data, and get a challenge for its seal.",
+    )
+    .when_sealed(|service, call| Box::pin(root_token::challenge(service, call)))
+    .unchecked_fields(&[root_token::Proof::FIELDS])
+    .returns_bare::<Object>(),
+    route(Sys, &[Write], "sys/recover-root/token", "Prove this node's data and seal, and get a root token.")
+        .when_sealed(|service, call| Box::pin(root_token::token(service, call)))
+        .unchecked_fields(&[root_token::Proof::FIELDS])
+        .returns_bare::<root_token::EncryptedRootToken>(),
     route(
         Sys,
         &[Read],

@@ -12,12 +12,13 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::failure::Failure;
-use crate::jobs::Job;
-use crate::node::aside::{self, Note};
+use crate::pipeline::Service;
+use crate::recovery::aside::{self, Note};
+use crate::recovery::promoted;
+use crate::recovery::routes::lost;
+use crate::recovery::routes::lost::folder::{self, Folder};
 use crate::registry::{METHODS, RECORD_TYPES};
-use crate::service::Service;
-use crate::service::sys::lost::folder::{self, Folder};
-use crate::service::sys::{lost, promoted};
+use crate::telemetry::jobs::Job;
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// The longest pause after consecutive failures. It is long because each attempt reads both states.

@@ -5,6 +5,8 @@
 //! engine, and put up with it: that is the form with `generic_mount_paths`, as in Vault.
 
 mod responses;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -347,6 +349,3 @@ impl Serialize for InOrder<'_> {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

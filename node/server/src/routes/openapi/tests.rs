@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use conclave_kernel::fields;
 
 use super::*;
-use crate::service::route::routes;
+use crate::routes::TABLE;
 
 fn text(by_type: bool) -> String {
     let reply = answer(&Query(vec![("generic_mount_paths".to_owned(), by_type.to_string())])).unwrap();
@@ -198,7 +198,7 @@ fn nullable_stands_only_beside_a_type() {
 fn what_is_told_as_one_needs_a_token_or_not() {
     let document = served(false);
     let is_open = |path: &str, method: &str| document["paths"][path][method]["security"] == json!([]);
-    for route in routes() {
+    for route in TABLE.rows() {
         for (operation, method) in [
             (Operation::Read, "get"),
             (Operation::List, "get"),

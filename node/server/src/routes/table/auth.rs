@@ -13,13 +13,13 @@ use conclave_kernel::{Context, Error, Plan, PlanOutcome};
 use conclave_logins::{LockedUsers, LockedUsersQuery};
 use conclave_schema::Object;
 
-use super::super::Label::{Sys, TokenCreate, TokenLookup, TokenRenew, TokenRevoke, TokenRole};
-use super::super::row::Format::Any;
-use super::super::row::{Route, Special, route};
 use crate::failure::Failure;
+use crate::pipeline::decided::Decided;
+use crate::pipeline::plan::{Decision, Permitted};
+use crate::pipeline::route::Label::{Sys, TokenCreate, TokenLookup, TokenRenew, TokenRevoke, TokenRole};
+use crate::pipeline::route::row::Format::Any;
+use crate::pipeline::route::row::{Route, Special, route};
 use crate::registry::METHODS;
-use crate::service::decided::Decided;
-use crate::service::plan::{Decision, Permitted};
 
 pub(super) const ROUTES: &[Route] = &[
     route(TokenLookup, &[List], "auth/token/accessors", "List the accessors of all tokens.")

@@ -6,9 +6,9 @@ use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::format::TEAMS;
 use conclave_teams::change;
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(

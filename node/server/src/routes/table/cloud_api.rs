@@ -7,10 +7,10 @@ use conclave_kernel::{Context, Error, Plan};
 use conclave_schema::list::KeysWithInfo;
 use conclave_system::cloud_api::api::{self, CloudApiRequest as C, SINCE_FORMAT};
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
-use crate::service::plan::Permitted;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(

@@ -5,10 +5,11 @@ use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_system::import::{BatchRequest, BatchResponse};
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
-use crate::service::plan::Permitted;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
+use crate::routes::objects::find_undo;
 
 pub(super) const ROUTES: &[Route] = &[route(
     Sys,
@@ -25,7 +26,7 @@ pub(super) const ROUTES: &[Route] = &[route(
 fn import(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
     let mount = format!("{}/", request.captured);
     // Policies name the mount through this path, so the path must have only one spelling.
-    let (undo, "") = request.undo(ctx, &mount)? else {
+    let (undo, "") = find_undo(ctx, request, &mount)? else {
         return Err(Error::invalid("the path must end with that of a mount"));
     };
     conclave_system::import::batch(ctx, request.fields, &mut |ctx, txn, item| undo.import(ctx, txn, item))

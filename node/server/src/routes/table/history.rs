@@ -9,9 +9,10 @@ use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::format::HISTORY;
 use conclave_schema::Either;
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
+use crate::routes::objects::find_undo;
 
 pub(super) const ROUTES: &[Route] = &[
     route(
@@ -21,7 +22,7 @@ pub(super) const ROUTES: &[Route] = &[
         "List the versions of an object with their authors, or read one.",
     )
     .reply(|ctx, request| {
-        let (undo, path) = request.undo(ctx, request.captured)?;
+        let (undo, path) = find_undo(ctx, request, request.captured)?;
         undo.versions(ctx, path, request.fields)
     })
     .parameters(&[OBJECT, HistoryRequest::FIELDS])
@@ -34,7 +35,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Delete the earlier versions of an object, for good.",
     )
     .plan(Since(HISTORY), |ctx, request| {
-        let (undo, path) = request.undo(ctx, request.captured)?;
+        let (undo, path) = find_undo(ctx, request, request.captured)?;
         undo.purge_versions(ctx, path)
     })
     .parameters(&[OBJECT])
@@ -43,7 +44,7 @@ pub(super) const ROUTES: &[Route] = &[
     .scanning(),
     route(Sys, &[Read], "sys/history/diff/{path}", "Compare two versions of an object.")
         .reply(|ctx, request| {
-            let (undo, path) = request.undo(ctx, request.captured)?;
+            let (undo, path) = find_undo(ctx, request, request.captured)?;
             undo.diff(ctx, path, request.fields)
         })
         .parameters(&[OBJECT, HistoryDiffRequest::FIELDS])
@@ -51,7 +52,7 @@ pub(super) const ROUTES: &[Route] = &[
         .scanning(),
     route(Sys, &[Write], "sys/history/rollback/{path}", "Write an earlier version of an object again.")
         .plan(Since(HISTORY), |ctx, request| {
-            let (undo, path) = request.undo(ctx, request.captured)?;
+            let (undo, path) = find_undo(ctx, request, request.captured)?;
             let plan = undo.rollback(ctx, path, request.fields)?;
             request.pass_gate(ctx, plan)
         })

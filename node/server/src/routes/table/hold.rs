@@ -6,11 +6,11 @@ use conclave_kernel::hold::SINCE_FORMAT;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_system::hold::api::{self, HoldRequest};
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
 use crate::registry::ENGINES;
-use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/hold", "Read whether scheduled jobs are held, and how many of them wait.")

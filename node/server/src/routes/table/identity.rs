@@ -16,10 +16,10 @@ use conclave_kernel::{Context, Error, Plan};
 use conclave_schema::Either;
 use conclave_schema::list::KeysWithInfo;
 
-use super::super::Label::Identity;
-use super::super::row::Format::Any;
-use super::super::row::{Route, route};
-use crate::service::plan::Permitted;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Identity;
+use crate::pipeline::route::row::Format::Any;
+use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Identity, &[Write], "identity/entity", "Create or update an entity.")

@@ -8,11 +8,11 @@ use conclave_system::import::{
     JournalDeletion, JournalHead, JournalPage,
 };
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
 use super::CURSOR;
-use crate::service::plan::Permitted;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[List], "sys/import/journal", "List the sources from whose storage something was imported.")

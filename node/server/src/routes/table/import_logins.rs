@@ -16,11 +16,11 @@ use conclave_schema::lenient;
 use conclave_system::import::{BatchRequest, BatchResponse};
 use serde_json::{Map, Value};
 
-use super::super::Label::{Identity, Sys};
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
 use super::mfa::METHOD_FIELDS;
-use crate::service::plan::Permitted;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::{Identity, Sys};
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(

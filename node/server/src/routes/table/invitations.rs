@@ -9,12 +9,12 @@ use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::format::{GRANTS, TEAMS};
 use conclave_teams::invitation::{self, InvitedPassword};
 
-use super::super::Label::{Identity, Sys};
-use super::super::row::Format::{Any, Since};
-use super::super::row::{Route, route};
+use crate::pipeline::decided::{Decided, envelope};
+use crate::pipeline::plan::review::refuse_unknown_fields;
+use crate::pipeline::route::Label::{Identity, Sys};
+use crate::pipeline::route::row::Format::{Any, Since};
+use crate::pipeline::route::row::{Route, route};
 use crate::registry::RECORD_TYPES;
-use crate::service::decided::{Decided, envelope};
-use crate::service::plan::review::refuse_unknown_fields;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/invitations", "Invite people, each with a link that works once.")

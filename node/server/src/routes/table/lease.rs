@@ -13,12 +13,12 @@ use conclave_system::lease::{
     LeaseRequest as L,
 };
 
-use super::super::Label::{Lease, Sys};
-use super::super::row::Format::{Any, Since};
-use super::super::row::{Route, Special, route};
 use crate::failure::Failure;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::{Lease, Sys};
+use crate::pipeline::route::row::Format::{Any, Since};
+use crate::pipeline::route::row::{Route, Special, route};
 use crate::registry::{ENGINES, METHODS};
-use crate::service::plan::Permitted;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Lease, &[Write], "sys/leases/lookup", "Look up a lease.")

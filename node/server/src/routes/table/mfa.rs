@@ -11,10 +11,10 @@ use conclave_kernel::backend::schema::{Groups, ignored};
 use conclave_kernel::{Context, Error, Plan};
 use conclave_schema::list::KeysWithInfo;
 
-use super::super::Label::{Auth, Identity};
-use super::super::row::Format::Any;
-use super::super::row::{Route, Special, route};
-use crate::service::plan::Permitted;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::{Auth, Identity};
+use crate::pipeline::route::row::Format::Any;
+use crate::pipeline::route::row::{Route, Special, route};
 
 pub(super) const ROUTES: &[Route] = &[
     // The ID of the pending login and the passcodes authorize this request.

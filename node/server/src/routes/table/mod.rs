@@ -1,11 +1,12 @@
-//! The rows. Within a table the first match wins, so a longer pattern stands before a shorter one. No two
-//! tables overlap.
+//! The table of all rows, and the rows that belong to no subject. A subject has its rows in
+//! `SUBJECT/routes/table.rs`.
+//!
+//! Within a list of rows the first match wins, so a longer pattern stands before a shorter one. No two lists
+//! overlap.
 
 mod auth;
-mod backup;
 mod changes;
 mod cloud_api;
-mod cluster;
 mod engine_import;
 mod history;
 mod hold;
@@ -13,9 +14,7 @@ mod identity;
 mod import;
 mod import_logins;
 mod invitations;
-mod keys;
 mod lease;
-mod lost;
 mod mfa;
 mod mounts;
 mod node;
@@ -28,45 +27,56 @@ mod requests;
 mod review;
 mod secrets;
 mod teams;
+#[cfg(test)]
+mod tests;
+
+use std::sync::LazyLock;
 
 use conclave_kernel::backend::schema::{Field, text};
 
-pub(super) use self::mounts::{ENGINE, LOGIN_METHOD};
-use super::Route;
+use self::mounts::{ENGINE, LOGIN_METHOD};
+use crate::pipeline::route::{Route, Table};
+use crate::telemetry::routes::metrics;
 
-/// All routes of `sys`, `auth` and `identity`.
-pub fn routes() -> impl Iterator<Item = &'static Route> {
-    static TABLES: &[&[Route]] = &[
-        node::ROUTES,
-        cluster::ROUTES,
-        backup::ROUTES,
-        lost::ROUTES,
-        cloud_api::ROUTES,
-        engine_import::ROUTES,
-        history::ROUTES,
-        hold::ROUTES,
-        import::ROUTES,
-        mounts::ROUTES,
-        keys::ROUTES,
-        auth::ROUTES,
-        policy::ROUTES,
-        review::ROUTES,
-        identity::ROUTES,
-        import_logins::ROUTES,
-        mfa::ROUTES,
-        oidc::ROUTES,
-        oversight::ROUTES,
-        lease::ROUTES,
-        secrets::ROUTES,
-        projects::ROUTES,
-        teams::ROUTES,
-        invitations::ROUTES,
-        receivers::ROUTES,
-        requests::ROUTES,
-        changes::ROUTES,
-    ];
-    TABLES.iter().copied().flatten()
-}
+/// All routes of the server.
+pub static TABLE: LazyLock<Table> = LazyLock::new(|| {
+    Table::new(ROWS, &ENGINE, &LOGIN_METHOD, |service, lookup, call| {
+        Box::pin(metrics::answer(service, lookup, call))
+    })
+});
+
+/// The rows of `sys`, `auth` and `identity`.
+static ROWS: &[&[Route]] = &[
+    node::ROUTES,
+    crate::doctor::routes::table::ROUTES,
+    crate::telemetry::routes::table::ROUTES,
+    crate::membership::routes::table::ROUTES,
+    crate::backup::routes::table::ROUTES,
+    crate::recovery::routes::table::ROUTES,
+    cloud_api::ROUTES,
+    engine_import::ROUTES,
+    history::ROUTES,
+    hold::ROUTES,
+    import::ROUTES,
+    mounts::ROUTES,
+    crate::seal::routes::table::ROUTES,
+    auth::ROUTES,
+    policy::ROUTES,
+    review::ROUTES,
+    identity::ROUTES,
+    import_logins::ROUTES,
+    mfa::ROUTES,
+    oidc::ROUTES,
+    oversight::ROUTES,
+    lease::ROUTES,
+    secrets::ROUTES,
+    projects::ROUTES,
+    teams::ROUTES,
+    invitations::ROUTES,
+    receivers::ROUTES,
+    requests::ROUTES,
+    changes::ROUTES,
+];
 
 /// The field by which a client continues a change that is made in batches.
 const CURSOR: &[Field] = &[text("after", "For the next batch: the value of `next` in the previous answer.")];

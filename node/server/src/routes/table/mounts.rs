@@ -13,16 +13,17 @@ use conclave_schema::Either;
 use conclave_system::mount::{self, AccessorRequest, TuneResponse};
 use serde_json::{Map, Value};
 
-use super::super::Label::{Auth, Secret, Sys};
-use super::super::row::Format::{self, Any, ByRequest};
-use super::super::row::{Handler, Route, Special, route};
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::plan::public_mounts::{PublicMount, VisibleQuery};
+use crate::pipeline::route::Label::{Auth, Secret, Sys};
+use crate::pipeline::route::row::Format::{self, Any, ByRequest};
+use crate::pipeline::route::row::{Handler, Route, Special, route};
+use crate::pipeline::{Call, known_mounts};
 use crate::registry::ENGINES;
-use crate::service::plan::Permitted;
-use crate::service::sys::mounts::{self, PublicMount, VisibleQuery};
-use crate::service::{Call, known_mounts};
+use crate::routes::mounts;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/mounts", "List all mounts.")

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::cluster::init::{
-    CheckShareRequest, CheckedShare, InitRequest, InitResult, InitStatus, SealStatus, UnsealRequest,
-};
-use conclave_api::cluster::node::{DoctorReport, InstalledVersion, MonitorQuery, PluginCatalog, PluginInfo};
-use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_api::cluster::init::SealStatus;
+use conclave_api::cluster::node::{InstalledVersion, PluginCatalog, PluginInfo};
+use conclave_kernel::Operation::{List, Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::{Context, Error, Plan};
 use conclave_keys::tools::{self, HashRequest, HashResponse, RandomRequest, RandomResponse, ToolRequest};
@@ -15,18 +13,17 @@ use conclave_schema::list::KeysWithInfo;
 use conclave_schema::{Encode as _, Request, Response};
 use zeroize::Zeroizing;
 
-use super::super::Label::{Status, Sys};
-use super::super::row::Format::Any;
-use super::super::row::{Route, Special, ready, route};
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::in_flight::InFlightRequest;
-use crate::service::plan::Permitted;
-use crate::service::sys::{
-    config_state, doctor, host, init, loggers, metrics, monitor, openapi, path_help, plugins, status,
-    subscribe, unseal, version_history,
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::in_flight::InFlightRequest;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::{Status, Sys};
+use crate::pipeline::route::row::Format::Any;
+use crate::pipeline::route::row::{Route, ready, route};
+use crate::pipeline::{Answer, Call};
+use crate::routes::{
+    clock, config_state, host, openapi, path_help, plugins, status, subscribe, version_history,
 };
-use crate::service::{Answer, Call};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Status, &[Read], "sys/health", "Report the node's health as a status code.")
@@ -42,26 +39,6 @@ pub(super) const ROUTES: &[Route] = &[
         .when_sealed(|service, _| ready(Ok(status::seal_status(service))))
         .unrecorded()
         .returns_bare::<SealStatus>(),
-    route(Sys, &[Write], "sys/unseal", "Submit a key share to unseal this node.")
-        .when_sealed(|service, call| Box::pin(unseal::unseal(service, call)))
-        .unchecked_fields(&[UnsealRequest::FIELDS])
-        .returns_bare::<SealStatus>(),
-    route(Sys, &[Write], "sys/check-share", "Check that a key share is a current one, without using it.")
-        .when_sealed(|service, call| Box::pin(unseal::check_share(service, call)))
-        .unchecked_fields(&[CheckShareRequest::FIELDS])
-        .returns::<CheckedShare>(),
-    route(Sys, &[Read], "sys/init", "Report whether the node is initialized: it belongs to a cluster.")
-        .when_sealed(|service, _| ready(Ok(init::status(service))))
-        .unrecorded()
-        .returns_bare::<InitStatus>(),
-    route(Sys, &[Write], "sys/init", "Initialize a new cluster with this node.")
-        .when_sealed(|service, call| Box::pin(init::init(service, call)))
-        .unchecked_fields(&[InitRequest::FIELDS])
-        .returns_bare::<InitResult>(),
-    route(Sys, &[Write], "sys/seal", "Seal this node.")
-        .local(|_, cluster, _, _| ready(unseal::seal(cluster)))
-        .no_fields()
-        .sudo(),
     route(Sys, &[Read], "sys/events/subscribe/{path}", "Stream events about changed secrets.")
         .local(|_, cluster, call, path| ready(subscribe::subscribe(cluster, call, path)))
         .parameters(&[subscribe::SubscribeRequest::FIELDS])
@@ -69,31 +46,6 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/host-info", "Report the CPU, memory and disk of the node's host.")
         .local(|service, _, _, _| Box::pin(host::host_info(service)))
         .returns::<host::HostInfo>(),
-    route(Sys, &[Read], "sys/doctor", "Find what would hurt, with the remedies.")
-        .reply(|ctx, request| doctor::of_state(ctx, request.decision.cluster, request.caller, request.mounts))
-        .middleware(|service, cluster, route, call| Box::pin(doctor::answer(service, cluster, route, call)))
-        .special(Special::ListsMembers)
-        .sudo()
-        .scanning()
-        .returns::<DoctorReport>(),
-    route(Sys, &[Read], "sys/monitor", "Stream the node's log.")
-        .diagnostic(monitor::stream)
-        .parameters(&[MonitorQuery::FIELDS])
-        .raw_answer()
-        .sudo(),
-    route(Sys, &[Read, Write, Delete], "sys/loggers", "Read, set or reset the levels of the node's log.")
-        .local(|_, _, call, _| ready(loggers::answer(call, "")))
-        .unchecked_fields(&[loggers::LevelRequest::FIELDS])
-        .returns::<loggers::Levels>(),
-    route(
-        Sys,
-        &[Read, Write, Delete],
-        "sys/loggers/{name}",
-        "Read, set or reset the level of one part of the node's log.",
-    )
-    .local(|_, _, call, name| ready(loggers::answer(call, name)))
-    .unchecked_fields(&[loggers::LevelRequest::FIELDS])
-    .returns::<loggers::Levels>(),
     route(Sys, &[List], "sys/version-history", "List the releases that this node has run.")
         .local(|service, _, _, _| Box::pin(version_history::list(service.node().config.data_dir.clone())))
         .parameters(&[])
@@ -123,12 +75,6 @@ pub(super) const ROUTES: &[Route] = &[
             Ok(Answer::data(&ReplicationStatus { mode: "disabled".to_owned() }, Shape::Envelope))
         })
         .returns::<ReplicationStatus>(),
-    route(Sys, &[Read], "sys/metrics", "Report the node's metrics.")
-        .diagnostic(metrics::all)
-        .special(Special::Metrics)
-        .parameters(&[metrics::MetricsQuery::FIELDS])
-        .raw_answer()
-        .returns_bare::<metrics::Metrics>(),
     route(Sys, &[Read], "sys/internal/specs/openapi", "Return the OpenAPI description of this API.")
         .reply(|_, request| openapi::answer(&request.call.query))
         .parameters(&[openapi::PARAMETERS])
@@ -157,6 +103,16 @@ pub(super) const ROUTES: &[Route] = &[
         .fields(&[HashRequest::FIELDS])
         .parameters(&[HASH_PATH])
         .returns::<HashResponse>(),
+    route(
+        Sys,
+        &[Write],
+        "sys/clock/accept",
+        "Confirm that the nodes' clocks are right, after they have jumped.",
+    )
+    .at_leader(|_, cluster, _, _| Box::pin(clock::accept(cluster)))
+    .no_fields()
+    .sudo()
+    .returns::<clock::AcceptedClock>(),
 ];
 
 const RANDOM: &str = "Generate random bytes.";

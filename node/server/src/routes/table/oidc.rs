@@ -9,14 +9,14 @@ use conclave_kernel::{Context, Error, Plan};
 use conclave_schema::list::KeysWithInfo;
 use serde_json::{Map, Value};
 
-use super::super::Label::Sys;
-use super::super::row::Format::{Any, Since};
-use super::super::row::{Route, route};
 use super::import_logins::require_write;
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::service::decided::Decided;
-use crate::service::plan::{Decision, Permitted};
+use crate::pipeline::decided::Decided;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::plan::{Decision, Permitted};
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::{Any, Since};
+use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "identity/oidc/config", "Read the issuer of identity tokens.")

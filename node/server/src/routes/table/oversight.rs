@@ -18,14 +18,14 @@ use conclave_system::quota::api::{QuotaConfig, QuotaRequest as Q, RateLimit, Rat
 use conclave_system::quota::lease_api::{LeaseCountQuota, LeaseCountRequest, LeaseQuotaRequest as L};
 use conclave_system::{alert, cors, quota};
 
-use super::super::Label::{Quota, Sys};
-use super::super::row::Format::{Any, Since};
-use super::super::row::{Route, ready, route};
-use crate::envelope::Shape;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::quotas::mounted;
+use crate::pipeline::route::Label::{Quota, Sys};
+use crate::pipeline::route::row::Format::{Any, Since};
+use crate::pipeline::route::row::{Route, ready, route};
 use crate::registry::ENGINES;
-use crate::service::plan::Permitted;
-use crate::service::quotas::mounted;
-use crate::service::sys::{audit, audit_query, leak};
+use crate::routes::{audit, audit_query, leak};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/config/cors", "Read the origins whose pages may call the API.")

@@ -17,14 +17,15 @@ use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Plan};
 
-use super::super::Label::Policy;
-use super::super::row::Format::{Any, ByRequest};
-use super::super::row::{Answering, Route, Special, route};
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
-use crate::service::names::rule_warnings;
-use crate::service::plan::Permitted;
-use crate::service::{Call, Consistency, Service};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::names::rule_warnings;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Policy;
+use crate::pipeline::route::row::Format::{Any, ByRequest};
+use crate::pipeline::route::row::{Answering, Route, Special, route};
+use crate::pipeline::{Call, Consistency, Service};
+use crate::routes::objects::find_undo;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Policy, &[List], "sys/policies/acl", "List all policies.")
@@ -137,7 +138,7 @@ fn read(ctx: &mut Context<'_>, request: &Permitted<'_>, form: Form) -> Result<Pl
     };
 
     // A numbered version comes from the policy's history.
-    let (undo, path) = request.undo(ctx, &request.call.path)?;
+    let (undo, path) = find_undo(ctx, request, &request.call.path)?;
     let kept = undo.read_version(ctx, path, version)?;
     let text = |field: &serde_json::Value| field.as_str().map(str::to_owned);
     let details = PolicyDetails {

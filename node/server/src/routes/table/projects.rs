@@ -16,11 +16,11 @@ use conclave_teams::request::approver;
 use conclave_teams::service::{ServiceRequest, own_environment};
 use conclave_teams::{preview, rename, sharing};
 
-use super::super::Label::Sys;
-use super::super::row::Format::{Any, Since};
-use super::super::row::{Route, route};
-use crate::service::plan::Permitted;
-use crate::service::plan::review::refuse_unknown_fields;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::plan::review::refuse_unknown_fields;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::{Any, Since};
+use crate::pipeline::route::row::{Route, route};
 
 const PROJECT_PATH: &str = "sys/projects/{project}";
 const MEMBER_PATH: &str = "sys/projects/{project}/members/{path}";

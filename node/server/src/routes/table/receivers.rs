@@ -7,10 +7,10 @@ use conclave_schema::list::KeysWithInfo;
 use conclave_system::alert::WebhookRequest;
 use conclave_system::alert::outbox::api;
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
-use crate::service::sys::receivers::test;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
+use crate::routes::receivers::test;
 
 const PATH: &str = "sys/alerts/receivers/{name}";
 

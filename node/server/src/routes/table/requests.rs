@@ -10,10 +10,10 @@ use conclave_system::alert::api::{AlertRequest, WebhookResponse, handle_webhook}
 use conclave_system::alert::outbox::REQUESTS_WEBHOOK;
 use conclave_teams::request::{self as requests, Verdict};
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Route, route};
-use crate::service::plan::Permitted;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/requests", "List your own requests, and those of the projects that you manage.")

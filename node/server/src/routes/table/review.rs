@@ -9,11 +9,11 @@ use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::sorted_page::PageRequest;
 
-use super::super::Label::{Identity, Policy, Sys, TokenLookup, TokenRevoke};
-use super::super::row::Format::Any;
-use super::super::row::{Route, Special, route};
-use crate::service::plan::{access_review, review};
-use crate::service::sys::offboard;
+use crate::pipeline::plan::{access_review, review};
+use crate::pipeline::route::Label::{Identity, Policy, Sys, TokenLookup, TokenRevoke};
+use crate::pipeline::route::row::Format::Any;
+use crate::pipeline::route::row::{Route, Special, route};
+use crate::routes::offboard;
 
 pub(super) const ROUTES: &[Route] = &[
     route(

@@ -19,13 +19,13 @@ use conclave_system::mount::trash::{plan_config, read_config};
 use conclave_teams::project::audience;
 use conclave_teams::rename;
 
-use super::super::Label::Sys;
-use super::super::row::Format::Since;
-use super::super::row::{Answering, Route, route};
 use crate::cluster::Cluster;
-use crate::service::plan::Permitted;
-use crate::service::sys::{find_value, trash};
-use crate::service::{Call, Service};
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::{Answering, Route, route};
+use crate::pipeline::{Call, Service};
+use crate::routes::{find_value, trash};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/secrets/search", "Search secrets by names, field names and custom metadata.")

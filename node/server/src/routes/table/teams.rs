@@ -9,10 +9,10 @@ use conclave_kernel::format::GRANTS;
 use conclave_kernel::trash::DELETION;
 use conclave_teams::project::team::{api, role};
 
-use super::super::Label::Sys;
-use super::super::row::Format::{Any, Since};
-use super::super::row::{Route, route};
 use super::projects::service;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::{Any, Since};
+use crate::pipeline::route::row::{Route, route};
 
 const TEAM_PATH: &str = "sys/teams/{name}";
 const ROLE_PATH: &str = "sys/projects/{project}/teams/{name}";

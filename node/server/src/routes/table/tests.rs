@@ -1,18 +1,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
+use conclave_kernel::Operation::{self, Delete, List, Patch, Read, Write};
+use conclave_kernel::backend::endpoint;
 
 use super::*;
-use crate::metrics::{OPERATION_LABELS, UNKNOWN_OPERATION};
+use crate::pipeline::route::Handler;
+use crate::telemetry::metrics::{OPERATION_LABELS, UNKNOWN_OPERATION};
 
 fn pattern(operation: Operation, path: &str) -> Result<&'static str, u16> {
-    find(operation, path).map(|route| route.pattern).map_err(|failure| failure.status())
+    TABLE.find(operation, path).map(|route| route.pattern).map_err(|failure| failure.status())
 }
 
 /// Each pattern with its operations.
 fn selected(is_selected: fn(&Route) -> bool) -> Vec<String> {
     let mut lines = BTreeMap::new();
-    for route in routes().filter(|route| is_selected(route)) {
+    for route in TABLE.rows().filter(|route| is_selected(route)) {
         let line = lines.entry(route.pattern).or_insert_with(|| route.pattern.to_owned());
         line.extend(route.operations.iter().map(|operation| format!(" {operation:?}")));
     }
@@ -36,13 +38,13 @@ fn each_path_finds_its_route() {
         (List, "sys/leases/lookup/", "sys/leases/lookup", ""),
         (Write, "sys/leases/revoke/a/b", "sys/leases/revoke/{path}", "a/b"),
     ] {
-        let route = find(operation, path).unwrap();
+        let route = TABLE.find(operation, path).unwrap();
         assert_eq!((route.pattern, route.capture(path)), (expected, Some(captured)), "{path}");
     }
-    assert!(find(Read, "secret/data/x").unwrap().is_engine());
-    assert!(find(List, "secret/metadata/").unwrap().is_engine());
-    assert!(find(Write, "auth/approle/login").unwrap().is_login_method());
-    assert!(find(List, "auth/tokens/users/").unwrap().is_login_method());
+    assert!(TABLE.find(Read, "secret/data/x").unwrap().is_engine());
+    assert!(TABLE.find(List, "secret/metadata/").unwrap().is_engine());
+    assert!(TABLE.find(Write, "auth/approle/login").unwrap().is_login_method());
+    assert!(TABLE.find(List, "auth/tokens/users/").unwrap().is_login_method());
     assert_eq!(pattern(Write, "sys/leases/lookup/a"), Err(405));
     assert_eq!(pattern(Write, "sys/leases/revoke-prefix/"), Err(404));
 }
@@ -271,14 +273,18 @@ fn only_a_backup_is_sent_without_the_bounds_of_other_bodies() {
     ];
     assert_eq!(selected(Route::takes_upload), expected);
     let path = "sys/storage/raft/snapshot";
-    assert!(takes_upload(Write, path) && !takes_upload(Read, path) && !takes_upload(Write, "sys/seal"));
+    assert!(
+        TABLE.takes_upload(Write, path)
+            && !TABLE.takes_upload(Read, path)
+            && !TABLE.takes_upload(Write, "sys/seal")
+    );
 }
 
 #[test]
 fn no_row_hides_another() {
-    for route in routes() {
+    for route in TABLE.rows() {
         for operation in route.operations {
-            let found = find(*operation, &endpoint::example(route.pattern)).unwrap();
+            let found = TABLE.find(*operation, &endpoint::example(route.pattern)).unwrap();
             assert!(std::ptr::eq(found, route), "{found:?} hides {route:?}");
         }
     }
@@ -286,13 +292,13 @@ fn no_row_hides_another() {
 
 #[test]
 fn the_labels_of_routes_are_those_that_are_counted() {
-    let all = routes().chain([&ENGINE, &LOGIN_METHOD]);
+    let all = TABLE.rows().chain([&ENGINE, &LOGIN_METHOD]);
     let labels = all.flat_map(|route| route.operations.iter().map(|operation| route.label.name(*operation)));
     assert_eq!(labels.chain([UNKNOWN_OPERATION]).collect::<BTreeSet<_>>(), BTreeSet::from(OPERATION_LABELS));
 }
 
 #[test]
 fn changing_single_members_of_a_group_is_not_reported_as_ignored() {
-    let known = find(Write, "identity/group/name/team").unwrap().known_fields().unwrap();
+    let known = TABLE.known_fields(TABLE.find(Write, "identity/group/name/team").unwrap()).unwrap();
     assert!(known.has("add_member_entity_ids") && known.has("remove_member_entity_ids"));
 }

@@ -9,12 +9,11 @@ use conclave_proto::txn::Outcome;
 use conclave_system::alert::{self, Rule};
 use tokio::time::Instant;
 
-use super::node_key::KeySettings;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::audited::RejectedRequest;
+use crate::membership::routes::node_key::KeySettings;
+use crate::pipeline::RejectedRequest;
+use crate::pipeline::{Answer, Service};
 
 /// The time limit for each of two steps: asking for the member's status, and writing the audit record. Both
 /// together are shorter than the member waits.

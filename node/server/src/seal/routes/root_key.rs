@@ -15,18 +15,16 @@ use conclave_system::seal::{NewSlot, SealConfig, Slot};
 use futures::future::{join, try_join_all};
 use serde_json::Value;
 
-use super::cluster_ca;
 use super::seals::{ANSWER_TIMEOUT, PATIENCE, load, prove, refusal};
-use crate::auto_seal;
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::membership::routes::cluster_ca;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::question::Question;
+use crate::pipeline::{Answer, Call, Service};
 use crate::raft::Role;
-use crate::seal::Unsealed;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::question::Question;
+use crate::routes::questions::ask_members;
+use crate::seal::{Unsealed, auto};
 
 /// An announced key is wrapped by the present one, so that a member's stolen certificate alone does not get it.
 const CONTEXT: &[u8] = b"conclave/next-root-key/1";
@@ -119,7 +117,7 @@ async fn renewed_slot(cluster: &Cluster, config: &SealConfig, slot: Slot) -> Res
     // Prefer the slot's own seal block to another block that happens to open it.
     let all = &cluster.seal.configured[..];
     let own = all.iter().find(|seal| seal.name() == slot.name && seal.kind() == slot.kind);
-    let opened = auto_seal::open_slot(own.map_or(all, std::slice::from_ref), config, &slot).await;
+    let opened = auto::open_slot(own.map_or(all, std::slice::from_ref), config, &slot).await;
     let (seal, _) = opened.map_err(|error| refuse(&error.to_string()))?;
     if seal.is_disabled() {
         return Err(refuse("its block is disabled"));
@@ -146,7 +144,7 @@ async fn announce(
 
     let voters = Vec::from_iter(cluster.members().into_iter().filter(|member| member.role != Role::Learner));
     let mut missing = Vec::new();
-    for (member, answer) in service.ask_members(cluster, &question, ANSWER_TIMEOUT).await {
+    for (member, answer) in ask_members(service, cluster, &question, ANSWER_TIMEOUT).await {
         match answer {
             Ok(Value::String(failures)) if !failures.is_empty() => {
                 return Err(Failure::invalid(format!(
@@ -183,7 +181,7 @@ async fn confirm(
     let mut nodes = Vec::new();
     let mut warnings = Vec::new();
     let mut term = None;
-    for (member, answer) in service.ask_members(cluster, &Question::RootKeyTerm, ANSWER_TIMEOUT).await {
+    for (member, answer) in ask_members(service, cluster, &Question::RootKeyTerm, ANSWER_TIMEOUT).await {
         match answer {
             Ok(its_term) => {
                 term = term.max(its_term.as_u64());

@@ -19,20 +19,19 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::auto_seal::{self, Seal, SealError, TOKEN_REMEDY};
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::question::Question;
+use crate::pipeline::{Answer, Call, Service};
+use crate::routes::questions::ask_members;
 use crate::seal::Proof;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::question::Question;
+use crate::seal::auto::{self, Seal, SealError, TOKEN_REMEDY};
 
 /// How long a member waits for its KMS, whose own time limit is ten seconds. `ANSWER_TIMEOUT` is how long the
 /// members may take to answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(11);
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
 /// The shorter wait for the doctor, which must also report other things within its time.
 const DOCTOR_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -118,7 +117,7 @@ pub async fn wrap_again(service: &Arc<Service>, cluster: &Cluster, slot: &Slot) 
     commit(cluster, future.txn(revision)).await
 }
 
-pub(super) fn refusal(seal: &Seal, error: &SealError) -> Failure {
+pub(crate) fn refusal(seal: &Seal, error: &SealError) -> Failure {
     Failure::invalid(format!("the seal {} does not work, and nothing was changed: {error}", seal.name()))
 }
 
@@ -198,7 +197,7 @@ async fn require_way_in(
 async fn ask(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig, only: Option<&str>) -> Answers {
     let config = String::from_utf8_lossy(&config.to_bytes()).into_owned();
     let question = Question::ProveSeals { config, only: only.map(str::to_owned) };
-    let answers = service.ask_members(cluster, &question, ANSWER_TIMEOUT).await;
+    let answers = ask_members(service, cluster, &question, ANSWER_TIMEOUT).await;
     let parse = |answer: Value| Proven::deserialize(answer).map_err(|error| error.to_string());
     answers.into_iter().map(|(member, answer)| (member, answer.and_then(parse))).collect()
 }
@@ -244,7 +243,7 @@ pub(super) async fn prove(
 ) -> Vec<(Slot, Proof)> {
     let slots = config.slots().into_iter().filter(|slot| only.is_none_or(|name| name == slot.name));
     let attempt = |slot: Slot| async move {
-        let opening = auto_seal::open_slot(&cluster.seal.configured, config, &slot);
+        let opening = auto::open_slot(&cluster.seal.configured, config, &slot);
         let proof = match tokio::time::timeout(patience, opening).await {
             Ok(opened) => opened.map(|(opener, _)| opener.name().to_owned()),
             Err(_) => {
@@ -306,7 +305,7 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
 }
 
 /// Tries this node's seals, and returns the doctor's findings about them.
-pub(super) async fn examine(cluster: &Cluster) -> Vec<Finding> {
+pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
     let Some(config) = cluster.seal_config() else { return Vec::new() };
     let proofs = prove(cluster, &config, None, DOCTOR_PATIENCE).await;
     let working = proofs.iter().find(|(_, proof)| proof.is_ok()).map(|(slot, _)| &slot.name);

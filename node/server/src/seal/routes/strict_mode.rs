@@ -10,19 +10,18 @@ use conclave_schema::{Request, Response};
 use conclave_storage::types::Node as Address;
 use serde_json::json;
 
-use super::cluster_ca::unconfirmed_members;
-use super::node_key::{KeySettings, catch_up};
-use super::registry::{FormerMember, Registry};
 use super::seals::ANSWER_TIMEOUT;
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::membership::registry::{FormerMember, Registry};
+use crate::membership::routes::cluster_ca::unconfirmed_members;
+use crate::membership::routes::node_key::{KeySettings, catch_up};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::question::Question;
+use crate::pipeline::route::Route;
+use crate::pipeline::{Answer, Call, Service};
 use crate::raft::Member;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::question::Question;
-use crate::service::route::Route;
+use crate::routes::questions::ask_members;
 
 /// How long the answer to a step of a rekey waits for the members.
 const REKEY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -68,7 +67,7 @@ pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
 /// Checks that the members can restart without being unsealed by peers, which hides a seal that does not
 /// work. Returns a warning if restarts will need key shares.
 async fn check_restarts(service: &Arc<Service>, cluster: &Cluster) -> Result<Option<String>, Failure> {
-    let answers = service.ask_members(cluster, &Question::UnsealsItself, ANSWER_TIMEOUT).await;
+    let answers = ask_members(service, cluster, &Question::UnsealsItself, ANSWER_TIMEOUT).await;
     let manual = answers.into_iter().filter(|(_, answer)| !answer.as_ref().is_ok_and(|works| works == true));
     let manual = Vec::from_iter(manual.map(|(member, _)| member)).join(", ");
     if manual.is_empty() {
@@ -103,7 +102,7 @@ pub async fn rekey(
         return Ok(answer);
     }
 
-    let answers = service.ask_members(cluster, &Question::RootKeyTerm, REKEY_TIMEOUT).await;
+    let answers = ask_members(service, cluster, &Question::RootKeyTerm, REKEY_TIMEOUT).await;
     let missing = answers.into_iter().filter_map(|(member, answer)| answer.is_err().then_some(member));
     let missing = Vec::from_iter(missing).join(", ");
     if missing.is_empty() {

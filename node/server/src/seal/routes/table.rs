@@ -1,28 +1,42 @@
-//! Key rotation, and what a quorum of key shares authorizes: new shares, root tokens and automatic seals.
+//! The rows for unsealing and key rotation, and for what a quorum of key shares authorizes: new shares, root
+//! tokens and automatic seals.
 
 use conclave_api::cluster::ceremony::{
     KeyShareBackup, KeyShareRequest, NewKeyShares, RekeyRequest, RekeyResult, RekeyStatus,
     RekeyVerificationRequest, RekeyVerificationStatus, RootGenerationRequest, RootGenerationStatus,
 };
+use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, SealStatus, UnsealRequest};
 use conclave_api::cluster::seals::{
-    ClusterCaStatus, EncryptionKeyStatus, RootKeyRotation, RootKeyRotationRequest, SealChangeRequest,
-    SealChangeStatus, SealList, StaticSealRequest,
+    EncryptionKeyStatus, RootKeyRotation, RootKeyRotationRequest, SealChangeRequest, SealChangeStatus,
+    SealList, StaticSealRequest,
 };
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply};
-use conclave_schema::{Either, Object};
+use conclave_schema::Either;
 use conclave_system::seal::ceremony::Form::{OpenBao, Vault};
-use conclave_system::seal::ceremony::{Step, Target};
+use conclave_system::seal::ceremony::{Form, Step, Target};
 
-use super::super::Label::Sys;
-use super::super::row::Format::Any;
-use super::super::row::{Route, Special, route};
-use crate::envelope::Shape;
+use super::{keys, root_key, seals, strict_mode, unseal};
 use crate::failure::Failure;
-use crate::service::plan::Permitted;
-use crate::service::sys::{cluster_ca, keys, root_key, root_recovery, seals, strict_mode};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::plan::Permitted;
+use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Any;
+use crate::pipeline::route::row::{Format, Handler, Route, Special, Unhandled, ready, route};
 
-pub(super) const ROUTES: &[Route] = &[
+pub(crate) const ROUTES: &[Route] = &[
+    route(Sys, &[Write], "sys/unseal", "Submit a key share to unseal this node.")
+        .when_sealed(|service, call| Box::pin(unseal::unseal(service, call)))
+        .unchecked_fields(&[UnsealRequest::FIELDS])
+        .returns_bare::<SealStatus>(),
+    route(Sys, &[Write], "sys/check-share", "Check that a key share is a current one, without using it.")
+        .when_sealed(|service, call| Box::pin(unseal::check_share(service, call)))
+        .unchecked_fields(&[CheckShareRequest::FIELDS])
+        .returns::<CheckedShare>(),
+    route(Sys, &[Write], "sys/seal", "Seal this node.")
+        .local(|_, cluster, _, _| ready(unseal::seal(cluster)))
+        .no_fields()
+        .sudo(),
     route(Sys, &[Read], "sys/key-status", "Read the active encryption key's term.")
         .reply(|_, request| Ok(Reply::legacy(&keys::status(request.decision.unsealed))))
         .special(Special::ShowsKeyring)
@@ -50,29 +64,11 @@ pub(super) const ROUTES: &[Route] = &[
         .fields(&[RootKeyRotationRequest::FIELDS])
         .sudo()
         .returns::<RootKeyRotation>(),
-    route(Sys, &[Read, Write], "sys/cluster/ca", "Read the cluster's CA, or move the end of its overlap.")
-        .local(|service, cluster, call, _| Box::pin(cluster_ca::answer(service, cluster, call)))
-        .fields(&[cluster_ca::OverlapRequest::FIELDS])
-        .sudo()
-        .returns::<ClusterCaStatus>(),
     route(Sys, &[Read, Write], "sys/cluster/strict", "Read or set strict mode.")
         .local(|service, cluster, call, _| Box::pin(strict_mode::answer(service, cluster, call)))
         .fields(&[strict_mode::StrictModeRequest::FIELDS])
         .sudo()
         .returns::<strict_mode::StrictMode>(),
-    route(
-        Sys,
-        &[Write],
-        "sys/recover-root/challenge",
-        "Prove this node's data, and get a challenge for its seal.",
-    )
-    .when_sealed(|service, call| Box::pin(root_recovery::challenge(service, call)))
-    .unchecked_fields(&[root_recovery::Proof::FIELDS])
-    .returns_bare::<Object>(),
-    route(Sys, &[Write], "sys/recover-root/token", "Prove this node's data and seal, and get a root token.")
-        .when_sealed(|service, call| Box::pin(root_recovery::token(service, call)))
-        .unchecked_fields(&[root_recovery::Proof::FIELDS])
-        .returns_bare::<root_recovery::EncryptedRootToken>(),
     route(Sys, &[Read, Write, Delete], "sys/generate-root/attempt", MAKE_ROOT)
         .ceremony(Step::RootAttempt, Vault)
         .unchecked_fields(&[RootGenerationRequest::FIELDS])
@@ -197,6 +193,21 @@ pub(super) const ROUTES: &[Route] = &[
         .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
         .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
 ];
+
+impl Unhandled {
+    /// Makes the row a step of a key ceremony. Steps that replace the key shares pass through strict mode.
+    const fn ceremony(self, step: Step, form: Form) -> Route {
+        let route = self.handled(Format::OfCeremony(step), Handler::Ceremony(step, form));
+        match step {
+            Step::RekeyInit(_) | Step::RekeyUpdate(_) | Step::RekeyVerify(_) => {
+                route.middleware(|service, cluster, route, call| {
+                    Box::pin(strict_mode::rekey(service, cluster, route, call))
+                })
+            }
+            _ => route,
+        }
+    }
+}
 
 const MAKE_ROOT: &str = "Start, inspect or cancel the generation of a root token.";
 const GIVE_SHARE: &str = "Submit a key share.";

@@ -8,15 +8,13 @@ use conclave_kernel::{Error, Reply};
 use conclave_system::seal::load_config;
 use tokio::time::Instant;
 
-use super::status::seal_status;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::{Answer, Call, Service};
+use crate::routes::status::seal_status;
 use crate::seal::AttemptStatus;
-use crate::service::Service;
-use crate::service::answer::Answer;
-use crate::service::call::Call;
 
 /// The length of the shortest share. A shorter text is a typing mistake, and the error says so.
 const SHARE_BYTES_MIN: usize = 16;
@@ -40,7 +38,7 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
     }
 
     // A node that is still joining may need the share for that.
-    if super::seal_join::unseal(service.node(), share, reset).await? {
+    if crate::membership::routes::seal_join::unseal(service.node(), share, reset).await? {
         return Ok(seal_status(service));
     }
     let node = service.node();

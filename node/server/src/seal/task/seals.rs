@@ -12,12 +12,12 @@ use conclave_system::seal::{SealConfig, Slot};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::auto_seal::{self, Seal, TOKEN_REMEDY};
 use crate::cluster::Cluster;
-use crate::jobs::Job;
 use crate::node::Node;
-use crate::service::Service;
-use crate::service::sys::seals::wrap_again;
+use crate::pipeline::Service;
+use crate::seal::auto::{self, Seal, TOKEN_REMEDY};
+use crate::seal::routes::seals::wrap_again;
+use crate::telemetry::jobs::Job;
 
 /// How often a sealed node and an unsealed node check the stored seals and static keys.
 const TICK_SEALED: Duration = Duration::from_millis(250);
@@ -111,7 +111,7 @@ async fn watch_slot(service: &Arc<Service>, cluster: &Cluster, config: &SealConf
 /// Tries to open `slot`, records the result, and unseals the node if it waits for keys. Returns whether the
 /// slot opened.
 async fn try_slot(cluster: &Cluster, config: &SealConfig, slot: &Slot) -> bool {
-    let opened = auto_seal::open_slot(&cluster.seal.configured, config, slot).await;
+    let opened = auto::open_slot(&cluster.seal.configured, config, slot).await;
     let (seal, waits) = (slot.name.as_str(), cluster.waits_for_keys());
     let proof = opened.as_ref().map(|(opener, _)| opener.name().to_owned()).map_err(Clone::clone);
     let is_news = cluster.seal.proofs.note(seal, proof);

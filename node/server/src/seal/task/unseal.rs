@@ -1,6 +1,6 @@
 //! Unseals this node with the help of an unsealed peer. Its automatic seals are tried meanwhile (`seals.rs`).
 //!
-//! The peer's side is `service/sys/peer_unseal.rs`. `peer_unseal = false` switches both sides off.
+//! The peer's side is `seal/routes/peer_unseal.rs`. `peer_unseal = false` switches both sides off.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,10 +6,10 @@ use conclave_api::cluster::node::LogLevel;
 use conclave_kernel::Operation;
 use conclave_schema::{OneOf, Request};
 
-use crate::envelope::Shape;
 use crate::failure::Failure;
-use crate::logging::{level_of, loggers};
-use crate::service::{Answer, Call};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::{Answer, Call};
+use crate::telemetry::logging::{level_of, loggers};
 
 #[derive(Request)]
 pub struct LevelRequest {

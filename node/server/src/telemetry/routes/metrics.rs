@@ -8,14 +8,14 @@ use std::sync::Arc;
 use conclave_schema::{Choice, Either, Encode as _, OneOf, Request, Response};
 use hyper::header::ACCEPT;
 
-use super::autopilot::Settings;
+use super::gauges;
 use crate::failure::Failure;
-use crate::metrics::vault_counters::{self, INTERVAL, Summary};
-use crate::service::Service;
-use crate::service::answer::{Answer, JSON};
-use crate::service::call::Call;
-use crate::service::route::Route;
-use crate::{gauges, metrics};
+use crate::membership::autopilot::Settings;
+use crate::pipeline::answer::JSON;
+use crate::pipeline::route::Route;
+use crate::pipeline::{Answer, Call, Service};
+use crate::telemetry::metrics;
+use crate::telemetry::metrics::vault_counters::{self, INTERVAL, Summary};
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The media types by which scrapers ask for Prometheus text. Vault knows the first two.

@@ -12,11 +12,12 @@ use tokio::sync::mpsc;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::logging::monitor::{MONITORS_MAX, Monitor};
-use crate::logging::{LogFormat, level_of};
-use crate::service::answer::Body;
-use crate::service::read::age;
-use crate::service::{Answer, Call, Service, plan};
+use crate::pipeline::answer::Body;
+use crate::pipeline::read::age;
+use crate::pipeline::{Answer, Call, Service, plan};
+use crate::routes::TABLE;
+use crate::telemetry::logging::monitor::{MONITORS_MAX, Monitor};
+use crate::telemetry::logging::{LogFormat, level_of};
 
 /// How often it is checked that the caller may still read the log.
 const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
@@ -73,7 +74,7 @@ async fn rights_end(cluster: Arc<Cluster>, call: Call, stale_max: Duration) {
     loop {
         tokio::time::sleep(RIGHTS_CHECKED_EVERY).await;
         let knows = !cluster.fence.is_fenced() && (!cluster.is_cut_off() || age(&cluster, stale_max).is_ok());
-        if !knows || !matches!(plan::authorize(&cluster, &call), Ok((_, Ok(())))) {
+        if !knows || !matches!(plan::authorize(&TABLE, &cluster, &call), Ok((_, Ok(())))) {
             return;
         }
     }

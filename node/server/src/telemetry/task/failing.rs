@@ -10,7 +10,7 @@ use conclave_system::lease;
 use metrics::gauge;
 
 use crate::cluster::Cluster;
-use crate::metrics::{
+use crate::telemetry::metrics::{
     FAILING_SECONDS, HELD_WORK, LATE_SECONDS, LEASES_IRREVOCABLE, PASSWORDS_FAILING, ROTATIONS_FAILING,
 };
 

@@ -4,8 +4,8 @@ use conclave_kernel::{Error, MountTable};
 use metrics::gauge;
 
 use crate::cluster::Cluster;
-use crate::metrics::ISSUER_DEADLINE;
 use crate::registry::ENGINES;
+use crate::telemetry::metrics::ISSUER_DEADLINE;
 
 /// The most paths that are reported, because each is a series and an alert. The earliest deadlines are kept.
 const PATHS_MAX: usize = 100;

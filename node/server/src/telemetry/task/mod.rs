@@ -1,13 +1,15 @@
 //! Updates the metrics of work that keeps failing in other systems, and of issuers that expire soon.
 
+mod failing;
+mod issuers;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_runtime::blocking::run_blocking;
 
 use crate::cluster::Cluster;
-use crate::gauges;
-use crate::jobs::Job;
+use crate::telemetry::jobs::Job;
 
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -22,8 +24,8 @@ pub async fn run(job: Job, cluster: Arc<Cluster>) {
         }
 
         let leads = cluster.leader() == Some(cluster.node_id);
-        let counted = run_blocking(|| gauges::failing::observe(&cluster, leads));
-        let searched = if leads { run_blocking(|| gauges::issuers::observe(&cluster)) } else { Ok(()) };
+        let counted = run_blocking(|| failing::observe(&cluster, leads));
+        let searched = if leads { run_blocking(|| issuers::observe(&cluster)) } else { Ok(()) };
         job.note(counted.and(searched));
         tokio::time::sleep(PAUSE).await;
     }

@@ -28,13 +28,13 @@ use conclave_teams::project::audience::Audiences;
 use super::upload;
 use crate::backup::{self, Contents, Excerpt, Record, room};
 use crate::cluster::Cluster;
-use crate::envelope::Shape;
 use crate::failure::Failure;
+use crate::pipeline::access::{caller_of, requester};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::{Answer, Call, Service, plan};
 use crate::registry::{METHODS, RECORD_TYPES};
-use crate::service::access::{caller_of, place_of, requester};
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::{Service, plan};
+use crate::routes::TABLE;
+use crate::routes::objects::place_of;
 
 /// The maximum number of object paths, and of warnings, in an answer.
 const NAMED_MAX: usize = 1_000;
@@ -173,7 +173,7 @@ struct Part<'a> {
 impl Part<'_> {
     async fn restore(&self, below: &str) -> Result<RestoredPart, Failure> {
         let is_mount = below.is_empty();
-        let method = plan::as_caller(self.cluster, self.call, |ctx, caller, table| {
+        let method = plan::as_caller(&TABLE, self.cluster, self.call, |ctx, caller, table| {
             // A key-value mount has a few objects beside its secrets.
             let realm = Realm { types: RECORD_TYPES, table: self.mounts, mount: Some(self.mount) };
             let is_object = self.mount.is_kv()
@@ -355,7 +355,7 @@ impl Part<'_> {
     /// Checks all secrets, mounts `new_mount`, and copies them.
     async fn copy_secrets(&self, new_mount: Option<String>) -> Result<RestoredPart, Failure> {
         let empty = |path: &String, now_ms| trash::empty_like(&self.mount.record, path.clone(), now_ms);
-        let restored = plan::as_caller(self.cluster, self.call, |ctx, caller, table| {
+        let restored = plan::as_caller(&TABLE, self.cluster, self.call, |ctx, caller, table| {
             let planned = new_mount.as_ref().map(|path| table.mount_of(empty(path, ctx.now_ms)));
             let target = match &planned {
                 Some(mount) => Location { mount, path: None },
@@ -411,7 +411,7 @@ impl Part<'_> {
         step: impl Fn(&mut Context<'_>, &Identified, &MountTable) -> Result<(Txn, T), Error>,
     ) -> Result<T, Failure> {
         for _ in 0..TRIES_MAX {
-            let planned = plan::as_caller(self.cluster, self.call, |ctx, caller, table| {
+            let planned = plan::as_caller(&TABLE, self.cluster, self.call, |ctx, caller, table| {
                 let (mut txn, result) = step(ctx, caller, table)?;
                 txn.preconditions.extend(caller.preconditions.iter().cloned());
                 Ok((txn, result))

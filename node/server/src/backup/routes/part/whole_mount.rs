@@ -17,9 +17,10 @@ use conclave_system::mount::{purged, trash};
 
 use super::{Method, Part, prefixes, superseded, upload};
 use crate::failure::Failure;
+use crate::pipeline::access::requester;
+use crate::pipeline::plan;
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
-use crate::service::access::requester;
-use crate::service::plan;
+use crate::routes::TABLE;
 
 /// The approximate size of the records in one transaction. `PIECE_ENTRIES` is its number of entries from the
 /// index of due work.
@@ -44,7 +45,7 @@ type BatchFn<'f> = &'f (
 
 impl Part<'_> {
     pub(super) async fn restore_mount(&self, path: String) -> Result<RestoredPart, Failure> {
-        let counts = plan::as_caller(self.cluster, self.call, |ctx, _, _| {
+        let counts = plan::as_caller(&TABLE, self.cluster, self.call, |ctx, _, _| {
             let count = |kind| {
                 let mut count = 0_u64;
                 scan(&self.records, &ctx.barrier.key(kind, [self.mount.uuid()]), None, |_, _| {
@@ -57,7 +58,7 @@ impl Part<'_> {
         });
         let (plain, versioned, versions) = counts.await?;
         let mut stay_ended =
-            plan::as_caller(self.cluster, self.call, |ctx, _, _| self.count_ended(ctx)).await?;
+            plan::as_caller(&TABLE, self.cluster, self.call, |ctx, _, _| self.count_ended(ctx)).await?;
 
         let mut of_gate = Vec::new();
         if !self.is_dry_run {

@@ -12,13 +12,13 @@ use tokio::time::Instant;
 
 use super::{describe, is_this_node};
 use crate::certificates::{ClusterId, PeerIdentity};
-use crate::formation::mark::Mark;
-use crate::formation::progress::Progress;
-use crate::formation::vote::Vote;
+use crate::membership::mark::Mark;
+use crate::membership::progress::Progress;
+use crate::membership::routes::handshake::{Peer, cast_vote, greet, try_ports};
+use crate::membership::routes::init::{FIRST_NODE_ID, check_may_found, initialize_unattended};
+use crate::membership::routes::seal_join::bound_by;
+use crate::membership::vote::Vote;
 use crate::node::Node;
-use crate::service::sys::handshake::{Peer, cast_vote, greet, try_ports};
-use crate::service::sys::init::{FIRST_NODE_ID, check_may_found, initialize_unattended};
-use crate::service::sys::seal_join::bound_by;
 
 /// Founds the cluster if this is the first listed node and all listed nodes agree. The error says what the
 /// node waits for.

@@ -11,14 +11,14 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::certificates::{ClusterId, PeerIdentity};
-use crate::config::formation::Target;
-use crate::formation::Findings;
-use crate::formation::vote::Vote;
+use crate::membership::Findings;
+use crate::membership::config::Target;
+use crate::membership::routes::handshake::{Peer, enabled_seals, greet};
+use crate::membership::routes::init::FIRST_NODE_ID;
+use crate::membership::routes::seal_join::{apply, await_shares, bound_by};
+use crate::membership::vote::Vote;
 use crate::node::Node;
 use crate::raft::PeerBook;
-use crate::service::sys::handshake::{Peer, enabled_seals, greet};
-use crate::service::sys::init::FIRST_NODE_ID;
-use crate::service::sys::seal_join::{apply, await_shares, bound_by};
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(300);

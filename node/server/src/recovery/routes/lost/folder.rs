@@ -20,9 +20,9 @@ use crate::backup::slot::{RestoreMarker, Slot};
 use crate::cluster::{Cluster, history, record};
 use crate::failure::Failure;
 use crate::node::Node;
-use crate::node::aside::{self, Note};
 use crate::raft::comparison::timeline;
 use crate::raft::roster::epoch;
+use crate::recovery::aside::{self, Note};
 
 /// The maximum number of deleted keys that are read from the log into memory.
 const DELETED_MAX: usize = 500_000;

@@ -26,21 +26,20 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use self::folder::Folder;
-use super::audit_provenance::listing_accessors;
-use super::snapshot;
-use crate::auto_seal;
-use crate::backup::{Draft, DraftError, Keep, Moment, part_of};
+use crate::backup::{Draft, DraftError, Keep, Moment, part_of, routes::answer_with};
 use crate::cluster::{Cluster, long_read};
-use crate::envelope::Shape;
 use crate::failure::Failure;
 use crate::fair::Resource;
 use crate::node::Node;
+use crate::pipeline::access::{self, listing_accessors};
+use crate::pipeline::envelope::Shape;
+use crate::pipeline::question::{Question, ask_peer};
+use crate::pipeline::{Answer, Call, Service, plan, queueing};
 use crate::raft::roster::epoch;
 use crate::registry::{METHODS, RECORD_TYPES};
-use crate::service::answer::Answer;
-use crate::service::call::Call;
-use crate::service::question::{Question, ask_peer};
-use crate::service::{Service, access, plan, queueing};
+use crate::routes::TABLE;
+use crate::routes::questions::ask_members;
+use crate::seal::auto;
 
 /// How long a member may take to open or delete its folders.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
@@ -57,7 +56,7 @@ const RESTORED_THERE: &str =
 pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer, Failure> {
     let mut folders = Vec::new();
     let mut unanswered = Vec::new();
-    for (node, answer) in service.ask_members(cluster, &Question::SupersededFolders, ANSWER_TIMEOUT).await {
+    for (node, answer) in ask_members(service, cluster, &Question::SupersededFolders, ANSWER_TIMEOUT).await {
         let api_addr = cluster.find_member(&node).map(|member| member.node.api_addr);
         match answer
             .and_then(|found| Vec::<LostFolderSummary>::from_json(&found).map_err(|error| error.to_string()))
@@ -125,7 +124,7 @@ pub async fn changes(
     name: &str,
 ) -> Result<Answer, Failure> {
     let (folder, barrier) = open(service, cluster, name).await?;
-    let listed = plan::as_caller(cluster, call, |present, caller, table| {
+    let listed = plan::as_caller(&TABLE, cluster, call, |present, caller, table| {
         let present = &*present;
         let caller = access::caller_of(present, caller, table, call.origin())?;
         let mut page = SortedPage::parse(&call.query.fields())?;
@@ -233,7 +232,7 @@ fn comparison<'a, 'o, 'p>(
 pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, Failure> {
     // A rule for `sys/cluster/*` must not give out all records.
     let backups = Right::new(Operation::Read, "sys/storage/raft/snapshot");
-    plan::as_caller(cluster, call, |_, caller, _| caller.identity.acl().require(&backups)).await?;
+    plan::as_caller(&TABLE, cluster, call, |_, caller, _| caller.identity.acl().require(&backups)).await?;
 
     let (folder, old_barrier) = open(service, cluster, name).await?;
     let draft = move || {
@@ -259,7 +258,7 @@ pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str)
             .await?;
 
     // The backup's log index does not belong to this history, so the answer has none.
-    Ok(Answer { index: None, ..snapshot::answer_with(draft)? })
+    Ok(Answer { index: None, ..answer_with(draft)? })
 }
 
 /// Copies the old site's records and this cluster's keys into a backup. Both sites may have added a key term
@@ -318,7 +317,7 @@ async fn open(service: &Service, cluster: &Cluster, name: &str) -> Result<(Folde
     ) {
         Some(keyring) => keyring,
         None => {
-            let (_, root_key) = auto_seal::open_any(&cluster.seal.configured, &config).await.map_err(|why| {
+            let (_, root_key) = auto::open_any(&cluster.seal.configured, &config).await.map_err(|why| {
                 Failure::invalid(format!(
                     "the old site has replaced its root key after the cut, and no seal of this node opens the new one ({why}): \
                      configure the seal that it had, or restore its newest backup into a spare cluster"

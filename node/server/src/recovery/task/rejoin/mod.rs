@@ -4,7 +4,7 @@
 //! A node's acknowledgements and votes count for its Raft id, so after a loss of data it must never act under
 //! that id again. It proves its identity with its certificate. The leader removes the old id and gives it a new
 //! one, and the node comes back as an empty learner that is promoted once it has caught up. The old data is set
-//! aside only once the node is readmitted. The leader's side is `service/sys/readmission.rs`.
+//! aside only once the node is readmitted. The leader's side is `recovery/routes/readmission.rs`.
 //!
 //! Whenever a node has no leader or misses a member, it also compares its data with that of the others
 //! ([`crate::node::comparison`]). So a node with newer data than its cluster recovers the cluster instead.
@@ -25,15 +25,16 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::certificates::tls::Dates;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
-use crate::discovery;
-use crate::formation::patience;
+use crate::failure::StartError;
+use crate::membership::{discovery, patience};
+use crate::node::Node;
 use crate::node::comparison::{ANSWER_TIMEOUT, withdrawal};
-use crate::node::{Loss, Node, StartError};
 use crate::raft::comparison::recovery::{self, Survey, Verdict};
 use crate::raft::roster::peer_book::PeerBook;
 use crate::raft::roster::progress::LocalProgress;
 use crate::raft::transport::dial::Dialer;
 use crate::raft::{Fence, Peers, Rejection, Roster};
+use crate::recovery::loss::Loss;
 
 /// Pause between rounds over all members.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use conclave_system::backup_schedule::{Schedules, status};
 use metrics::{counter, gauge};
 
 use crate::cluster::Cluster;
-use crate::metrics::{BACKUP_AGE, BACKUP_BYTES, BACKUP_FAILURES, BACKUP_SCHEDULES};
+use crate::telemetry::metrics::{BACKUP_AGE, BACKUP_BYTES, BACKUP_FAILURES, BACKUP_SCHEDULES};
 
 /// Reads the gauges, just before they are written out.
 pub fn observe(cluster: &Cluster) -> Result<(), Error> {

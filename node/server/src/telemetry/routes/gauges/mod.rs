@@ -2,8 +2,6 @@
 //! and those of its cluster.
 
 mod backup;
-pub mod failing;
-pub mod issuers;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,11 +12,11 @@ use metrics::gauge;
 
 use crate::cluster::Cluster;
 use crate::disk::Unit;
+use crate::doctor::health::{self, Problem, failure_tolerance};
 use crate::fair::Resource;
-use crate::health::{self, Problem, failure_tolerance};
-use crate::metrics::{HEAVY_CALLER, LEASES, QUEUED, QUOTA_LEASES, QUOTA_LEASES_MAX};
 use crate::node::Node;
 use crate::raft::membership::guard::SYNC_HUNG;
+use crate::telemetry::metrics::{HEAVY_CALLER, LEASES, QUEUED, QUOTA_LEASES, QUOTA_LEASES_MAX};
 
 fn flag(value: bool) -> f64 {
     if value { 1.0 } else { 0.0 }
@@ -56,7 +54,7 @@ pub fn observe(node: &Node, lag_entries_max: u64) {
     node.audit().observe();
 
     if let Some(cluster) = cluster {
-        for warning in &crate::warnings::ALL {
+        for warning in &crate::doctor::warnings::ALL {
             gauge!("conclave_warning", "code" => warning.code)
                 .set(flag(!warning.findings(node, &cluster).is_empty()));
         }

@@ -4,8 +4,6 @@
 //! key is unwrapped again as a check, and an unwrapped slot key must open a root key that matches the
 //! cluster's commitment.
 
-mod vault;
-
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -15,6 +13,8 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use conclave_faults::{Bug, planted};
+use conclave_kernel::Barrier;
+use conclave_kernel::crypto::Keyring;
 use conclave_kernel::crypto::{
     ClusterId, KEY_BYTES, NONCE_BYTES, RootKey, cipher, decrypt_in_place, derive_key, encrypt_in_place,
     random_key,
@@ -24,9 +24,12 @@ use conclave_kms::{Kms, Wrapped};
 use conclave_proto::secret::Secret;
 use conclave_system::seal::slot::STATIC;
 use conclave_system::seal::{NewSlot, SealConfig, Slot, StaticKey};
+use conclave_vault_storage::{Blob, Bytes};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use zeroize::Zeroizing;
+
+use crate::backup::Contents;
 
 /// The most bytes that are read from a key file. Every encoding of a key is shorter.
 const KEY_FILE_BYTES_MAX: usize = 4096;
@@ -383,6 +386,42 @@ fn open_static(key: &StaticKey, config: &SealConfig, slot: &Slot) -> Option<Root
         return config.open_slot(slot, key.key());
     }
     config.open_slot(slot, &unwrap_static(key, &context(&config.cluster_id), &slot.ciphertext)?)
+}
+
+/// Opens a backup with `seals`, and returns the name of the backup's automatic seal that opened.
+///
+/// # Errors
+/// No seal opens the backup, or the backup was modified.
+pub async fn open_backup(seals: &[Seal], backup: &Contents) -> Result<String, String> {
+    let (Some(config), Some(keyring)) = (&backup.seal, &backup.keyring) else {
+        return Err("it lacks the keyring and the seal".to_owned());
+    };
+    let (name, root_key) = open_any(seals, config).await?;
+    let keyring = Keyring::unwrap(&root_key, &config.cluster_id, keyring);
+    match keyring.map(|keyring| Barrier::new(config.cluster_id, keyring)) {
+        Ok(barrier) if backup.is_by(&barrier) => Ok(name),
+        _ => Err("it was modified after its cluster created it".to_owned()),
+    }
+}
+
+impl Seal {
+    /// Decrypts a blob from the storage of Vault or OpenBao.
+    pub async fn open_blob(&self, blob: &Blob) -> Result<Bytes, SealError> {
+        let Keys::Kms(kms) = &*self.keys else {
+            let wrong = SealError::WrongKey("the static key is wrong: the storage is sealed by another one");
+            let opened = self.try_static_keys(|key| blob.decrypt(key.key().expose()));
+            return opened.map_err(|error| if error == WRONG_STATIC_KEY { wrong } else { error });
+        };
+
+        // Without a data key, the KMS has encrypted the content directly.
+        let key = blob.key.clone().unwrap_or_default();
+        if key.data_key.is_empty() {
+            return kms.decrypt_for_vault(&key.id, &blob.nonce_and_ciphertext()).await.map_err(unavailable);
+        }
+
+        let data_key = kms.decrypt_for_vault(&key.id, &key.data_key).await.map_err(unavailable)?;
+        blob.decrypt(&data_key).ok_or(WRONG_ANSWER)
+    }
 }
 
 #[cfg(test)]
