@@ -97,7 +97,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
         &["conclave-access conclave-cli conclave-faults conclave-server conclave-storage"],
         &["conclave-client conclave-cloud conclave-kernel conclave-ports conclave-proto conclave-system"],
     ),
-    // Only the server's tests speak as a client.
+    // Editing a command, the agent or the importer does not compile the server again.
     (
         "conclave-server",
         &[
@@ -107,7 +107,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-storage",
             "conclave-proto",
             "conclave-faults",
-            "conclave-cli",
+            "conclave-toolkit",
             "conclave-hcl",
             "conclave-cloud",
             "conclave-kms conclave-vault-storage",
@@ -116,7 +116,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
             "conclave-drivers",
             "conclave-runtime",
         ],
-        &["conclave-client", "conclave-ports"],
+        &["conclave-ports"],
     ),
     (
         "conclave-bench",

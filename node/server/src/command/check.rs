@@ -88,7 +88,7 @@ impl Verdict {
         let data = json!({ "valid": self.is_valid(), "errors": errors, "warnings": warnings });
         match format {
             CheckFormat::Json => return format!("{data:#}\n"),
-            CheckFormat::Yaml => return conclave_cli::yaml::write(&data) + "\n",
+            CheckFormat::Yaml => return conclave_toolkit::yaml::write(&data) + "\n",
             CheckFormat::Table => {}
         }
 

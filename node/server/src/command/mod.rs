@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser as _;
-use conclave_cli::service_manager::{self, State};
 use conclave_faults::{failpoint, planted};
 use conclave_system::seal::join_token::JoinToken;
+use conclave_toolkit::service_manager::{self, State};
 use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -56,7 +56,7 @@ const REMOVAL_HEARD: Duration = Duration::from_secs(10);
 /// Runs a node until a signal stops it.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     let respelt: Vec<_> = args.iter().map(|argument| with_two_dashes(argument)).collect();
-    let is_vaults = respelt != args || conclave_cli::called_as().is_some();
+    let is_vaults = respelt != args || conclave_toolkit::called_as().is_some();
     let exit_usage = if is_vaults { EXIT_USAGE_OF_VAULT } else { EXIT_USAGE };
     let args = match ServerArgs::try_parse_from(std::iter::once("conclave server".into()).chain(respelt)) {
         Ok(args) => args,
@@ -222,7 +222,7 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     let tasks = tokio::spawn(task::run(Arc::clone(&service), stopping));
     if let Some(dev) = dev {
         dev.set_up(&service, api).await?;
-    } else if let Some(name) = conclave_cli::called_as() {
+    } else if let Some(name) = conclave_toolkit::called_as() {
         // Start scripts and test suites wait for these words.
         let product = if name == "bao" { "OpenBao" } else { "Vault" };
         tracing::info!("==> {product} server started! Log data will stream in below:");

@@ -28,7 +28,6 @@ mod session;
 mod terminal;
 #[cfg(test)]
 mod tests;
-mod token_file;
 mod trust;
 
 use std::ffi::OsString;
@@ -36,17 +35,14 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
-pub use conclave_toolkit::called_as;
+use conclave_toolkit::called_as;
 use conclave_toolkit::failure::{self, Failure};
-pub use conclave_toolkit::{service_manager, yaml};
 
 use self::arguments::{Arguments, Command};
-pub use self::local::{Local, OwnNode, Server};
+pub use self::local::{Local, Server};
 use self::output::{Format, Report};
 use self::session::Session;
-pub use self::token_file::store as store_token;
 use crate::command::operator::Operator;
-pub use crate::command::operator::generate_root::decode_root_token;
 
 /// Runs the program. `args` begins with the program's name.
 pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::own_node::OwnNode;
 use serde_json::Value;
 
 const NO_SERVER: &str = "This is the client-only program, and the command needs the full one, which runs on Linux.
@@ -49,20 +50,6 @@ pub struct Server {
     /// `conclave import vault` from storage: finds the seals of one type in Vault's configuration. `Err` is
     /// an error message.
     pub vault_seal: VaultSeal,
-}
-
-/// A node that runs on this machine.
-pub struct OwnNode {
-    /// The node's settings, as flags of `conclave server`.
-    pub server_flags: Vec<OsString>,
-    /// Whether to try the listener that these settings configure, before `addresses`.
-    pub tries_listener: bool,
-    pub addresses: Vec<String>,
-    pub client_cert: Option<PathBuf>,
-    pub client_key: Option<PathBuf>,
-    /// A request to promote the node's zone. If it is set, it is sent instead of the request for a root
-    /// token.
-    pub promotion: Option<serde_json::Map<String, Value>>,
 }
 
 pub type RecoverRoot = fn(&OwnNode) -> Result<Value, String>;

@@ -10,9 +10,10 @@ use conclave_agent::Credential;
 use conclave_client::{Builder, Client, Environment, Method, Outgoing, Secret, Staleness};
 use conclave_toolkit::failure::{Failure, with_flags};
 use conclave_toolkit::project_file::{self, Cluster, Nearest};
+use conclave_toolkit::token_file;
 
 use crate::output::Format;
-use crate::{input, token_file, trust};
+use crate::{input, trust};
 
 /// Variables for the output format, in order of precedence.
 const FORMAT_VARIABLES: [&str; 3] = ["CONCLAVE_FORMAT", "VAULT_FORMAT", "BAO_FORMAT"];

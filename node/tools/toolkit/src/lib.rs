@@ -1,5 +1,5 @@
 //! What the command line and the agent both need above the client library: errors with exit codes, the files that users write, and a
-//! few requests.
+//! few requests. What the server shares with the command line is here too, so that it need not depend on that.
 //!
 //! No error message here contains a token or a secret.
 
@@ -13,10 +13,13 @@ pub mod json;
 pub mod key_file;
 pub mod login;
 pub mod mount;
+pub mod own_node;
 pub mod platform_login;
 pub mod project_file;
+pub mod root_token;
 pub mod service_manager;
 pub mod text_file;
+pub mod token_file;
 pub mod yaml;
 
 /// Returns `vault` or `bao` if the program was started through a link of that name.

@@ -79,7 +79,7 @@ impl Dev {
         }
 
         let is_stored = self.args.dev_no_store_token != Some(true)
-            && conclave_cli::store_token(token.expose())
+            && conclave_toolkit::token_file::store(token.expose())
                 .inspect_err(|error| tracing::warn!(%error, "the root token is not stored"))
                 .is_ok();
         // Ignore errors, because nobody may be reading standard output.
@@ -95,7 +95,7 @@ impl Dev {
         is_stored: bool,
     ) -> String {
         let url = format!("{}://{address}", if self.certificates.is_some() { "https" } else { "http" });
-        let (product, prefix) = match conclave_cli::called_as() {
+        let (product, prefix) = match conclave_toolkit::called_as() {
             Some("bao") => ("OpenBao", "BAO"),
             _ => ("Vault", "VAULT"),
         };

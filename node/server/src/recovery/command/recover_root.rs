@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::Parser as _;
 use conclave_api::cluster::offline::RecoveredRootToken;
-use conclave_cli::OwnNode;
 use conclave_proto::secret::Secret;
 use conclave_schema::Encode as _;
+use conclave_toolkit::own_node::OwnNode;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;

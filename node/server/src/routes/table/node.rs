@@ -148,6 +148,6 @@ fn tool(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: ToolRequest) -> Re
 
 fn decode_token(call: &Call) -> Result<Answer, Failure> {
     let request = DecodeTokenRequest::parse(call.json()?)?;
-    let token = conclave_cli::decode_root_token(&request.encoded_token, &request.otp);
+    let token = conclave_toolkit::root_token::decode(&request.encoded_token, &request.otp);
     Ok(Answer::data(&DecodedToken { token: token.map_err(Failure::invalid)? }, Shape::Envelope))
 }

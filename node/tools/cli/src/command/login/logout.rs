@@ -5,12 +5,13 @@ use conclave_api::token::TokenLookup;
 use conclave_client::{Client, ErrorCode, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::token_file;
 use serde_json::json;
 
 use crate::command::common::{change, lock_out};
 use crate::output::Report;
 use crate::session::Session;
-use crate::{terminal, token_file};
+use crate::terminal;
 
 const KEPT: &str = "The token is still stored. To forget it without revoking it: conclave logout -no-revoke";
 const IN_ENVIRONMENT: &str = "a token is set in the environment (CONCLAVE_TOKEN, VAULT_TOKEN or BAO_TOKEN), and commands go on using it: unset it";

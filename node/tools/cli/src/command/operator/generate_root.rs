@@ -1,12 +1,11 @@
 //! `conclave operator generate-root`: generates a new root token with a quorum of key shares.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
 use clap::Args;
 use conclave_api::cluster::ceremony::{RootGenerationRequest, RootGenerationStatus};
 use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::root_token;
 use serde_json::Value;
 
 use super::{pgp_keys, quorum};
@@ -140,24 +139,15 @@ fn one_time_password(length: usize) -> String {
 
 fn decode(encoded: &str, otp: &str) -> Result<Report, Failure> {
     let from_input = (encoded == "-").then(|| input::line(std::io::stdin().lock())).transpose()?;
-    let token = decode_root_token(from_input.as_deref().unwrap_or(encoded), otp).map_err(Failure::usage)?;
+    let token = root_token::decode(from_input.as_deref().unwrap_or(encoded), otp).map_err(Failure::usage)?;
     Ok(Report::text(token + "\n"))
-}
-
-/// Decodes the root token that `operator generate-root` has hidden under a one-time password. `Err` is an
-/// error message.
-pub fn decode_root_token(encoded: &str, otp: &str) -> Result<String, &'static str> {
-    let mixed = STANDARD_NO_PAD
-        .decode(encoded.trim_end_matches('='))
-        .map_err(|_| "the encoded token is not base64")?;
-    let token: String = mixed.iter().zip(otp.bytes()).map(|(mixed, otp)| char::from(mixed ^ otp)).collect();
-    let fits =
-        !otp.is_empty() && mixed.len() == otp.len() && token.bytes().all(|byte| byte.is_ascii_graphic());
-    fits.then_some(token).ok_or("the one-time password does not match the encoded token")
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD_NO_PAD;
+
     use super::*;
     use crate::output::Format;
 

@@ -8,9 +8,10 @@ use conclave_api::cluster::offline::RecoveredRootToken;
 use conclave_proto::duration::format_short_s;
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::own_node::OwnNode;
 use serde_json::{Map, Value};
 
-use crate::local::{OwnNode, RecoverRoot};
+use crate::local::RecoverRoot;
 use crate::output::Report;
 use crate::session::Session;
 

@@ -13,6 +13,7 @@ use conclave_toolkit::project_file::{
     self, Cluster, LOGIN_METHODS, NAME, Nearest, Project, ProjectFile, SECRET_DEFAULT, SECRET_ITSELF,
 };
 use conclave_toolkit::text_file;
+use conclave_toolkit::token_file;
 use serde_json::json;
 
 use super::api;
@@ -20,7 +21,7 @@ use super::run::OVERRIDES;
 use crate::command::trimmed;
 use crate::output::Report;
 use crate::session::Session;
-use crate::{token_file, trust};
+use crate::trust;
 
 #[derive(Args)]
 pub struct Setup {

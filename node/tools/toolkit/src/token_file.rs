@@ -1,13 +1,14 @@
 //! Stores the token of a login for later commands: in `~/.vault-token`, like Vault's own CLI, readable only
-//! by its owner. The cluster of a project file has another path: see `trust.rs`.
+//! by its owner. The cluster of a project file has another path: see the command line's `trust.rs`.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use conclave_client::Secret;
-use conclave_toolkit::failure::Failure;
 use tempfile::NamedTempFile;
+
+use crate::failure::Failure;
 
 const NAME: &str = ".vault-token";
 /// Maximum number of bytes to read from the file.
