@@ -56,7 +56,7 @@ pub struct One {
     pub seed: u64,
     #[command(flatten)]
     pub trouble: Trouble,
-    /// Log filter for standard error, such as `info` or `conclave_node=debug`.
+    /// Log filter for standard error, such as `info` or `conclave_server=debug`.
     #[arg(long)]
     pub log: Option<String>,
 }

@@ -177,8 +177,8 @@ fn program(folder: &Path) -> Vec<String> {
     let mut texts = Vec::new();
     for entry in std::fs::read_dir(folder).expect("the sources") {
         let path = entry.expect("the sources").path();
-        // Its names of crates look like those of metrics.
-        if path.ends_with("telemetry/logging/loggers.rs") {
+        // Their names of crates look like those of metrics.
+        if path.ends_with("logging/loggers.rs") || path.ends_with("logging/released.rs") {
             continue;
         }
         if path.is_dir() {

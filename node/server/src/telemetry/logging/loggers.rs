@@ -10,8 +10,10 @@ use tracing::Level;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-/// Each logger's name, which is Vault's where Vault has one, and the prefixes of its events' targets. The
-/// first match wins.
+use super::released;
+
+/// Each logger's name, which is Vault's where Vault has one, and the prefixes of its events' targets, as
+/// [`released::name`] gives them. The first match wins.
 const LOGGERS: [(&str, &[&str]); 7] = [
     ("audit", &["conclave_node_audit", "conclave_node::task::audit"]),
     ("expiration", &["conclave_node::task::due", "conclave_node::task::bulk_revocation"]),
@@ -30,11 +32,16 @@ static LEVELS: LazyLock<ArcSwap<[Option<LevelFilter>; LOGGERS.len()]>> = LazyLoc
 
 /// Whether an event goes into the node's log.
 pub(super) fn is_written(target: &str, level: Level) -> bool {
-    let logger = LOGGERS.iter().position(|(_, parts)| parts.iter().any(|part| target.starts_with(part)));
-    match logger.and_then(|logger| LEVELS.load()[logger]) {
+    match find_logger(target).and_then(|logger| LEVELS.load()[logger]) {
         Some(set) => level <= set,
-        None => CONFIGURED.get().is_some_and(|filter| filter.would_enable(target, &level)),
+        None => CONFIGURED.get().is_some_and(|filter| released::is_enabled(filter, target, level)),
     }
+}
+
+/// Returns the position in [`LOGGERS`] of the logger that has the events of `target`.
+fn find_logger(target: &str) -> Option<usize> {
+    let target = released::name(target);
+    LOGGERS.iter().position(|(_, parts)| parts.iter().any(|part| target.starts_with(part)))
 }
 
 /// The most verbose level that is set.
@@ -45,7 +52,10 @@ pub(super) fn level() -> LevelFilter {
 /// Each logger with its present level.
 pub fn levels() -> [(&'static str, LevelFilter); LOGGERS.len()] {
     let all = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN, Level::ERROR];
-    LOGGERS.map(|(name, parts)| (name, all.into_iter().find(|level| is_written(parts[0], *level)).into()))
+    LOGGERS.map(|(name, parts)| {
+        let target = released::in_present_crate(parts[0]);
+        (name, all.into_iter().find(|level| is_written(&target, *level)).into())
+    })
 }
 
 /// Sets the level of the logger `name`, or of all loggers if no name is given. A `level` of `None` restores
@@ -58,4 +68,35 @@ pub fn set(name: Option<&str>, level: Option<LevelFilter>) {
             |logger| if is_meant(logger) { level } else { before[logger] },
         )));
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_logger_has_the_events_of_its_modules() {
+        for (module, logger) in [
+            ("task::audit", "audit"),
+            ("task::due", "expiration"),
+            ("http::listener", "http"),
+            ("seal", "seal"),
+            ("seal::task::unseal", "seal"),
+            ("seal::routes::unseal", "system"),
+            ("backup::routes::restore", "system"),
+            ("routes::host", "system"),
+            ("membership::task::autopilot", "core"),
+            ("pipeline", "core"),
+        ] {
+            let found = find_logger(&format!("conclave_server::{module}")).unwrap();
+            assert_eq!(LOGGERS[found].0, logger, "{module}");
+        }
+    }
+
+    #[test]
+    fn the_level_of_a_logger_is_read_from_a_target_of_its_own() {
+        for (position, (name, parts)) in LOGGERS.iter().enumerate() {
+            assert_eq!(find_logger(&released::in_present_crate(parts[0])), Some(position), "{name}");
+        }
+    }
 }

@@ -6,6 +6,7 @@
 
 pub mod loggers;
 pub mod monitor;
+mod released;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
