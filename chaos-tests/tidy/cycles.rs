@@ -3,6 +3,9 @@
 //! A module imports another if it has a path that leads there through `crate`, `super` or `self`. A name that the
 //! crate root imports counts for the module that it comes from. The root itself may name everything, and test code
 //! does not count.
+//!
+//! The server has layers that cut across its subjects: `seal::routes` counts as part of the module `routes`, and not
+//! of `seal`. A path that leads into such a part counts however it begins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,13 +18,17 @@ use crate::packages::metadata;
 /// Modules that serve tests only, also where a feature exports them to other crates' tests.
 const TEST_MODULES: &[&str] = &["tests", "testing", "toy"];
 
+/// The server's top-level modules of which each subject may have a part.
+const SERVER_LAYERS: &[&str] = &["command", "config", "routes", "task"];
+
 #[test]
 fn no_top_level_modules_import_each_other_in_a_circle() {
     let mut findings = Vec::new();
     let mut imports = 0;
     for target in metadata().members().flat_map(|package| &package.targets) {
         if target.kind.iter().any(|kind| kind == "lib" || kind == "bin") {
-            let graph = Graph::of(&target.src_path, &|path| std::fs::read_to_string(path).ok());
+            let layers = if target.name == "conclave_server" { SERVER_LAYERS } else { &[] };
+            let graph = Graph::of(&target.src_path, layers, &|path| std::fs::read_to_string(path).ok());
             imports += graph.imports.len();
             findings.extend(graph.findings().iter().map(|finding| format!("{}: {finding}", target.name)));
         }
@@ -34,12 +41,17 @@ fn no_top_level_modules_import_each_other_in_a_circle() {
 #[derive(Default)]
 struct Graph {
     top_level: BTreeSet<String>,
+    layers: &'static [&'static str],
+    /// The modules `SUBJECT::LAYER`.
+    layer_parts: BTreeSet<Vec<String>>,
     /// The names that the root imports, each with the first segment of its path.
     root_names: BTreeMap<String, String>,
     /// The first segments of the root's glob imports.
     root_globs: Vec<String>,
     /// The importing module, and the path from the root that it names.
     imports: Vec<(Vec<String>, Vec<String>)>,
+    /// As `imports`, for the paths that begin with a name and may lead into a layer's part.
+    possible_imports: Vec<(Vec<String>, Vec<String>)>,
 }
 
 /// The files of one crate: the folder of its root, and how a file is read.
@@ -62,9 +74,9 @@ fn tokenize(path: &Path, text: Option<String>) -> TokenStream {
 }
 
 impl Graph {
-    fn of(root: &Path, read: &dyn Fn(&Path) -> Option<String>) -> Self {
+    fn of(root: &Path, layers: &'static [&'static str], read: &dyn Fn(&Path) -> Option<String>) -> Self {
         let sources = Sources { folder: root.parent().expect("a file lies in a folder"), read };
-        let mut graph = Self::default();
+        let mut graph = Self { layers, ..Self::default() };
         graph.visit(tokenize(root, read(root)), &[], &sources);
         graph
     }
@@ -97,6 +109,11 @@ impl Graph {
                     }
                     tail
                 }
+                (TokenTree::Ident(_), [TokenTree::Punct(first), TokenTree::Punct(second), ..])
+                    if first.as_char() == ':' && second.as_char() == ':' && !module.is_empty() =>
+                {
+                    self.visit_named_path(rest, module)
+                }
                 (TokenTree::Group(group), _) => {
                     // A `use` in a function of the root gives other modules no name.
                     if !module.is_empty() {
@@ -114,10 +131,29 @@ impl Graph {
             return;
         }
         self.top_level.insert(module[0].clone());
+        if module.len() == 2 && self.layers.contains(&module[1].as_str()) {
+            self.layer_parts.insert(module.to_vec());
+        }
         match body {
             TokenTree::Group(inline) => self.visit(inline.stream(), module, sources),
             _ => self.visit(sources.module(module), module, sources),
         }
+    }
+
+    /// Notes a path that begins with a name: `routes::f` within a subject, or `seal::routes::f` anywhere.
+    fn visit_named_path<'a>(&mut self, tokens: &'a [TokenTree], module: &[String]) -> &'a [TokenTree] {
+        let mut paths = Vec::new();
+        let tail = parse_paths(tokens, Vec::new(), &mut paths);
+        for (path, _) in paths {
+            self.possible_imports.push((module.to_vec(), [&module[..1], &path[..]].concat()));
+            self.possible_imports.push((module.to_vec(), path));
+        }
+        tail
+    }
+
+    /// Returns the layer, if `path` leads into a subject's part of one.
+    fn layer<'a>(&self, path: &'a [String]) -> Option<&'a String> {
+        path.get(..2).filter(|part| self.layer_parts.contains(*part)).map(|part| &part[1])
     }
 
     fn visit_root_use<'a>(&mut self, tokens: &'a [TokenTree]) -> &'a [TokenTree] {
@@ -141,15 +177,17 @@ impl Graph {
             own_globs.map(|module| format!("the root imports `*` from {module}: name the items")).collect();
         // One example for each pair of modules.
         let mut edges: BTreeMap<(&str, &str), String> = BTreeMap::new();
-        for (module, path) in &self.imports {
+        let into_layers = self.possible_imports.iter().filter(|(_, path)| self.layer(path).is_some());
+        for (module, path) in self.imports.iter().chain(into_layers) {
             let Some(first) = path.first() else { continue };
             if first == "*" {
                 findings.push(format!("{} imports `*` from the root: name the items", module.join("::")));
             }
             let to = self.top_level.get(first).or_else(|| self.top_level.get(self.root_names.get(first)?));
-            if let Some(to) = to.filter(|to| **to != module[0]) {
+            let from = self.layer(module).unwrap_or(&module[0]);
+            if let Some(to) = self.layer(path).or(to).filter(|to| *to != from) {
                 let example = || format!("{} names crate::{}", module.join("::"), path.join("::"));
-                edges.entry((module[0].as_str(), to.as_str())).or_insert_with(example);
+                edges.entry((from.as_str(), to.as_str())).or_insert_with(example);
             }
         }
         for ((from, to), example) in edges.iter().filter(|((from, to), _)| reaches(&edges, to, from)) {
@@ -250,7 +288,7 @@ fn findings_with(root: &str, a: &str, a_inner: &str) -> Vec<String> {
     let read = |path: &Path| {
         files.iter().find(|(name, _)| path == Path::new(name)).map(|(_, text)| (*text).to_owned())
     };
-    Graph::of("lib.rs".as_ref(), &read).findings()
+    Graph::of("lib.rs".as_ref(), &[], &read).findings()
 }
 
 #[test]
@@ -287,5 +325,39 @@ fn tests_comments_and_the_root_make_no_circle() {
         ("", "mod b {} mod inner;", "use super::b::B; use super::*;"),
     ] {
         assert_eq!(findings_with(root, a, a_inner), Vec::<String>::new(), "{root} {a} {a_inner}");
+    }
+}
+
+/// The number of findings in a crate whose `routes` use the `pipeline`, which uses the subject `seal`.
+fn findings_in_layers(
+    layers: &'static [&'static str],
+    pipeline: &str,
+    seal: &str,
+    seal_routes: &str,
+) -> usize {
+    let root = format!(
+        "mod routes {{ use crate::pipeline::P; }} mod pipeline {{ use crate::seal; {pipeline} }} \
+         mod seal {{ mod routes {{ {seal_routes} }} {seal} }} mod task {{ use crate::routes::R; }}"
+    );
+    Graph::of("lib.rs".as_ref(), layers, &|_| Some(root.clone())).findings().len()
+}
+
+#[test]
+fn a_subjects_part_of_a_layer_counts_as_that_layer() {
+    let handler = "use crate::pipeline::P; use super::S;";
+    assert_eq!(findings_in_layers(SERVER_LAYERS, "", "use tokio::task::spawn;", handler), 0);
+    assert_eq!(findings_in_layers(&[], "", "", handler), 2, "other crates have no layers");
+
+    for (pipeline, seal, seal_routes, count) in [
+        ("use crate::seal::routes::R;", "", "", 2),
+        ("fn f() { seal::routes::f() }", "", "", 2),
+        ("", "use crate::pipeline::P;", "", 2),
+        ("", "pub use self::routes::R;", "", 3),
+        ("", "pub use routes::R;", "", 3),
+        ("", "mod state { use super::routes::R; }", "", 3),
+        ("", "mod task {}", "use super::task::T;", 2),
+    ] {
+        let found = findings_in_layers(SERVER_LAYERS, pipeline, seal, seal_routes);
+        assert_eq!(found, count, "{pipeline} {seal} {seal_routes}");
     }
 }

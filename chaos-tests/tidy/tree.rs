@@ -1,6 +1,8 @@
 //! The layout of the repository: the top-level folders, the one entry point, the index of the
 //! pages, and duplicate versions.
 
+use std::path::PathBuf;
+
 use crate::packages::metadata;
 use crate::{assert_clean, files, read, root};
 
@@ -61,6 +63,32 @@ fn the_top_level_stays_as_it_is() {
 }
 
 #[test]
+fn a_module_with_a_folder_is_its_mod_rs() {
+    assert_clean(&modules_beside_folders(&files()));
+}
+
+fn modules_beside_folders(files: &[PathBuf]) -> Vec<String> {
+    let sources: Vec<&PathBuf> =
+        files.iter().filter(|path| path.extension().is_some_and(|extension| extension == "rs")).collect();
+    let mut findings = Vec::new();
+    for path in &sources {
+        let folder = path.with_extension("");
+        if sources.iter().any(|other| other.starts_with(&folder)) {
+            findings.push(format!("{}: move it to {}/mod.rs", path.display(), folder.display()));
+        }
+    }
+    findings
+}
+
+#[test]
+fn a_module_beside_its_folder_is_found() {
+    let count = |names: [&str; 2]| modules_beside_folders(&names.map(PathBuf::from)).len();
+    assert_eq!(count(["src/a.rs", "src/a/b/mod.rs"]), 1);
+    assert_eq!(count(["src/a/mod.rs", "src/a/b.rs"]), 0);
+    assert_eq!(count(["src/a.rs", "src/ab/mod.rs"]), 0);
+}
+
+#[test]
 fn only_known_crates_are_built_in_two_versions() {
     let versions = metadata().versions();
     let mut findings = Vec::new();
@@ -97,7 +125,7 @@ fn ci_runs_the_one_door_and_nothing_else() {
 fn every_page_is_in_the_index_by_its_title() {
     let docs = root().join("node/docs");
     let index = std::fs::read_to_string(docs.join("README.md")).expect("the index");
-    let is_page = |path: &&std::path::PathBuf| {
+    let is_page = |path: &&PathBuf| {
         path.extension().is_some_and(|extension| extension == "md") && !path.ends_with("README.md")
     };
     for path in files().iter().filter(|path| path.starts_with("node/docs")).filter(is_page) {
