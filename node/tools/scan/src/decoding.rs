@@ -7,12 +7,14 @@ const NOT_BASE64: u8 = 64;
 /// Maps each byte to its value as a digit of the standard or the URL-safe alphabet, or to `NOT_BASE64`.
 const DIGITS: [u8; 256] = {
     let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut digits, mut value) = ([NOT_BASE64; 256], 0);
+    let mut digits = [NOT_BASE64; 256];
+    let mut value = 0;
     while value < NOT_BASE64 {
         digits[alphabet[value as usize] as usize] = value;
         value += 1;
     }
-    (digits[b'-' as usize], digits[b'_' as usize]) = (62, 63);
+    digits[b'-' as usize] = 62;
+    digits[b'_' as usize] = 63;
     digits
 };
 
@@ -29,15 +31,20 @@ pub fn base64_readings(text: &[u8], mut visit: impl FnMut(usize, &[u8])) {
 
     // `newest` holds the last 64 bits, and `bits` counts all bits. The loop has one store for eight digits
     // and no branch, because more stores or a branch would stall the processor.
-    let (mut newest, mut bits) = (0_u64, 0_usize);
+    let mut newest = 0_u64;
+    let mut bits = 0_usize;
     for groups in [groups, &[last]] {
         for group in groups {
-            let (at, mut count) = (bits / 8, 8_usize);
+            let at = bits / 8;
+            // The number of Base64 digits in the group.
+            let mut count = 8_usize;
             for digit in group.iter().map(|byte| DIGITS[usize::from(*byte)]) {
                 newest = select_unpredictable(digit == NOT_BASE64, newest, newest << 6 | u64::from(digit));
                 count = count.wrapping_sub(usize::from(digit / NOT_BASE64));
             }
             bits += count * 6;
+            // Store the bits from byte `at` on, aligned to the left. Two shifts avoid an overflow if
+            // there are no bits.
             bytes[at..at + 8].copy_from_slice(&(newest << 1 << (63 - (bits - at * 8))).to_be_bytes());
         }
     }
@@ -69,16 +76,16 @@ pub struct Unescaped {
 }
 
 impl Unescaped {
-    pub fn of_url(text: &[u8]) -> Self {
-        Self::of(text, b'%', |rest, decoded| {
+    pub fn from_url(text: &[u8]) -> Self {
+        Self::decode_lines(text, b'%', |rest, decoded| {
             decoded.push(u8::try_from(hexadecimal(rest.get(..2)?)?).ok()?);
             Some(2)
         })
     }
 
     /// Decodes JSON's escapes, and also the escapes of quotes and `$` in shells and `.env` files.
-    pub fn of_json(text: &[u8]) -> Self {
-        Self::of(text, b'\\', |rest, decoded| {
+    pub fn from_json(text: &[u8]) -> Self {
+        Self::decode_lines(text, b'\\', |rest, decoded| {
             let (character, length) = match *rest.first()? {
                 b'n' => ('\n', 1),
                 b'r' => ('\r', 1),
@@ -88,7 +95,8 @@ impl Unescaped {
                 same @ (b'"' | b'\\' | b'/' | b'\'' | b'$' | b'`') => (char::from(same), 1),
                 b'u' => {
                     let unit = |at: usize| u16::try_from(hexadecimal(rest.get(at..at + 4)?)?).ok();
-                    let low = unit(7).filter(|_| rest[5..].starts_with(b"\\u"));
+                    // A character may be written as a surrogate pair, in two escapes.
+                    let low = if rest.get(5..7) == Some(b"\\u") { unit(7) } else { None };
                     let character = char::decode_utf16([unit(1)?, low.unwrap_or(0)]).next()?.ok()?;
                     (character, character.len_utf16() * 6 - 1)
                 }
@@ -101,34 +109,36 @@ impl Unescaped {
 
     /// Decodes the lines that contain `mark`. `decode` gets the bytes after a mark, appends the decoded
     /// bytes, and returns how many it has consumed, or `None` if they are no escape.
-    fn of(text: &[u8], mark: u8, decode: impl Fn(&[u8], &mut Vec<u8>) -> Option<usize>) -> Self {
-        let (mut own, mut done) = (Self::default(), 0);
+    fn decode_lines(text: &[u8], mark: u8, decode: impl Fn(&[u8], &mut Vec<u8>) -> Option<usize>) -> Self {
+        let mut decoded = Self::default();
+        let mut done = 0;
         while let Some(at) = memchr::memchr(mark, &text[done..]) {
             let line = line_at(text, done + at);
-            let (mut rest, start) = (&text[line.clone()], own.text.len());
+            let start = decoded.text.len();
+            let mut rest = &text[line.clone()];
             while let Some(at) = memchr::memchr(mark, rest) {
-                own.text.extend_from_slice(&rest[..at]);
+                decoded.text.extend_from_slice(&rest[..at]);
                 rest = &rest[at + 1..];
-                match decode(rest, &mut own.text) {
+                match decode(rest, &mut decoded.text) {
                     Some(length) => {
-                        own.has_other_digits |= length > 1 || own.text.last() != rest.first();
+                        decoded.has_other_digits |= length > 1 || decoded.text.last() != rest.first();
                         rest = &rest[length..];
                     }
-                    None => own.text.push(mark),
+                    None => decoded.text.push(mark),
                 }
             }
-            own.text.extend_from_slice(rest);
+            decoded.text.extend_from_slice(rest);
 
             // Keep the line only if it had an escape. Then it has shrunk, because every escape is longer than
             // its meaning.
-            if own.text.len() - start < line.len() {
-                own.lines.push((start, line.start));
+            if decoded.text.len() - start < line.len() {
+                decoded.lines.push((start, line.start));
             } else {
-                own.text.truncate(start);
+                decoded.text.truncate(start);
             }
             done = line.end;
         }
-        own
+        decoded
     }
 
     /// Returns the offset in the original of the line that contains the decoded offset `at`.

@@ -41,7 +41,8 @@ static FINDERS: LazyLock<Vec<Finder<'static>>> =
 pub fn search(text: &[u8], mut found: impl FnMut(usize, &'static str)) {
     // Each credential covers at least two 8-byte words of ASCII, so only such runs are searched. They are
     // rare in binary data, and in the decoding of text that only seemed to be Base64.
-    let (words, mut next) = (text.as_chunks::<8>().0, 0);
+    let (words, _) = text.as_chunks::<8>();
+    let mut next = 0;
     let is_ascii = |word: &[u8; 8]| u64::from_ne_bytes(*word) & 0x8080_8080_8080_8080 == 0;
     while let Some(skipped) = words[next..].iter().position(is_ascii) {
         let first = next + skipped;
@@ -50,6 +51,7 @@ pub fn search(text: &[u8], mut found: impl FnMut(usize, &'static str)) {
             continue;
         }
 
+        // A prefix may begin in the word before the run.
         let start = first.saturating_sub(1) * 8;
         for ((name, prefix, follows), finder) in FORMATS.iter().zip(&*FINDERS) {
             for at in finder.find_iter(&text[start..next * 8]) {
@@ -78,11 +80,11 @@ fn has_checksum(rest: &[u8]) -> bool {
     checksum == u64::from(crc32fast::hash(&[&b"s."[..], &rest[..43]].concat()))
 }
 
-/// Whether `text` begins with `length` letters, digits and `signs`. Both cases must occur, which rules out
+/// Whether `text` begins with `length` letters, digits and `symbols`. Both cases must occur, which rules out
 /// placeholders such as `XXXX`.
-fn is_random(text: &[u8], length: usize, signs: &[u8]) -> bool {
+fn is_random(text: &[u8], length: usize, symbols: &[u8]) -> bool {
     text.get(..length).is_some_and(|text| {
-        text.iter().all(|byte| byte.is_ascii_alphanumeric() || signs.contains(byte))
+        text.iter().all(|byte| byte.is_ascii_alphanumeric() || symbols.contains(byte))
             && text.iter().any(u8::is_ascii_lowercase)
             && text.iter().any(u8::is_ascii_uppercase)
     })

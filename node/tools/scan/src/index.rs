@@ -22,6 +22,7 @@ const FINE: u32 = 23;
 
 struct Needle {
     bytes: Zeroizing<Vec<u8>>,
+    /// The number that a search reports for this needle.
     owner: usize,
 }
 
@@ -89,7 +90,10 @@ impl Index {
     /// function is not inlined, because the loop stays in registers when it is kept apart from its caller.
     #[inline(never)]
     fn skip(&self, text: &[u8]) -> usize {
-        let (coarse, fine) = (&self.coarse[..1 << (COARSE - 6)], &self.fine[..1 << (FINE - 6)]);
+        // Slices of a constant length need no bounds checks in the loop.
+        let coarse = &self.coarse[..1 << (COARSE - 6)];
+        let fine = &self.fine[..1 << (FINE - 6)];
+
         let mut rest = text;
         while let Some(word) = rest.first_chunk() {
             let gram = hash_of_word(*word);
@@ -115,6 +119,7 @@ fn hash_of_word(word: [u8; 8]) -> u64 {
     u64::from_le_bytes(word).wrapping_mul(0x9e37_79b9_7f00_0000)
 }
 
+/// Whether the bit for `hash` is set in a filter of 2 to the power of `size` bits.
 #[inline]
 fn has(filter: &[u64], size: u32, hash: u64) -> bool {
     let bit = (hash >> (64 - size)) as usize;

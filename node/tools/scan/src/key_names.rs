@@ -22,14 +22,14 @@ impl KeyNames {
     /// Finds the lines of a `.env` file that give a known key a value that looks secret. Calls `found` with
     /// the offset of each line and the key's number.
     pub fn search(&self, file: &str, text: &[u8], mut found: impl FnMut(usize, usize)) {
-        let words: Vec<_> = file.rsplit('/').next().unwrap_or(file).split('.').map(abbreviated).collect();
+        let words: Vec<_> = file.rsplit('/').next().unwrap_or(file).split('.').map(short_name).collect();
         if !words.contains(&"env") || words.iter().any(|word| TEMPLATES.contains(word)) {
             return;
         }
 
         let mut offset = 0;
         for line in text.split_inclusive(|byte| *byte == b'\n') {
-            if let Some(number) = self.assigned(&String::from_utf8_lossy(line), &words) {
+            if let Some(number) = self.assigned_key(&String::from_utf8_lossy(line), &words) {
                 found(offset, number);
             }
             offset += line.len();
@@ -38,23 +38,26 @@ impl KeyNames {
 
     /// Returns the key's number if `line` assigns a secret-looking value to a key of an environment that the
     /// file's name mentions.
-    fn assigned(&self, line: &str, file_words: &[&str]) -> Option<usize> {
+    fn assigned_key(&self, line: &str, file_words: &[&str]) -> Option<usize> {
         let (name, value) = line.trim().trim_start_matches("export ").split_once('=')?;
         let name = name.trim();
         let (_, number) = self
             .0
             .get(name)?
             .iter()
-            .find(|(environment, _)| file_words.contains(&abbreviated(environment)))?;
+            .find(|(environment, _)| file_words.contains(&short_name(environment)))?;
 
         let value = value.split(" #").next()?.trim().trim_matches(['"', '\'']);
         let is_encrypted = ENCRYPTED.iter().any(|start| value.starts_with(start));
-        (!is_encrypted && !value.starts_with('$') && !needles::of(name, &value.into()).is_empty())
-            .then_some(*number)
+        let is_reference = value.starts_with('$');
+        if is_encrypted || is_reference || needles::for_field(name, &value.into()).is_empty() {
+            return None;
+        }
+        Some(*number)
     }
 }
 
-fn abbreviated(environment: &str) -> &str {
+fn short_name(environment: &str) -> &str {
     match environment {
         "production" => "prod",
         "development" => "dev",

@@ -34,7 +34,7 @@ type Bytes = Zeroizing<Vec<u8>>;
 /// Returns what to hide of the variable `name`: its value, each of its lines, and the secrets within it, such
 /// as the password in a URL. The list is empty if the value is short and ordinary.
 pub fn hidden_parts(name: &str, value: &str) -> Vec<Bytes> {
-    let mut parts = needles::of(name, &Value::from(value));
+    let mut parts = needles::for_field(name, &Value::from(value));
 
     // A log may put a prefix before each line. The first and last lines of PEM are the same for all keys.
     let lines = value.lines().map(str::trim).filter(|line| !line.starts_with("-----"));
@@ -43,11 +43,11 @@ pub fn hidden_parts(name: &str, value: &str) -> Vec<Bytes> {
             parts.push(Zeroizing::new(text.as_bytes().to_vec()));
         }
     }
-    sort(&mut parts);
+    sort_and_dedup(&mut parts);
     parts
 }
 
-fn sort(list: &mut Vec<Bytes>) {
+fn sort_and_dedup(list: &mut Vec<Bytes>) {
     list.sort_unstable_by(|one, other| one[..].cmp(&other[..]));
     list.dedup();
 }
@@ -97,7 +97,7 @@ impl Patterns {
                 sorted.push(Zeroizing::new(spelling[start..start + length].to_vec()));
             }
         }
-        sort(&mut sorted);
+        sort_and_dedup(&mut sorted);
 
         let mut patterns = Self { sorted, by_first_byte: Vec::new() };
         let all = 0..patterns.sorted.len();
@@ -218,6 +218,7 @@ impl Filter {
         }
     }
 
+    /// Returns the first `count` held bytes, with one mask in place of each run of hidden bytes.
     fn pass_on(&mut self, count: usize) -> Vec<u8> {
         let mut output = Vec::with_capacity(count);
         for (byte, is_hidden) in self.held.drain(..count) {

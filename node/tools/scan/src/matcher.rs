@@ -39,7 +39,7 @@ impl Matcher {
     /// Adds the value of the field `name`. Returns false if the value is too short or too ordinary to search
     /// for.
     pub fn add(&mut self, number: usize, name: &str, value: &Value) -> bool {
-        let needles = needles::of(name, value);
+        let needles = needles::for_field(name, value);
         needles.iter().for_each(|needle| self.index.add(needle, number));
         !needles.is_empty()
     }
@@ -50,6 +50,7 @@ impl Matcher {
         self.key_names.add(number, environment, name);
     }
 
+    /// Whether `text` contains any of the values, or a credential.
     pub fn is_match(&self, text: &[u8]) -> bool {
         let mut is_match = false;
         self.search(text, &mut |_, _, _| is_match = true);
@@ -62,7 +63,7 @@ impl Matcher {
         self.search_base64(text, &mut |at, what| found(at, what, Encoding::Base64));
 
         for (encoding, lines) in
-            [(Encoding::Json, Unescaped::of_json(text)), (Encoding::Url, Unescaped::of_url(text))]
+            [(Encoding::Json, Unescaped::from_json(text)), (Encoding::Url, Unescaped::from_url(text))]
         {
             self.search_bytes(&lines.text, &mut |at, what| found(lines.origin(at), what, encoding));
             if lines.has_other_digits {
@@ -74,9 +75,13 @@ impl Matcher {
     }
 
     fn search_base64(&self, text: &[u8], found: &mut dyn FnMut(usize, What)) {
+        // Matches are rare, so the offsets of the digits are computed only for the first one.
         let offsets = LazyCell::new(|| base64_offsets(text));
         base64_readings(text, |skipped, bytes| {
-            self.search_bytes(bytes, &mut |at, what| found(offsets[(skipped + at * 8) / 6], what));
+            self.search_bytes(bytes, &mut |at, what| {
+                let digit = (skipped + at * 8) / 6;
+                found(offsets[digit], what);
+            });
         });
     }
 

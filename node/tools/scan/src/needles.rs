@@ -16,7 +16,7 @@ const BASE64_BYTES_MIN: usize = 24;
 const PEM_BEGIN: &str = "-----BEGIN ";
 
 /// Returns the needles for the field `name`. The list is empty if the value is short or ordinary.
-pub fn of(name: &str, value: &Value) -> Vec<Zeroizing<Vec<u8>>> {
+pub fn for_field(name: &str, value: &Value) -> Vec<Zeroizing<Vec<u8>>> {
     let mut needles = Needles(Vec::new());
     needles.add_value(name, value, 0);
     needles.0.sort_unstable_by(|one, other| one[..].cmp(&other[..]));
@@ -28,16 +28,25 @@ struct Needles(Vec<Zeroizing<Vec<u8>>>);
 
 impl Needles {
     fn add(&mut self, bytes: impl Into<Vec<u8>>) {
-        self.0.extend(Some(Zeroizing::new(bytes.into())).filter(|bytes| is_varied(bytes)));
+        let bytes = Zeroizing::new(bytes.into());
+        if is_varied(&bytes) {
+            self.0.push(bytes);
+        }
     }
 
     fn add_value(&mut self, name: &str, value: &Value, depth: usize) {
         match value {
             Value::String(text) => self.add_text(name, text, depth),
             Value::Number(number) => self.add_text(name, &number.to_string(), depth),
-            Value::Array(items) => items.iter().for_each(|item| self.add_value(name, item, depth)),
+            Value::Array(items) => {
+                for item in items {
+                    self.add_value(name, item, depth);
+                }
+            }
             Value::Object(members) => {
-                members.iter().for_each(|(name, item)| self.add_value(name, item, depth))
+                for (name, item) in members {
+                    self.add_value(name, item, depth);
+                }
             }
             Value::Null | Value::Bool(_) => {}
         }
@@ -61,6 +70,7 @@ impl Needles {
     /// because a file is often indented or changed when it is pasted.
     fn add_lines(&mut self, name: &str, text: &str, depth: usize) {
         let mut parts = text.split(PEM_BEGIN);
+        // The pieces of the text before, between and after its PEM blocks.
         let mut outside = Vec::from_iter(parts.next());
         if !text.contains(PEM_BEGIN) && !is_ordinary(name, text) {
             self.add(text);
@@ -70,7 +80,8 @@ impl Needles {
             let (block, after) = part.split_once("-----END ").unwrap_or((part, ""));
             outside.extend(after.split_once("-----").map(|(_, rest)| rest));
             let (label, body) = block.split_once("-----").unwrap_or_default();
-            if !label.contains("CERTIFICATE") && !label.contains("PUBLIC") && !label.contains("PARAMETERS") {
+            let is_public = ["CERTIFICATE", "PUBLIC", "PARAMETERS"].iter().any(|word| label.contains(word));
+            if !is_public {
                 self.add(body.trim());
                 // Add the decoded key as a whole, not line by line, because different keys can have the same
                 // first lines.

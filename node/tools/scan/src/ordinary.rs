@@ -37,6 +37,7 @@ pub fn is_ordinary(name: &str, text: &str) -> bool {
     if words(text).any(is_random) {
         return false;
     }
+    // A URL or a path without a random word is a setting.
     if text.contains("://") || text.starts_with('/') {
         return true;
     }
@@ -89,24 +90,30 @@ pub fn is_varied(bytes: &[u8]) -> bool {
 }
 
 fn words(text: &str) -> impl DoubleEndedIterator<Item = &str> {
-    text.split(|sign: char| !sign.is_alphanumeric()).filter(|word| !word.is_empty())
+    text.split(|character: char| !character.is_alphanumeric()).filter(|word| !word.is_empty())
 }
 
 fn is_in(list: &str, word: &str) -> bool {
     list.split(' ').any(|listed| listed.eq_ignore_ascii_case(word))
 }
 
+/// Whether a field's name says that its value is a setting or is public.
 fn is_setting(name: &str) -> bool {
+    let has_word = |list: &str| words(name).any(|word| is_in(list, word));
+    if has_word("secret password pass private") {
+        return false;
+    }
+
     let last = words(name).next_back().unwrap_or_default();
-    let says = |list: &str| words(name).any(|word| is_in(list, word));
-    let is_plain = !says("token key webhook") && (is_in(SETTINGS, last) || is_in("id", last));
-    !says("secret password pass private") && (is_plain || says("public publishable"))
+    let ends_like_setting = is_in(SETTINGS, last) || is_in("id", last);
+    (ends_like_setting && !has_word("token key webhook")) || has_word("public publishable")
 }
 
+/// Whether `text` consists of common words, each followed by nothing or by the start of `1234567890`.
 fn is_placeholder(text: &str) -> bool {
     let is_common = |word: &str| {
         let (letters, digits) =
-            word.split_at(word.trim_end_matches(|sign: char| sign.is_ascii_digit()).len());
+            word.split_at(word.trim_end_matches(|character: char| character.is_ascii_digit()).len());
         (letters.is_empty() || is_in(COMMON, letters)) && "1234567890".starts_with(digits)
     };
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ .!".contains(&byte))

@@ -70,6 +70,7 @@ struct Window {
     own: Range<usize>,
 }
 
+/// The finds of all threads.
 #[derive(Default)]
 struct Found {
     /// For each source name and `What`: the position of the earliest source that has it, and that source's
@@ -79,6 +80,7 @@ struct Found {
     is_truncated: bool,
 }
 
+/// Takes the sources of a search, and hands them to its threads.
 pub struct Feed {
     windows: SyncSender<Window>,
     sources: u64,
@@ -94,9 +96,13 @@ pub fn search(matcher: &Matcher, produce: &mut dyn FnMut(&mut Feed)) -> Results 
 
     let (sources, bytes, packed) = std::thread::scope(|scope| {
         for waiting in std::iter::repeat_n(Arc::new(Mutex::new(waiting)), threads) {
-            let (found, next) = (&found, move || waiting.lock().ok()?.recv().ok());
+            let found = &found;
+            // The lock is held only while a thread waits for its next window.
+            let next = move || waiting.lock().ok()?.recv().ok();
             scope.spawn(move || std::iter::from_fn(next).for_each(|window| window.search(matcher, found)));
         }
+
+        // The threads end when the feed is dropped.
         let mut feed = Feed { windows, sources: 0, bytes: 0, packed: BTreeSet::new() };
         produce(&mut feed);
         (feed.sources, feed.bytes, feed.packed)
@@ -114,8 +120,15 @@ impl Feed {
     /// Reads `content` to its end, and queues it for the search threads in overlapping windows.
     pub fn add(&mut self, source: Source, content: &mut dyn Read) -> io::Result<()> {
         self.sources += 1;
-        let (source, order) = (Arc::new(source), self.sources);
-        let (mut text, mut first_line, mut start, mut utf16) = (Vec::with_capacity(8 * 1024), 1, 0, None);
+        let source = Arc::new(source);
+        let order = self.sources;
+
+        // These describe the next window. `start` is where its own part begins.
+        let mut text = Vec::with_capacity(8 * 1024);
+        let mut first_line = 1;
+        let mut start = 0;
+        // The first block decides whether the source is UTF-16.
+        let mut utf16 = None;
         loop {
             let kept = text.len();
             let count = Read::take(&mut *content, BLOCK_BYTES as u64).read_to_end(&mut text)?;
@@ -139,7 +152,8 @@ impl Feed {
             window.own.end -= MARGIN_BYTES;
             let (done, shared) = window.text.split_at(window.own.end - MARGIN_BYTES);
             first_line += memchr_iter(b'\n', done).count();
-            (text, start) = (Vec::with_capacity(shared.len() + BLOCK_BYTES), MARGIN_BYTES);
+            start = MARGIN_BYTES;
+            text = Vec::with_capacity(shared.len() + BLOCK_BYTES);
             text.extend_from_slice(shared);
             self.send(window)?;
         }
@@ -162,10 +176,14 @@ fn byte_order(text: &[u8]) -> Option<fn([u8; 2]) -> u16> {
 
 impl Window {
     fn search(&self, matcher: &Matcher, found: &Mutex<Found>) {
-        let (mut hits, mut is_truncated) = (BTreeSet::new(), false);
-        matcher.search(&self.text, &mut |at, what, encoding| match hits.len() {
-            ..BLOCK_BYTES => _ = hits.insert((at, what, encoding)),
-            _ => is_truncated = true,
+        let mut hits = BTreeSet::new();
+        let mut is_truncated = false;
+        matcher.search(&self.text, &mut |at, what, encoding| {
+            if hits.len() < BLOCK_BYTES {
+                hits.insert((at, what, encoding));
+            } else {
+                is_truncated = true;
+            }
         });
         matcher.key_names.search(&self.source.name, &self.text, |at, number| {
             hits.insert((at, What::KeyName(number), Encoding::Plain));
@@ -178,16 +196,18 @@ impl Window {
         found.is_truncated |= is_truncated;
 
         // The hits are sorted by offset, so each line is counted and checked only once.
-        let (mut range, mut line, mut counts) = (0..0, self.first_line, false);
+        let mut range = 0..0;
+        let mut line = self.first_line;
+        let mut is_reported = false;
         for (at, what, encoding) in hits {
             if !range.contains(&at) {
                 line += memchr_iter(b'\n', &self.text[range.start..at]).count();
                 range = line_at(&self.text, at);
-                counts = range.start < self.own.end
-                    && range.end > self.own.start
+                let is_own = range.start < self.own.end && range.end > self.own.start;
+                is_reported = is_own
                     && MARKS.iter().all(|mark| memmem::find(&self.text[range.clone()], mark).is_none());
             }
-            if counts {
+            if is_reported {
                 found.add(self.order, Find { source: Arc::clone(&self.source), line, what, encoding });
             }
         }
@@ -208,8 +228,13 @@ impl Found {
             *first = order;
             self.count -= std::mem::take(lines).len();
         }
-        if order == *first && lines.get(&find.line).is_none_or(|known| find.encoding < known.encoding) {
-            self.count += usize::from(lines.insert(find.line, find).is_none());
+
+        let is_best_in_line = lines.get(&find.line).is_none_or(|known| find.encoding < known.encoding);
+        if order == *first && is_best_in_line {
+            let replaced = lines.insert(find.line, find);
+            if replaced.is_none() {
+                self.count += 1;
+            }
         }
     }
 }
